@@ -9,7 +9,7 @@ from __future__ import annotations
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE
 from kbroker.groups.consumer import classic_formats
-from kbroker.groups.consumer.member import ClassicProfile, Member, MemberState, Profile
+from kbroker.groups.consumer.member import ClassicProfile, Member, Profile
 from kbroker.groups.consumer.state import GroupState
 from kbroker.groups.events import (
     Heartbeat,
@@ -24,16 +24,17 @@ from kbroker.groups.events import (
     SyncResult,
 )
 from kbroker.groups.limits import MEMBER_ID_PREFIX_MAX, PROTOCOLS_MAX
+from kbroker.groups.members import MemberState
 from kbroker.groups.target import NOTHING
 
 
 def join(state: GroupState, request: Join, now: Now) -> JoinResult:
     """Add a member or take its new subscription, and move it one step towards the target."""
-    roster, is_static = state.roster, request.instance_id is not None
+    members, is_static = state.members, request.instance_id is not None
     if is_static and request.member_id:
-        before: Member | None = roster.find(request.member_id, request.instance_id)
+        before: Member | None = members.find(request.member_id, request.instance_id)
     else:
-        before = roster.holder_of(request.instance_id) or roster.members.get(request.member_id)
+        before = members.holder_of(request.instance_id) or members.by_id.get(request.member_id)
     if before is None:
         state.check_room()
     subscription = _subscription(state, request)
@@ -56,8 +57,8 @@ def join(state: GroupState, request: Join, now: Now) -> JoinResult:
     member = state.set_profile(member_id, profile)
     state.update_target(now)
     member = state.reconcile(member, subscription.owned, now)
-    state.renew_session(member, now)
-    state.await_rebalance(member, now)  # for its SyncGroup
+    state.members.renew_session(member, now)
+    state.members.await_rebalance(member, now)  # for its SyncGroup
     protocol = request.protocols[0].name
     return JoinResult(ErrorCode.NONE, member.id, member.current.epoch, CONSUMER_PROTOCOL_TYPE, protocol)
 
@@ -71,12 +72,12 @@ def sync(state: GroupState, request: Sync, now: Now) -> SyncResult:
         name,
     ):
         raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
-    state.renew_session(member, now)
+    state.members.renew_session(member, now)
     if member.current.state is not MemberState.UNREVOKED:
         if member.current.epoch < state.target.epoch:
-            state.await_rebalance(member, now)
+            state.members.await_rebalance(member, now)
             return SyncResult(ErrorCode.REBALANCE_IN_PROGRESS)
-        state.rebalances.drop(member.id)
+        state.members.rebalances.drop(member.id)
     assignment = classic_formats.assignment_bytes(member.current.assigned, metadata, state.env.topics)
     return SyncResult(ErrorCode.NONE, CONSUMER_PROTOCOL_TYPE, name, assignment)
 
@@ -84,13 +85,13 @@ def sync(state: GroupState, request: Sync, now: Now) -> SyncResult:
 def heartbeat(state: GroupState, request: Heartbeat, now: Now) -> HeartbeatResult:
     """Renew a member's session, and tell it whether to join again."""
     member, _ = _member(state, request)
-    state.renew_session(member, now)
+    state.members.renew_session(member, now)
     state.update_target(now)
     state.refusals.check(member.id)
     if not _must_rejoin(state, member):
         return HeartbeatResult(ErrorCode.NONE)
-    if member.id not in state.rebalances:
-        state.await_rebalance(member, now)
+    if member.id not in state.members.rebalances:
+        state.members.await_rebalance(member, now)
     return HeartbeatResult(ErrorCode.REBALANCE_IN_PROGRESS)
 
 
@@ -101,9 +102,9 @@ def leave(state: GroupState, request: Leave) -> LeaveResult:
 
 
 def _leave_one(state: GroupState, leaving: LeavingMember) -> ErrorCode:
-    holder = None if leaving.member_id else state.roster.holder_of(leaving.instance_id)
+    holder = None if leaving.member_id else state.members.holder_of(leaving.instance_id)
     try:
-        state.remove(holder or state.roster.find(leaving.member_id, leaving.instance_id))
+        state.remove(holder or state.members.find(leaving.member_id, leaving.instance_id))
     except KafkaError as error:
         return error.code
     return ErrorCode.NONE
@@ -121,7 +122,7 @@ def _subscription(state: GroupState, request: Join) -> classic_formats.Subscript
 
 
 def _member(state: GroupState, request: Sync | Heartbeat) -> tuple[Member, ClassicProfile]:
-    member = state.roster.find(request.member_id, request.instance_id)
+    member = state.members.find(request.member_id, request.instance_id)
     if member.profile.classic is None:
         raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID)
     if request.generation != member.current.epoch:
@@ -135,7 +136,7 @@ def _must_rejoin(state: GroupState, member: Member) -> bool:
         return True
     # A rejoin stops an eager member, so it is asked for once, when all awaited partitions are free.
     return current.state is MemberState.UNRELEASED and not any(
-        state.roster.is_held(topic_id, partition)
+        state.roster.holders.is_held(topic_id, partition)
         for topic_id, partitions in state.target.assignments.get(member.id, NOTHING).items()
         for partition in partitions.difference(current.assigned.get(topic_id, ()))
     )

@@ -1,4 +1,4 @@
-"""`ConsumerGroup`: the `Group` of the consumer protocol. Passes each event to its steps, and fences commits.
+"""`ConsumerGroup`: the `Group` of the consumer protocol. Passes each event to its steps.
 
   join, leave, new subscription or topics         the target is computed          all members have their target
 Empty, Stable ───────────────────► Assigning ──────────────────► Reconciling ───────────────────────► Stable
@@ -25,6 +25,7 @@ from kbroker.groups.events import (
     Leave,
     Listed,
     Now,
+    Offset,
     Recall,
     Reply,
     Sync,
@@ -32,11 +33,8 @@ from kbroker.groups.events import (
     not_classic,
 )
 from kbroker.groups.kinds import CLASSIC, CONSUMER
-from kbroker.groups.limits import REASON_LENGTH_MAX
 from kbroker.groups.records import Record
 from kbroker.groups.target import NOTHING, Assignment, Planned
-
-_SETTLED = ("Empty", "Stable")
 
 
 class Description(NamedTuple):
@@ -61,13 +59,13 @@ class ConsumerGroup:
 
     def __init__(self, state: GroupState) -> None:
         self.group_id = state.group_id
-        self.state = state.name
+        self.state = state.members.state
         self._state = state
 
     @property
     def alarm_at(self) -> float:
         """The time at which a session or a rebalance timeout may be over."""
-        return min(self._state.sessions.alarm_at, self._state.rebalances.alarm_at)
+        return self._state.members.alarm_at
 
     # -- events
 
@@ -77,18 +75,19 @@ class ConsumerGroup:
 
     def handle(self, event: Any, now: Now) -> list[Effect]:
         """Handle one event. Returns its effects, in the order in which they must be carried out."""
-        state, roster = self._state, self._state.roster
-        had_own_members = roster.classic < len(roster.members)
+        state, roster, members = self._state, self._state.roster, self._state.members.by_id
+        had_own_members = roster.classic < len(members)
         answer = self._decide(event, now)
         downgrade = successor = None
-        if had_own_members and 0 < roster.classic == len(roster.members):
-            if isinstance(event, Join) and event.instance_id is not None and state.name == "Stable":
+        if had_own_members and 0 < roster.classic == len(members):
+            if isinstance(event, Join) and event.instance_id is not None and state.members.state == "Stable":
                 successor = event
             downgrade = migration.downgrade(state, successor, now)
         if downgrade is None:
             if answer is None or not answer.error:
                 state.advance_epoch()
-            self._follow_state()
+            was, self.state = self.state, state.members.state
+            state.members.log_state(was, self.state)
         effects = state.changes.take()
         if downgrade is not None:
             effects += downgrade
@@ -113,46 +112,18 @@ class ConsumerGroup:
                 case Leave():
                     return classic_members.leave(state, event)
                 case Tick():
-                    self._remove_late_members(now)
+                    state.members.remove_late(state.remove, now)
                 case Planned():
                     state.take_target(cast("Planned[Assignment]", event), now)
                 case Matched():
                     state.take_matches(event)
                 case Recall():
-                    state.recall_partitions()
+                    state.members.recall()
         except KafkaError as error:
             if isinstance(event, ConsumerHeartbeat):
                 return ConsumerHeartbeatResult(error.code, error.message)
             return refusal(event, error.code)
         return None
-
-    def _remove_late_members(self, now: Now) -> None:
-        state = self._state
-        for deadlines, why in (
-            (state.sessions, "its session timed out"),
-            (state.rebalances, "it did not take part in the rebalance within its rebalance timeout"),
-        ):
-            for member_id in deadlines.take_some_due(now.monotonic):
-                member = state.roster.members[member_id]
-                state.remove(member)
-                state.changes.log(
-                    "member removed", member=member_id, client_id=member.profile.client_id, why=why
-                )
-
-    def _follow_state(self) -> None:
-        """Take the new state. Log when a rebalance begins and when it has ended."""
-        state = self._state
-        was, self.state = self.state, state.name
-        if self.state == was:
-            return
-        if self.state in _SETTLED:
-            state.changes.log(
-                f"group {self.state.lower()}", epoch=state.target.group_epoch, members=self.members
-            )
-        elif was in _SETTLED:
-            state.changes.log(
-                "group rebalances", epoch=state.target.group_epoch, why=state.cause[:REASON_LENGTH_MAX]
-            )
 
     def close(self, error: ErrorCode, now: Now) -> list[Effect]:
         """Return no effects: no request waits in a consumer group."""
@@ -161,34 +132,12 @@ class ConsumerGroup:
     # -- offsets
 
     def check_commit(self, commit: Commit, now: Now) -> ErrorCode:
-        """Return the error for a commit. An older epoch passes for partitions held since then (KIP-1251)."""
-        in_transaction = commit.permit is not None
-        if commit.generation < 0 and self.is_empty:
-            return ErrorCode.NONE  # an admin tool, or a consumer that assigns its partitions itself
-        if in_transaction and commit.generation < 0 and not commit.member_id and commit.instance_id is None:
-            return ErrorCode.NONE  # TxnOffsetCommit names no member before v3 (KIP-447)
-        member = self._state.roster.members.get(commit.member_id)
-        if member is None:
-            return ErrorCode.UNKNOWN_MEMBER_ID
-        is_classic = member.profile.classic is not None
-        if not (is_classic or in_transaction or commit.knows_member_epochs):
-            return ErrorCode.UNSUPPORTED_VERSION
-        if commit.generation == member.current.epoch or (not is_classic and _held_all(member, commit)):
-            return ErrorCode.NONE
-        return ErrorCode.ILLEGAL_GENERATION if is_classic else ErrorCode.STALE_MEMBER_EPOCH
+        """Return the error for a commit, or NONE."""
+        return self._state.members.check_commit(commit, _held_since)
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
-        """Return the error for an OffsetFetch. One that names a member needs its exact epoch."""
-        if not member_id and member_epoch < 0:
-            return ErrorCode.NONE
-        member = self._state.roster.members.get(member_id or "")
-        if member is None:
-            return ErrorCode.UNKNOWN_MEMBER_ID
-        if member_epoch == member.current.epoch:
-            return ErrorCode.NONE
-        return (
-            ErrorCode.STALE_MEMBER_EPOCH if member.profile.classic is None else ErrorCode.ILLEGAL_GENERATION
-        )
+        """Return the error for an OffsetFetch, or NONE."""
+        return self._state.members.check_fetch(member_id, member_epoch)
 
     def subscribed(self) -> frozenset[str]:
         """Return the topics that members subscribe to, by name or by pattern."""
@@ -199,12 +148,12 @@ class ConsumerGroup:
     @property
     def members(self) -> int:
         """The number of members."""
-        return len(self._state.roster.members)
+        return len(self._state.members.by_id)
 
     @property
     def is_empty(self) -> bool:
         """Whether the group has no members."""
-        return not self._state.roster.members
+        return not self._state.members.by_id
 
     def deletion_error(self) -> ErrorCode:
         """Return NONE if the group may be deleted, else the error."""
@@ -225,14 +174,9 @@ class ConsumerGroup:
     def description(self) -> Description:
         """Return the group for ConsumerGroupDescribe."""
         state, target = self._state, self._state.target
-        members = [(each, target.assignments.get(each.id, NOTHING)) for each in state.roster.members.values()]
+        members = [(each, target.assignments.get(each.id, NOTHING)) for each in state.members.by_id.values()]
         return Description(self.state, target.group_epoch, target.epoch, state.assignor, members)
 
 
-def _held_all(member: Member, commit: Commit) -> bool:
-    """Tell whether the member has held every partition of a commit since the commit's epoch."""
-    held_since, epoch = member.current.held_since, commit.generation
-    return epoch < member.current.epoch and all(
-        (since := held_since(offset.topic_id, partition)) is not None and since <= epoch
-        for _, partition, offset in commit.offsets
-    )
+def _held_since(member: Member, topic: str, partition: int, offset: Offset) -> int | None:
+    return member.current.held_since(offset.topic_id, partition)

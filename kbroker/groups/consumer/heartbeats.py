@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult
-from kbroker.groups.consumer.member import Current, Member, MemberState, Profile
+from kbroker.groups.consumer.member import Member, Profile
 from kbroker.groups.consumer.state import GroupState
 from kbroker.groups.events import Now
-from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH, is_within
+from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH, held_from, is_within
 from kbroker.groups.limits import MEMBER_ID_PREFIX_MAX
+from kbroker.groups.members import MemberState, is_fenced
 
 # A member hears of its partitions only in answers to its heartbeats. One that waits for some is told to ask this often.
 WAITING_INTERVAL_MS = 500
@@ -23,7 +24,7 @@ def heartbeat(state: GroupState, request: ConsumerHeartbeat, now: Now) -> Consum
         state.match(member.profile.pattern, request.may_describe, now)
     state.update_target(now)
     before, member = member.current, state.reconcile(member, request.owned, now)
-    state.renew_session(member, now)
+    state.members.renew_session(member, now)
     current = member.current
     interval_ms = state.env.config_of(state.group_id).consumer_heartbeat_interval_ms
     if current.state is MemberState.UNRELEASED or state.awaits_target(member):
@@ -36,46 +37,36 @@ def heartbeat(state: GroupState, request: ConsumerHeartbeat, now: Now) -> Consum
 def _join(state: GroupState, request: ConsumerHeartbeat, now: Now) -> Member:
     """Add a member. A known one joins again after it was fenced, and owns nothing (KAFKA-19233)."""
     member_id = request.member_id or state.env.new_member_id(request.client_id[:MEMBER_ID_PREFIX_MAX])
-    known, holder = state.roster.members.get(member_id), state.roster.holder_of(request.instance_id)
-    if holder is not None and holder is not known:
-        has_left = holder.current.epoch == STATIC_LEAVE_EPOCH or holder.profile.classic is not None
-        if known is not None or not has_left:
-            raise KafkaError(
-                ErrorCode.UNRELEASED_INSTANCE_ID,
-                f"Static member {member_id} with instance id {request.instance_id} cannot join the group because "
-                f"the instance id is owned by {holder.id} member.",
-            )
-    before = known or holder
+    if rival := state.members.rival_of(member_id, request.instance_id):
+        raise KafkaError(
+            ErrorCode.UNRELEASED_INSTANCE_ID,
+            f"Static member {member_id} with instance id {request.instance_id} cannot join the group because "
+            f"the instance id is owned by {rival.id} member.",
+        )
+    before = state.members.by_id.get(member_id) or state.members.holder_of(request.instance_id)
     if before is None:
         state.check_room()
     profile = _updated(Profile() if before is None else before.profile, request)
     state.check_size(member_id, profile)
-    if known is None and holder is not None:
-        state.replace(holder, member_id, now)
+    if before is not None and before.id != member_id:
+        state.replace(before, member_id, now)
     return state.set_profile(member_id, profile)
 
 
 def _stay(state: GroupState, request: ConsumerHeartbeat) -> Member:
-    member = state.roster.find(request.member_id, request.instance_id)
-    if request.epoch != member.current.epoch:
-        _check_lost_answer(member.current, request)
+    member = state.members.find(request.member_id, request.instance_id)
+    if is_fenced(member, request.epoch, request.owned, is_within):
+        raise KafkaError(
+            ErrorCode.FENCED_MEMBER_EPOCH,
+            f"The consumer group member has a {'greater' if request.epoch > member.current.epoch else 'smaller'} member "
+            f"epoch ({request.epoch}) than the one known by the group coordinator ({member.current.epoch}). The member "
+            "must abandon all its partitions and rejoin.",
+        )
     profile = _updated(member.profile, request)
     if profile == member.profile:
         return member
     state.check_size(member.id, profile)
     return state.set_profile(member.id, profile)
-
-
-def _check_lost_answer(current: Current, request: ConsumerHeartbeat) -> None:
-    """Raise FENCED_MEMBER_EPOCH unless the member has only missed the answer with its epoch."""
-    is_previous = request.epoch == current.previous_epoch < current.epoch
-    if not is_previous or request.owned is None or not is_within(request.owned, current.assigned):
-        raise KafkaError(
-            ErrorCode.FENCED_MEMBER_EPOCH,
-            f"The consumer group member has a {'greater' if request.epoch > current.epoch else 'smaller'} member "
-            f"epoch ({request.epoch}) than the one known by the group coordinator ({current.epoch}). The member must "
-            "abandon all its partitions and rejoin.",
-        )
 
 
 def first_profile(request: ConsumerHeartbeat) -> Profile:
@@ -97,9 +88,9 @@ def _updated(profile: Profile, request: ConsumerHeartbeat) -> Profile:
 
 
 def _leave(state: GroupState, request: ConsumerHeartbeat, now: Now) -> ConsumerHeartbeatResult:
-    member = state.roster.find(request.member_id, request.instance_id)
-    if request.epoch == STATIC_LEAVE_EPOCH:
-        state.keep_for_successor(member, now)
+    member = state.members.find(request.member_id, request.instance_id)
+    if request.epoch == STATIC_LEAVE_EPOCH:  # the successor may commit to its partitions at any of its epochs
+        state.members.keep_for_successor(member, held_from(member.current.assigned, JOIN_EPOCH), now)
     else:
         state.remove(member)
     return ConsumerHeartbeatResult(ErrorCode.NONE, None, member.id, request.epoch)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from enum import IntEnum
 from typing import NamedTuple
 
 from kbroker.groups.consumer.events import Partitions
 from kbroker.groups.events import Protocol
 from kbroker.groups.held import owns_any, split
+from kbroker.groups.members import MemberState
 from kbroker.groups.target import Assignment
 
 # By topic id and partition: the member epoch at which the member got it (KIP-1251). Never changed in place.
@@ -35,14 +35,6 @@ class Profile(NamedTuple):
     rebalance_timeout_ms: int = -1
     assignor: str | None = None
     classic: ClassicProfile | None = None
-
-
-class MemberState(IntEnum):
-    """The states of a member, with Kafka's numbers."""
-
-    STABLE = 0
-    UNREVOKED = 1  # must give up partitions before it gets the next epoch
-    UNRELEASED = 2  # waits for partitions that others have
 
 
 class Current(NamedTuple):

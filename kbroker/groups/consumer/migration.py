@@ -137,7 +137,7 @@ def downgrade(state: GroupState, successor: Join | None, now: Now) -> list[Effec
     env, group_id = state.env, state.group_id
     allowed = env.settings.group_consumer_migration_policy.lower() in DOWNGRADES
     record = _classic_record(state, successor, now) if allowed else None
-    if record is None or len(state.roster.members) > env.limits.size_max:
+    if record is None or len(state.members.by_id) > env.limits.size_max:
         return None
     records = [*state.tombstones(), run_now(group_record(group_id, record))]
     if size_of(records) > env.batch_bytes():
@@ -151,7 +151,7 @@ def downgrade(state: GroupState, successor: Join | None, now: Now) -> list[Effec
 def _classic_record(state: GroupState, successor: Join | None, now: Now) -> GroupRecord | None:
     written: list[MemberRecord] = []
     protocol = None
-    for member_id, profile, current in state.roster.members.values():
+    for member_id, profile, current in state.members.by_id.values():
         assert profile.classic is not None
         offered = dict(profile.classic.protocols)
         protocol = protocol or state.roster.common_protocol(offered)
@@ -169,7 +169,7 @@ def _classic_record(state: GroupState, successor: Join | None, now: Now) -> Grou
                 classic_formats.assignment_bytes(current.assigned, offered[protocol], state.env.topics),
             )
         )
-    heir = None if successor is None else state.roster.holder_of(successor.instance_id)
+    heir = None if successor is None else state.members.holder_of(successor.instance_id)
     if heir is None:
         written.append(written[0]._replace(member_id=DEPARTED, instance_id=None, assignment=b""))
     leader = written[0].member_id if heir is None else heir.id

@@ -8,9 +8,10 @@ from typing import Any
 
 from kbroker.cooperative import Work
 from kbroker.coordination.record_building import size_of
-from kbroker.groups.consumer.member import ClassicProfile, Current, Held, Member, MemberState, Profile
+from kbroker.groups.consumer.member import ClassicProfile, Current, Held, Member, Profile
 from kbroker.groups.consumer.patterns import Matches
 from kbroker.groups.events import Protocol
+from kbroker.groups.members import MemberState
 from kbroker.groups.records import Record, assigned_topics, compact_count, int32s, key_of, value_of
 from kbroker.groups.target import Assignment
 from kbroker.groups.target_records import FIRST_EPOCH, StoredTarget, TargetRecords, group_key, member_key

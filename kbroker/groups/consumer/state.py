@@ -1,4 +1,4 @@
-"""`GroupState`: the members, target and timers of a consumer group, and the steps that requests of both protocols share.
+"""`GroupState`: the members and target of a consumer group, and the steps that requests of both protocols share.
 
 Each step changes memory and notes its records. `changes` hands out those of one event as one `Save`.
 """
@@ -14,14 +14,13 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.changes import Changes
 from kbroker.groups.consumer import assignors, patterns, planning, records
 from kbroker.groups.consumer.events import Partitions
-from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, reconcile
+from kbroker.groups.consumer.member import Current, Member, Profile
 from kbroker.groups.consumer.patterns import Matches
 from kbroker.groups.consumer.roster import Roster
 from kbroker.groups.consumer.subscriptions import Subscriptions
-from kbroker.groups.deadlines import Deadlines
 from kbroker.groups.events import Now
 from kbroker.groups.group import GroupEnvironment
-from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH, held_from
+from kbroker.groups.members import MemberKind, Members
 from kbroker.groups.records import Record
 from kbroker.groups.refusals import RAISE_LIMIT, Refusals
 from kbroker.groups.target import NOTHING, Assignment, Planned, Target
@@ -30,6 +29,19 @@ from kbroker.groups.target import NOTHING, Assignment, Planned, Target
 MATCHES_MAX = 1_000_000
 
 _NO_PROFILE = Profile()
+_KIND: MemberKind[Member] = MemberKind(
+    holds="partitions",
+    late="it did not take part in the rebalance within its rebalance timeout",
+    nothing=NOTHING,
+    profile_record=records.profile,
+    current_record=records.current,
+    session_timeout_ms=lambda member, config: (
+        classic.session_timeout_ms
+        if (classic := member.profile.classic)
+        else config.consumer_session_timeout_ms
+    ),
+    is_classic=lambda member: member.profile.classic is not None,
+)
 
 
 class Matched(NamedTuple):
@@ -48,23 +60,10 @@ class GroupState:
         self.roster = Roster()
         self.changes = Changes()
         self.target = Target(group_id, stored.target, records.TARGETS, env.topics, self.changes)
+        self.members = Members(group_id, _KIND, self.roster, self.target, env, self.changes)
         self.refusals = Refusals()
-        self.sessions = Deadlines()
-        self.rebalances = Deadlines()  # to give up partitions; of a classic member also to join and to sync
         self._subscriptions = Subscriptions(self.target, stored.patterns)
-        self.cause = ""  # of the last rebalance, for the log
-        self._new_cause = ""  # a change of this event that calls for a new target
         self._matching: set[str] = set()  # patterns that are being matched
-        self._recalled: set[str] = set()  # members that must give up all partitions once
-
-    @property
-    def name(self) -> str:
-        """The group's state, by Kafka's names."""
-        if not self.roster.members:
-            return "Empty"
-        if self.target.is_outdated:
-            return "Assigning"
-        return "Stable" if self.roster.is_stable_at(self.target.epoch) else "Reconciling"
 
     @property
     def assignor(self) -> str:
@@ -78,14 +77,12 @@ class GroupState:
         """Add a member that the log has. Its timers begin again."""
         member = member._replace(profile=self._with_shared_topics(member.profile))
         self._subscriptions.change(_NO_PROFILE, member.profile)
-        self.roster.put(member)
-        self.renew_session(member, now)
-        self._time_revocation(member, now)
+        self.members.restore(member, now)
 
     def check_room(self) -> None:
         """Raise GROUP_MAX_SIZE_REACHED unless one more member may join."""
         size_max = self.env.settings.group_consumer_max_size
-        if len(self.roster.members) >= size_max:
+        if len(self.members.by_id) >= size_max:
             raise KafkaError(
                 ErrorCode.GROUP_MAX_SIZE_REACHED,
                 f"The consumer group has reached its maximum capacity of {size_max} members.",
@@ -102,100 +99,44 @@ class GroupState:
 
     def set_profile(self, member_id: str, profile: Profile) -> Member:
         """Add a member, or change the profile of one."""
-        before = self.roster.members.get(member_id)
+        before = self.members.by_id.get(member_id)
         if before is not None and before.profile == profile:
             return before
         profile = self._with_shared_topics(profile)
         old, assignor = _NO_PROFILE if before is None else before.profile, self.assignor
         member = Member(member_id, profile, Current() if before is None else before.current)
-        self.roster.put(member)
-        self.changes.save(records.profile(self.group_id, member_id, profile))
+        self.members.save_profile(member)
         self._resubscribe(old, profile)
-        if before is None:
-            self._new_cause = f"{_name_of(member)} joins"
-        elif not _subscribe_alike(old, profile) or assignor != self.assignor:
-            self._new_cause = f"{_name_of(member)} changes its subscription"
+        if before is not None and (not _subscribe_alike(old, profile) or assignor != self.assignor):
+            self.members.rebalance_for(member, "changes its subscription")
         return member
 
-    def set_current(self, member: Member, current: Current, now: Now) -> Member:
-        """Change a member's epoch and partitions."""
-        member = Member(member.id, member.profile, current)
-        self.roster.put(member)
-        self.changes.save(records.current(self.group_id, member.id, current))
-        self._time_revocation(member, now)
-        return member
-
-    def replace(self, old: Member, member_id: str, now: Now) -> Member:
+    def replace(self, old: Member, member_id: str, now: Now) -> None:
         """Give the place of a static member to a new member id, without a new group epoch."""
-        target = self.target.assignments.get(old.id, NOTHING)
-        self._drop(old)
-        member = Member(member_id, old.profile)
-        self.changes.save(records.profile(self.group_id, member_id, old.profile))
-        self.target.give(member_id, target)
-        return self.set_current(member, Current(assigned=old.current.assigned), now)
+        successor = Member(member_id, old.profile, Current(assigned=old.current.assigned))
+        self.members.hand_over(old, successor)
+        self.members.save_current(successor, now)
 
-    def keep_for_successor(self, member: Member, now: Now) -> None:
-        """Let a static member leave with its partitions. Its successor may commit to them at any of its epochs."""
-        kept = held_from(member.current.assigned, JOIN_EPOCH)
-        self.set_current(member, Current(STATIC_LEAVE_EPOCH, member.current.epoch, assigned=kept), now)
-        self.cause = f"{_name_of(member)} has left, and keeps its partitions"
-
-    def remove(self, member: Member) -> None:
+    def remove(self, member: Member, why: str | None = None) -> None:
         """Remove a member. Its partitions are free at once."""
-        self._drop(member)
+        self.members.remove(member, why)
         self._resubscribe(member.profile, _NO_PROFILE)
-        self._new_cause = f"{_name_of(member)} has left"
-        if not self.roster.members:  # the group may be deleted before work for it ends
-            self.target.abandon()
+        if not self.members.by_id:
             self._matching.clear()
 
     def _refuse(self, members: list[Member], reason: str) -> None:
         """Remove members whose records would fit no batch. Each hears the reason at its next request."""
         for member in members:
-            self.remove(member)
+            self.remove(member, reason)
             self.refusals.add(member.id, reason)
-            self.changes.log(
-                "member removed", member=member.id, client_id=member.profile.client_id, why=reason
-            )
         self.advance_epoch()
-
-    def renew_session(self, member: Member, now: Now) -> None:
-        """Let a member's session begin again."""
-        classic = member.profile.classic
-        if classic is None:
-            timeout_ms = self.env.config_of(self.group_id).consumer_session_timeout_ms
-        else:
-            timeout_ms = classic.session_timeout_ms
-        self.sessions.set(member.id, now.monotonic + timeout_ms / 1000)
-
-    def await_rebalance(self, member: Member, now: Now) -> None:
-        """Give a member its rebalance timeout for its next step."""
-        self.rebalances.set(member.id, now.monotonic + member.profile.rebalance_timeout_ms / 1000)
-
-    def recall_partitions(self) -> None:
-        """Have every member give up all of its partitions once."""
-        self._recalled = set(self.roster.members)
-        self._new_cause = "all partitions are recalled"
 
     def _with_shared_topics(self, profile: Profile) -> Profile:
         return profile._replace(topics=self.env.topics.shared(profile.topics))
 
-    def _drop(self, member: Member) -> None:
-        self.roster.remove(member)
-        self.target.drop(member.id)
-        self.sessions.drop(member.id)
-        self.rebalances.drop(member.id)
-        self._recalled.discard(member.id)
-
     def _resubscribe(self, before: Profile, after: Profile) -> None:
         if self._subscriptions.change(before, after):
             self.changes.save(records.pattern(self.group_id, before.pattern, None))
-
-    def _time_revocation(self, member: Member, now: Now) -> None:
-        if member.current.state is MemberState.UNREVOKED:
-            self.await_rebalance(member, now)
-        else:
-            self.rebalances.drop(member.id)
 
     # -- patterns
 
@@ -227,11 +168,11 @@ class GroupState:
         record = records.pattern(self.group_id, pattern, matches)
         if reason := self._why_too_many(matched, record):
             self._refuse(
-                [each for each in self.roster.members.values() if each.profile.pattern == pattern], reason
+                [each for each in self.members.by_id.values() if each.profile.pattern == pattern], reason
             )
         elif self._subscriptions.set_matches(pattern, matches):
             self.changes.save(record)
-            self._new_cause = "a pattern matches other topics"
+            self.members.rebalance_for(None, "a pattern matches other topics")
 
     def _why_too_many(self, matched: Matched, record: Record) -> str | None:
         count, bytes_max = len(matched.matches.topics), self.env.batch_bytes()
@@ -250,8 +191,8 @@ class GroupState:
     def advance_epoch(self) -> None:
         """Raise the group epoch if members, subscriptions or subscribed topics have changed."""
         target = self.target
-        if target.advance(changed=bool(self._new_cause), is_empty=not self.roster.members):
-            self.cause, self._new_cause = self._new_cause or "subscribed topics have changed", ""
+        if target.advance(changed=bool(self.members.new_cause), is_empty=not self.members.by_id):
+            self.members.epoch_rose("subscribed topics have changed")
             self.changes.save(records.group_epoch(self.group_id, target.group_epoch, target.metadata_hash))
 
     def update_target(self, now: Now) -> None:
@@ -264,7 +205,7 @@ class GroupState:
         )
         if plan is None:
             return
-        members, matches = list(self.roster.members.values()), dict(self._subscriptions.matches)
+        members, matches = list(self.members.by_id.values()), dict(self._subscriptions.matches)
         work = planning.compute(plan, members, matches, assignors.ASSIGNORS[self.assignor], self.env)
         if (planned := self.changes.begin(work)) is not None:
             self.take_target(planned, now)
@@ -273,7 +214,7 @@ class GroupState:
         """Install a computed target. If it is too large for some members, refuse these: the next heartbeat plans again."""
         if not self.target.finish(planned.plan):
             return
-        members = self.roster.members
+        members = self.members.by_id
         if refused := [members[id] for id in planned.too_large if id in members]:
             why = f"The partitions that the member would get take more than {self.env.batch_bytes()} bytes"
             return self._refuse(refused, f"{why}: subscribe to fewer topics, or {RAISE_LIMIT}.")
@@ -282,28 +223,16 @@ class GroupState:
     def reconcile(self, member: Member, owned: Partitions | None, now: Now) -> Member:
         """Move a member one step towards the target. KafkaError if the steps before have refused it."""
         self.refusals.check(member.id)
-        current, target = member.current, self.target
-        if member.id in self._recalled:
-            self._recalled.remove(member.id)
-            after = reconcile(current, current.epoch, NOTHING, owned, self.roster.is_held)
-            if after.state is MemberState.UNREVOKED:
-                return self.set_current(member, after, now)
-        if current.state is MemberState.STABLE and current.epoch == target.epoch == target.group_epoch:
-            return member
-        after = reconcile(current, target.epoch, self._wanted(member), owned, self.roster.is_held)
-        if after._replace(previous_epoch=current.previous_epoch) == current:
-            return member
-        return self.set_current(member, after, now)
+        narrowed = self._still_subscribed(member) if self.target.is_outdated else None
+        return self.members.reconcile(member, owned, now, narrowed)
 
     def awaits_target(self, member: Member) -> bool:
         """Tell whether a new target for a member is about to come."""
         return self.target.is_outdated or member.profile.pattern in self._matching
 
-    def _wanted(self, member: Member) -> Assignment:
-        """Return a member's target. An outdated one may name topics to which the member subscribes no more."""
+    def _still_subscribed(self, member: Member) -> Assignment:
+        """Return a member's part of an outdated target, without the topics to which it subscribes no more."""
         wanted = self.target.assignments.get(member.id, NOTHING)
-        if not self.target.is_outdated:
-            return wanted
         topics, matched = member.profile.topics, self._subscriptions.matched(member.profile.pattern)
         names = {topic_id: self.env.topics.name_of(topic_id) for topic_id in wanted}
         return {id: wanted[id] for id, name in names.items() if name in topics or name in matched}
@@ -312,7 +241,7 @@ class GroupState:
 
     def all_records(self) -> list[Record]:
         """Return the records of a group without patterns."""
-        group_id, target, members = self.group_id, self.target, self.roster.members.values()
+        group_id, target, members = self.group_id, self.target, self.members.by_id.values()
         return [
             *(records.profile(group_id, each.id, each.profile) for each in members),
             records.group_epoch(group_id, target.group_epoch, target.metadata_hash),
@@ -326,17 +255,12 @@ class GroupState:
         return [
             *(
                 each
-                for member_id in self.roster.members
+                for member_id in self.members.by_id
                 for each in records.TARGETS.member_tombstones(group_id, member_id)
             ),
             *(records.pattern(group_id, pattern, None) for pattern in self._subscriptions.matches),
             *records.TARGETS.group_tombstones(group_id),
         ]
-
-
-def _name_of(member: Member) -> str:
-    profile = member.profile
-    return profile.instance_id or f"{profile.client_id} ({member.id})"
 
 
 def _subscribe_alike(one: Profile, other: Profile) -> bool:

@@ -1,4 +1,4 @@
-"""`StreamsGroup`: the `Group` of the streams protocol. Passes each event to its steps, and fences commits.
+"""`StreamsGroup`: the `Group` of the streams protocol. Passes each event to its steps.
 
          join, leave, new topics or configs        the target is computed        all members have their target
 Empty, Stable ───────────────────► Assigning ──────────────────► Reconciling ───────────────────────► Stable
@@ -11,9 +11,19 @@ from __future__ import annotations
 from typing import Any, cast
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.events import Commit, Described, Effect, Listed, Now, Recall, Reply, Tick, not_classic
+from kbroker.groups.events import (
+    Commit,
+    Described,
+    Effect,
+    Listed,
+    Now,
+    Offset,
+    Recall,
+    Reply,
+    Tick,
+    not_classic,
+)
 from kbroker.groups.kinds import STREAMS
-from kbroker.groups.limits import REASON_LENGTH_MAX
 from kbroker.groups.records import Record
 from kbroker.groups.streams import heartbeats, records
 from kbroker.groups.streams.events import (
@@ -26,8 +36,6 @@ from kbroker.groups.streams.events import (
 from kbroker.groups.streams.member import NO_TASKS, Assignment, Member
 from kbroker.groups.streams.state import GroupState
 from kbroker.groups.target import Planned
-
-_SETTLED = ("Empty", "Stable")
 
 
 class StreamsGroup:
@@ -49,8 +57,7 @@ class StreamsGroup:
     @property
     def alarm_at(self) -> float:
         """The time at which a session, a rebalance timeout or the delay of a target may be over."""
-        state = self._state
-        return min(state.sessions.alarm_at, state.rebalances.alarm_at, state.planning.alarm_at)
+        return min(self._state.members.alarm_at, self._state.planning.alarm_at)
 
     # -- events
 
@@ -78,39 +85,22 @@ class StreamsGroup:
         state, had_members = self._state, not self.is_empty
         match event:
             case Tick():
-                self._remove_late_members(now)
+                state.members.remove_late(state.remove, now)
             case Planned():
-                state.planning.take_target(cast("Planned[Assignment]", event), state.roster.members, now)
+                state.planning.take_target(cast("Planned[Assignment]", event), state.members.by_id, now)
             case Recall():
-                state.recall_tasks()
+                state.members.recall()
         if had_members:
             state.update_target(now)
 
-    def _remove_late_members(self, now: Now) -> None:
-        state = self._state
-        for deadlines, why in (
-            (state.sessions, "its session timed out"),
-            (state.rebalances, "it did not give up its tasks within its rebalance timeout"),
-        ):
-            for member_id in deadlines.take_some_due(now.monotonic):
-                member = state.roster.members[member_id]
-                state.remove(member)
-                state.changes.log(
-                    "member removed", member=member_id, client_id=member.profile.client_id, why=why
-                )
-
     def _follow_state(self) -> None:
         """Take the new state. Log when a rebalance begins, why it cannot go on, and when it has ended."""
-        state, log = self._state, self._state.changes.log
+        state = self._state
         was, self.state = self.state, state.name
-        epoch = state.planning.target.group_epoch
-        if self.state != was and self.state in _SETTLED:
-            log(f"group {self.state.lower()}", epoch=epoch, members=self.members)
-        elif self.state != was and was in _SETTLED:
-            log("group rebalances", epoch=epoch, why=state.cause[:REASON_LENGTH_MAX])
+        state.members.log_state(was, self.state)
         problem = None if self.is_empty else state.planning.layout.problem
         if problem is not None and problem != self._logged:
-            log("group not ready", epoch=epoch, why=problem.detail)
+            state.changes.log("group not ready", epoch=state.planning.target.group_epoch, why=problem.detail)
         self._logged = problem
 
     def close(self, error: ErrorCode, now: Now) -> list[Effect]:
@@ -120,40 +110,18 @@ class StreamsGroup:
     # -- offsets
 
     def check_commit(self, commit: Commit, now: Now) -> ErrorCode:
-        """Return the error for a commit. An older epoch passes for the tasks that were held since then."""
-        in_transaction = commit.permit is not None
-        if commit.generation < 0 and self.is_empty:
-            return ErrorCode.NONE  # an admin tool
-        if in_transaction and commit.generation < 0 and not commit.member_id and commit.instance_id is None:
-            return ErrorCode.NONE  # TxnOffsetCommit names no member before v3 (KIP-447)
-        member = self._state.roster.members.get(commit.member_id)
-        if member is None:
-            return ErrorCode.UNKNOWN_MEMBER_ID
-        if not (in_transaction or commit.knows_member_epochs):
-            return ErrorCode.UNSUPPORTED_VERSION
-        if commit.generation == member.current.epoch or self._held_all(member, commit):
-            return ErrorCode.NONE
-        return ErrorCode.STALE_MEMBER_EPOCH
-
-    def _held_all(self, member: Member, commit: Commit) -> bool:
-        """Tell whether the member has had a task for each partition of a commit since the commit's epoch."""
-        readers, current, epoch = self._state.planning.topology.readers, member.current, commit.generation
-        return epoch < current.epoch and all(
-            any(
-                (since := current.active_since(id, partition)) is not None and since <= epoch
-                for id in readers.get(topic, ())
-            )
-            for topic, partition, _ in commit.offsets
-        )
+        """Return the error for a commit, or NONE."""
+        return self._state.members.check_commit(commit, self._held_since)
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
-        """Return the error for an OffsetFetch. One that names a member needs its exact epoch."""
-        if not member_id and member_epoch < 0:
-            return ErrorCode.NONE
-        member = self._state.roster.members.get(member_id or "")
-        if member is None:
-            return ErrorCode.UNKNOWN_MEMBER_ID
-        return ErrorCode.NONE if member_epoch == member.current.epoch else ErrorCode.STALE_MEMBER_EPOCH
+        """Return the error for an OffsetFetch, or NONE."""
+        return self._state.members.check_fetch(member_id, member_epoch)
+
+    def _held_since(self, member: Member, topic: str, partition: int, offset: Offset) -> int | None:
+        """Return the first epoch from which the member has had a task that reads a partition."""
+        readers = self._state.planning.topology.readers.get(topic, ())
+        epochs = (member.current.active_since(id, partition) for id in readers)
+        return min((since for since in epochs if since is not None), default=None)
 
     def subscribed(self) -> frozenset[str]:
         """Return the source and repartition topics."""
@@ -164,12 +132,12 @@ class StreamsGroup:
     @property
     def members(self) -> int:
         """The number of members."""
-        return len(self._state.roster.members)
+        return len(self._state.members.by_id)
 
     @property
     def is_empty(self) -> bool:
         """Whether the group has no members."""
-        return not self._state.roster.members
+        return not self._state.members.by_id
 
     def deletion_error(self) -> ErrorCode:
         """Return NONE if the group may be deleted, else the error."""
@@ -192,7 +160,7 @@ class StreamsGroup:
         state, planning, target = self._state, self._state.planning, self._state.planning.target
         members = [
             (each, target.assignments.get(id, NO_TASKS), state.reported.get(id, Reported()))
-            for id, each in state.roster.members.items()
+            for id, each in state.members.by_id.items()
         ]
         partitions = planning.layout.partitions
         return Description(

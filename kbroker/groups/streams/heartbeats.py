@@ -9,11 +9,12 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.events import Now
 from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH
+from kbroker.groups.members import MemberState, is_fenced
 from kbroker.groups.refusals import RAISE_LIMIT
 from kbroker.groups.streams import records
 from kbroker.groups.streams.events import Status, StatusCode, StreamsHeartbeat, StreamsHeartbeatResult
 from kbroker.groups.streams.layout import Layout, layout_of
-from kbroker.groups.streams.member import Assignment, Member, MemberState, Profile, runs_just, runs_only
+from kbroker.groups.streams.member import Assignment, Member, Profile, runs_just, runs_only
 from kbroker.groups.streams.state import GroupState
 from kbroker.groups.streams.topology import Topology, invalid
 from kbroker.groups.target import TARGET_MARGIN_MS
@@ -34,8 +35,8 @@ def heartbeat(state: GroupState, request: StreamsHeartbeat, now: Now) -> Streams
     if request.offsets is not None or request.end_offsets is not None:
         state.report(member, request.offsets, request.end_offsets)
     state.update_target(now)
-    before, member = member.current, state.reconcile(member, request.owned, now)
-    state.renew_session(member, now)
+    before, member = member.current, state.members.reconcile(member, request.owned, now)
+    state.members.renew_session(member, now)
     assigned = member.current.assigned
     is_news = request.epoch == JOIN_EPOCH or (assigned is not before.assigned and assigned != before.assigned)
     # After a lost answer a member says again what it runs. That answer may have changed its tasks at the same epoch.
@@ -114,25 +115,24 @@ def check_first(group_id: str, request: StreamsHeartbeat, env: GroupEnvironment)
 def _join(state: GroupState, request: StreamsHeartbeat, now: Now) -> Member:
     """Add a member. A known one joins again after it was fenced, and runs nothing."""
     assert request.topology is not None
-    roster, member_id = state.roster, request.member_id
-    known, holder = roster.members.get(member_id), roster.holder_of(request.instance_id)
-    if holder is not None and holder is not known and (known or holder.current.epoch != STATIC_LEAVE_EPOCH):
+    members, member_id = state.members, request.member_id
+    if rival := members.rival_of(member_id, request.instance_id):
         raise KafkaError(
             ErrorCode.UNRELEASED_INSTANCE_ID,
-            f"Member {holder.id} still has instance id {request.instance_id}: stop it, or wait for its session to end.",
+            f"Member {rival.id} still has instance id {request.instance_id}: stop it, or wait for its session to end.",
         )
-    before = known or holder
+    before = members.by_id.get(member_id) or members.holder_of(request.instance_id)
     size_max = state.env.settings.group_streams_max_size
-    if before is None and len(roster.members) >= size_max:
+    if before is None and len(members.by_id) >= size_max:
         why = f"The streams group has its maximum of {size_max} members: raise group.streams.max.size."
         raise KafkaError(ErrorCode.GROUP_MAX_SIZE_REACHED, why)
     profile = _updated(Profile() if before is None else before.profile._replace(endpoint=None), request)
-    if roster.members:
+    if members.by_id:
         _check_topology(state.planning.topology, request.topology)
         _check_size(state.group_id, member_id, profile, state.env)
     else:
         state.planning.set_topology(request.topology, check_first(state.group_id, request, state.env))
-    if before is None or (before is known and before.profile.process_id == profile.process_id):
+    if before is None or (before.id == member_id and before.profile.process_id == profile.process_id):
         return state.set_profile(member_id, profile, now)
     return state.replace(before, member_id, profile, now)
 
@@ -174,15 +174,11 @@ def _updated(profile: Profile, request: StreamsHeartbeat) -> Profile:
 
 
 def _stay(state: GroupState, request: StreamsHeartbeat, now: Now) -> Member:
-    member = state.roster.find(request.member_id, request.instance_id)
+    member = state.members.find(request.member_id, request.instance_id)
     current, owned = member.current, request.owned
-    if request.epoch != current.epoch:
-        is_previous = request.epoch == current.previous_epoch < current.epoch
-        if (
-            not is_previous or owned is None or not runs_only(owned, current.assigned)
-        ):  # else an answer was lost
-            why = f"The member has epoch {current.epoch}, not {request.epoch}: it must give up its tasks and join again."
-            raise KafkaError(ErrorCode.FENCED_MEMBER_EPOCH, why)
+    if is_fenced(member, request.epoch, owned, runs_only):
+        why = f"The member has epoch {current.epoch}, not {request.epoch}: it must give up its tasks and join again."
+        raise KafkaError(ErrorCode.FENCED_MEMBER_EPOCH, why)
     if owned is not None and state.planning.layout.problem is None:
         _check_tasks(owned, member, state.planning.layout)
     profile = _updated(member.profile, request)
@@ -202,7 +198,7 @@ def _check_tasks(owned: Assignment, member: Member, layout: Layout) -> None:
 
 
 def _leave(state: GroupState, request: StreamsHeartbeat, now: Now) -> StreamsHeartbeatResult:
-    member = state.roster.find(request.member_id, request.instance_id)
+    member = state.members.find(request.member_id, request.instance_id)
     if request.shuts_down:
         state.shut_down(member)
     if request.epoch == STATIC_LEAVE_EPOCH:

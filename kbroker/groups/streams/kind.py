@@ -62,7 +62,7 @@ def restore_group(
     yield from env.topics.look_up(running.topics)
     state = GroupState(group_id, stored, running, env, now)
     for member in sorted(stored.members.values(), key=lambda each: each.current.epoch):
-        state.restore(member, now)
+        state.members.restore(member, now)
         if pace.over(
             _MEMBER_ITEMS + sum(len(some) for role in member.current.assigned for some in role.values())
         ):

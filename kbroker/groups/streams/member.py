@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from enum import IntEnum
 from typing import Any, NamedTuple
 
 from kbroker.groups.held import is_within, owns_any, split
+from kbroker.groups.members import MemberState
 
 Task = tuple[str, int]  # subtopology id, partition
 # Partitions by subtopology id. No set is empty, and none of these mappings is changed in place.
@@ -55,14 +55,6 @@ class Profile(NamedTuple):
     process_id: str = ""
     endpoint: Endpoint | None = None
     tags: tuple[tuple[str, str], ...] = ()  # sorted
-
-
-class MemberState(IntEnum):
-    """The states of a member, with Kafka's numbers."""
-
-    STABLE = 1
-    UNREVOKED = 2  # must give up tasks before it gets the next epoch
-    UNRELEASED = 3  # waits for tasks that others have
 
 
 class Current(NamedTuple):

@@ -10,6 +10,7 @@ from struct import Struct
 from typing import Any, NamedTuple
 
 from kbroker.cooperative import Work
+from kbroker.groups.members import MemberState
 from kbroker.groups.records import Record, compact_count, int32s, value_of
 from kbroker.groups.streams.member import (
     Assignment,
@@ -18,7 +19,6 @@ from kbroker.groups.streams.member import (
     Held,
     HeldTasks,
     Member,
-    MemberState,
     Profile,
     Tasks,
 )
@@ -28,7 +28,7 @@ from kbroker.groups.target_records import StoredTarget, TargetRecords, group_key
 from kbroker.protocol.messages import streams_group_records as m
 from kbroker.protocol.messages import streams_groups as wire
 
-_STATES = {state.value: state for state in MemberState}
+_STATES = {state + 1: state for state in MemberState}  # Kafka numbers them from 1 in these records
 _CURRENT_HEAD = Struct(">hiib")  # version, epoch, previous epoch, state
 _EPOCHS_TAG = b"\1\0"  # one tagged field, number 0; its size follows
 _NO_WARMUPS = compact_count(0)
@@ -91,7 +91,7 @@ def profile(group_id: str, member_id: str, of: Profile) -> Record:
 
 def current(group_id: str, member_id: str, of: Current) -> Record:
     """Return the record of a member's epoch and tasks."""
-    parts = [_CURRENT_HEAD.pack(0, of.epoch, of.previous_epoch, of.state)]
+    parts = [_CURRENT_HEAD.pack(0, of.epoch, of.previous_epoch, of.state + 1)]
     for held in (of.assigned, of.revoking):
         parts += _active_tasks(held.active), _task_ids(held.standby), _NO_WARMUPS
     return member_key(m.CURRENT, group_id, member_id), b"".join([*parts, b"\0"])
