@@ -9,6 +9,7 @@ import pytest
 from kbroker.cluster import features
 from kbroker.cluster.state import ClusterState
 from kbroker.replication.leader import session
+from kbroker.replication.leader.throttles import Throttles
 from tests.sim.cluster import SimCluster
 from tests.sim.test_replication import (
     ALL,
@@ -67,7 +68,7 @@ def begin_slow_copy(sim, monkeypatch):
     monkeypatch.setattr(session, "ANSWER_BYTES_MAX", 1)
     portions = count(1, -1)
     monkeypatch.setattr(
-        session.FollowerSession, "_portion", lambda self, *_: next(portions) if self.broker == 2 else 1
+        Throttles, "allowance", lambda _, feed: next(portions) if feed.position.broker == 2 else 1
     )
     sim.start()
     sim.run(2)

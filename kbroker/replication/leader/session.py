@@ -29,11 +29,11 @@ from kbroker.replication.frames import (
     REQUEST,
     RESTART,
     SIZE,
-    THROTTLED_RECORDS,
     VERSION,
 )
 from kbroker.replication.leader.divergence import Fetch, check_grounds, correction
 from kbroker.replication.leader.role import Feed, Leading, role_of
+from kbroker.replication.leader.throttles import Throttles
 from kbroker.replication.leader.tombstones import admit
 from kbroker.storage.checks.spot_checks import check_edges
 from kbroker.storage.segments.region import Region, base_offset_at
@@ -44,9 +44,6 @@ logger = logs.get_logger("replication")
 ANSWER_BYTES_MAX: Final = 2_000_000
 # A new high watermark waits so long for records to go with.
 WATERMARK_SECONDS: Final = 0.025
-# A move gets as many records beyond its throttle as producers add, so that it ends at any rate. It gets them in portions
-# of this size, and so is ahead of the throttle by one portion at most.
-KEEP_UP_BYTES: Final = 256 << 10
 # Fetches that begin in one turn: each reads epochs and headers. After a change of the leader thousands come at once.
 BEGINS_MAX: Final = 200
 
@@ -71,7 +68,7 @@ class FollowerSession:
         self._corrections: deque[bytes] = deque()
         self._in_flight = 0
         self._quiet_reviews = 0  # since the follower last began a fetch or reported progress
-        self._follower_portion = 0  # bytes that the follower's throttle allows in the next answer
+        self._throttles = Throttles(context)
         self._sign_of_life_due = False
         self._settle_asked = self._later_timer_set = self._held_timer_set = False
 
@@ -112,7 +109,7 @@ class FollowerSession:
         if fetches or reports:
             self._quiet_reviews = 0
         self._in_flight -= taken
-        self._follower_portion = portion
+        self._throttles.grant(portion)
         for _ in range(forgets):
             self._forget(FORGET.unpack_from(frame, at)[0])
             at += FORGET.size
@@ -290,24 +287,13 @@ class FollowerSession:
     def _add(self, feed: Feed, answer: _Answer) -> bool:
         """Add what a follower lacks of one partition. False: it does not fit, and is the first of the next answer."""
         partition = feed.leading.partition
-        log, config = partition.log, partition.config
-        by_leader = by_follower = by_repair = by_move = False
-        room = ANSWER_BYTES_MAX - answer.record_bytes
-        if not feed.is_counted:  # members are never throttled: producers wait for them
-            index = partition.tp.partition
-            by_leader = throttle.names(config.leader_replication_throttled_replicas, index, partition.leader)
-            by_follower = throttle.names(config.follower_replication_throttled_replicas, index, self.broker)
-            portion = self._portion(by_leader, by_follower)
-            by_repair = _is_repair(feed)
-            if by_repair:
-                portion = min(portion, self._context.repair_throttle.portion(self._context.clock.monotonic()))
-            if feed.is_move:
-                by_move = not feed.loses_ground
-                now = self._context.clock.monotonic()
-                portion = min(portion, self._context.move_throttle.portion(now) if by_move else KEEP_UP_BYTES)
-            if portion <= 0 and feed.next_offset < log.written:
+        log, room = partition.log, ANSWER_BYTES_MAX - answer.record_bytes
+        is_throttled = not feed.is_counted  # members never are: producers wait for them
+        if is_throttled:
+            allowed = self._throttles.allowance(feed)
+            if allowed <= 0 and feed.next_offset < log.written:
                 return self._hold(feed)
-            room = min(room, portion)
+            room = min(room, allowed)
         offset, region, epoch = feed.next_offset, None, partition.leader_epoch
         try:
             if offset < log.start and offset < log.first_batch_offset():
@@ -329,34 +315,16 @@ class FollowerSession:
         except KafkaError:  # the log has said why
             return self._hold(feed)
         del self._ready[feed]
-        size = 0
-        if region is not None:
-            size = region.size
-            if by_leader:
-                self._context.leader_throttle.take(size, self._context.clock.monotonic())
-            if by_repair:
-                self._context.repair_throttle.take(size, self._context.clock.monotonic())
-            if by_move:
-                self._context.move_throttle.take(size, self._context.clock.monotonic())
-                feed.gain_ground(offset)
-            if by_follower:
-                self._follower_portion -= size
-            if offset < log.written:
-                self._ready[feed] = None
+        if region is not None and offset < log.written:
+            self._ready[feed] = None
+        size = 0 if region is None else region.size
+        kind = self._throttles.charge(feed, size, offset) if is_throttled else RECORDS
         if feed.mark_sent(log.start, partition.high_watermark, offset):
-            kind = THROTTLED_RECORDS if by_follower else RECORDS
             start = feed.leading.in_sync.start_for(self.broker, log.start)
             answer.add(
                 PART.pack(feed.number, kind, epoch, offset, partition.high_watermark, start, size), region
             )
         return answer.record_bytes < ANSWER_BYTES_MAX
-
-    def _portion(self, by_leader: bool, by_follower: bool) -> int:
-        context = self._context
-        portion = (
-            context.leader_throttle.portion(context.clock.monotonic()) if by_leader else ANSWER_BYTES_MAX
-        )
-        return min(portion, self._follower_portion) if by_follower else portion
 
     def _hold(self, feed: Feed) -> bool:
         del self._ready[feed]
@@ -385,13 +353,6 @@ def _within_one_epoch(leading: Leading, region: Region, offset: int) -> tuple[Re
     if end < log.end_of(region, offset):
         region = log.read(offset, up_to=end, max_bytes=region.size) or region
     return region, epoch
-
-
-def _is_repair(feed: Feed) -> bool:
-    """Tell whether a feed copies old records for a repair that no producer waits for. New records are not throttled."""
-    leading = feed.leading
-    repaired = feed.position.broker in leading.in_sync.view.condition.repairs
-    return repaired and feed.next_offset < leading.epoch_start and leading.shortage is None
 
 
 def _first_of(entries: deque[bytes]) -> list[bytes]:
