@@ -145,6 +145,21 @@ def unclear_docstrings() -> list[str]:
     return found
 
 
+def effects_in_slice_bounds(tree: ast.AST) -> list[str]:
+    """Return the slices with a bound that must not be evaluated twice: it waits, assigns, or calls more than a built-in."""
+
+    def has_effect(node: ast.AST) -> bool:
+        if isinstance(node, ast.Call):
+            return ast.unparse(node.func) not in ("len", "min", "max", "str")
+        return isinstance(node, ast.Yield | ast.YieldFrom | ast.Await | ast.NamedExpr)
+
+    return [
+        f"{node.lineno} {ast.unparse(node)}"
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Slice) and any(map(has_effect, ast.walk(node)))
+    ]
+
+
 def main() -> None:
     for circle in circles():
         print(f"circle: {', '.join(sorted(circle))}")

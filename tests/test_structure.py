@@ -60,12 +60,27 @@ def test_every_module_says_what_it_is():
     assert [] == silent
 
 
-def test_all_that_pyproject_names_is_compiled_or_none_of_it():
+def compiled_modules():
     with (ROOT / "pyproject.toml").open("rb") as file:
-        hooks = tomllib.load(file)["tool"]["hatch"]["build"]["targets"]["wheel"]["hooks"]
-    origins = [Path(find_spec(name).origin) for name in hooks["custom"]["modules"]]
+        return tomllib.load(file)["tool"]["hatch"]["build"]["targets"]["wheel"]["hooks"]["custom"]["modules"]
+
+
+def test_all_that_pyproject_names_is_compiled_or_none_of_it():
+    origins = [Path(find_spec(name).origin) for name in compiled_modules()]
 
     assert {is_compiled()} == {path.suffix == ".so" for path in origins}
+
+
+def test_no_bound_of_a_slice_in_a_compiled_module_has_an_effect():
+    """mypyc evaluates the bounds twice unless it slices a list, a tuple, str or bytes. Give such a bound a variable."""
+    trees = {name: parsed(ROOT / f"{name.replace('.', '/')}.py") for name in compiled_modules()}
+
+    assert [] == [
+        (name, at) for name, tree in trees.items() for at in structure.effects_in_slice_bounds(tree)
+    ]
+    assert ["1 :1 + file.read(view)"] == structure.effects_in_slice_bounds(
+        ast.parse("view[: 1 + file.read(view)]")
+    )
 
 
 @pytest.mark.slow

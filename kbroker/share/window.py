@@ -398,7 +398,8 @@ class Window:
     def _cut(self, first: int, last: int) -> list[_Run]:
         """Return the runs from `first` to `last`, after splitting those that reach beyond."""
         begin = self._split(first)
-        return self._runs[begin : self._split(last + 1)] if first <= last else []
+        end = self._split(last + 1) if first <= last else begin
+        return self._runs[begin:end]
 
     def _split(self, offset: int) -> int:
         """Let a run begin at `offset`, and return its place."""

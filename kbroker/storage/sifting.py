@@ -122,7 +122,8 @@ def _size_at(data: bytes, at: int) -> int:
 def _read(region: Region, at: int, size: int, wait: bool) -> bytes:
     view = memoryview(bytearray(min(size, region.size - at)))
     try:
-        return bytes(view[: region.file.read_into(view, region.at + at, wait=wait)])
+        filled = region.file.read_into(view, region.at + at, wait=wait)
+        return bytes(view[:filled])
     except BlockingIOError:
         if wait:
             raise
