@@ -24,6 +24,7 @@ def descriptions(stage: Stage) -> None:
     stage.measure("", cluster.DescribeClusterRequest())
     stage.measure("", own.DescribeRefusalsRequest())
     stage.measure("", own.DescribeBackupRequest())
+    stage.measure("no bucket", own.CreateRestorePointRequest(timeout_ms=1000))
     stage.measure("", own.DescribeHistoryRequest())
     stage.measure("", own.DescribeDeadLettersRequest(group_id="nobody"))
     stage.measure("", own.DescribeRetriesRequest(group_id="nobody"))

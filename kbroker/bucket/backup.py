@@ -5,12 +5,16 @@ No other part waits for it, and only its own threads call the bucket.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from kbroker.bucket.asked import AskedPoint
 from kbroker.bucket.leader import Leader
 from kbroker.bucket.store import Bucket
 from kbroker.bucket.term import BackupStatus, Term, newest_whole
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.coordination.calls import Calls
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random, Threads
@@ -82,6 +86,14 @@ class Backup:
             )
         self._end_term()
         self.leader.stop()
+
+    def create_point(self, seconds: float, done: Callable[[KafkaError | None], None]) -> AskedPoint:
+        """Return the work for a new whole point, not started. Raise NOT_CONTROLLER on any other broker."""
+        if self._term is None:
+            raise KafkaError(ErrorCode.NOT_CONTROLLER)
+        return AskedPoint(
+            self._term, seconds, done, state=self._cluster.state, calls=self._calls, clock=self._clock
+        )
 
     def _begin_term(self) -> None:
         if not self._is_stopped:

@@ -11,9 +11,12 @@ from functools import partial
 from kbroker.bucket.layout import Row
 from kbroker.bucket.marked import MarkedLogs
 from kbroker.bucket.methods import (
+    AWAIT_COMMITS,
     RELEASE,
     TAKE_MARKS,
     UPLOAD,
+    AwaitCommits,
+    Committed,
     Mark,
     Marks,
     Release,
@@ -39,8 +42,10 @@ from kbroker.seams import Clock, Random, Threads, Timer
 
 # Transactions wait at most so long for a cut. It usually takes five round trips.
 HOLD_SECONDS = 1.0
-# An upload that takes longer is answered "not done yet", and the controller asks again.
+# An upload or a commit that takes longer is answered "not done yet", and the controller asks again.
 ANSWER_SECONDS = 3.0
+# The time between two looks at records that are not committed yet.
+COMMIT_POLL_SECONDS = 0.02
 # A cut is given up when its controller has not called for so long.
 FORSAKEN_SECONDS = 30.0
 
@@ -127,6 +132,7 @@ class Leader:
         calls.serve(TAKE_MARKS, self._take_marks)
         calls.serve(RELEASE, self._release)
         calls.serve(UPLOAD, self._upload)
+        calls.serve(AWAIT_COMMITS, self._await_commits)
 
     def start(self) -> None:
         """Take part in rounds. The logs are recovered."""
@@ -162,6 +168,34 @@ class Leader:
             cut.forsaken.cancel()
         cut.forsaken = self._clock.call_at(self._clock.monotonic() + FORSAKEN_SECONDS, self._end_cut)
         return cut
+
+    # -- commits
+
+    def _await_commits(self, request: AwaitCommits, answer: Callable[[Committed], None]) -> None:
+        ends = {each: each.log.end for each in self._partitions if each.is_leader}
+        self._check_commits(ends, self._clock.monotonic() + ANSWER_SECONDS, answer)
+
+    def _check_commits(
+        self, ends: dict[Partition, int], until: float, answer: Callable[[Committed], None]
+    ) -> None:
+        # A failed write takes records out of a log again.
+        left = {
+            each: end
+            for each, end in ends.items()
+            if each.is_leader and each.high_watermark < min(end, each.log.end)
+        }
+        now = self._clock.monotonic()
+        if not left:
+            answer(Committed(""))
+        elif now >= until:
+            tp = next(iter(left)).tp
+            answer(
+                Committed(
+                    f"cannot commit the last records of {tp}: `kbroker cluster status` shows its replicas"
+                )
+            )
+        else:
+            self._clock.call_at(now + COMMIT_POLL_SECONDS, partial(self._check_commits, left, until, answer))
 
     # -- marks
 

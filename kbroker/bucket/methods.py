@@ -86,6 +86,17 @@ class Uploaded(Struct, array_like=True):
     stored_bytes: int = 0  # so far
 
 
+class AwaitCommits(Struct, array_like=True):
+    """Answer once all that is in the logs of the broker's leaderships now is committed. Refused after some seconds."""
+
+
+class Committed(Struct, array_like=True):
+    """The answer to `AwaitCommits`."""
+
+    refusal: str
+
+
 TAKE_MARKS = Method(BACKUP_METHODS[0], TakeMarks, Marks)
 RELEASE = Method(BACKUP_METHODS[1], Release, Released)
 UPLOAD = Method(BACKUP_METHODS[2], Upload, Uploaded)
+AWAIT_COMMITS = Method(BACKUP_METHODS[3], AwaitCommits, Committed)

@@ -77,8 +77,8 @@ class Rounds:
             rows.is_current(before.get(key) or Row(*key), mark) for key, (_, mark) in look.marks.items()
         )
 
-    def run(self, look: Cut, *, tidies: bool) -> Steps[Cut]:
-        """Make a point, unless it would equal the newest one. Return its cut."""
+    def run(self, look: Cut, *, tidies: bool, is_forced: bool) -> Steps[Cut]:
+        """Make a point, and return its cut. One that equals the newest is stored only if it is whole and `is_forced`."""
         yield from self._points.catch_up()
         begun = yield from self._points.begin()
         cut = yield from self._cutter.cut(look)
@@ -98,7 +98,7 @@ class Rounds:
             begun, cut, [row for key in cut.names if (row := after.get(key, Row(*key))) != Row(*key)]
         )
         self._unfinished, self._broken = (begun, point.rows), self._broken - broken
-        if newest is None or _content(newest) != _content(point):
+        if newest is None or _content(newest) != _content(point) or (is_forced and point.summary.is_whole):
             yield from self._points.create(point)
         self._unfinished = None, []
         return cut

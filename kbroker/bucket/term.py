@@ -12,9 +12,9 @@ from kbroker.bucket.sweep import Sweep
 from kbroker.cluster import features
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
-from kbroker.cooperative import Job, Steps
+from kbroker.cooperative import Job, Resume, Steps
 from kbroker.coordination.calls import Calls
-from kbroker.errors import KafkaError
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.seams import Clock, Random, Threads, Timer
 
@@ -43,6 +43,13 @@ class BackupStatus(NamedTuple):
     is_controller: bool = False
     problem: str = ""  # why the last round made no whole point
     sweep_problem: str = ""
+
+
+class _Wish(NamedTuple):
+    """A caller of `Term.next_round`."""
+
+    resume: Resume
+    is_forced: bool
 
 
 class Term:
@@ -81,6 +88,9 @@ class Term:
         )
         self._work: Job | None = None  # a look, and perhaps a round
         self._sweep: Job | None = None
+        self._wishes: list[_Wish] = []  # for the next work
+        self._served: list[_Wish] = []  # by the present work
+        self.is_over = False
         self._looked_at = self._round_at = self._sweep_tried_at = float("-inf")  # when the last one began
         self._retry_seconds: float | None = None  # set while the last round has made no whole point
         self._has_changes = True  # that no whole point holds, as far as the last look has shown
@@ -109,16 +119,39 @@ class Term:
             or self._clock.monotonic() < self._looked_at + LONG_ROUND_SECONDS
         ):
             return ""
+        return self.progress
+
+    @property
+    def progress(self) -> str:
+        """The uploads of the round under way, in words."""
         uploads = [
             f"broker {id} has uploaded {size >> 20:,} MiB" for id, size in self._rounds.stored_bytes.items()
         ]
         return f"a round is under way: {', '.join(uploads) or 'the controller waits for the bucket or for a broker'}"
 
+    def next_round(self, resume: Resume, *, is_forced: bool = False) -> None:
+        """A `Wait` for a point with all that is committed now. Its result is why that is not whole, or "".
+
+        The newest point counts if nothing has changed, unless the round `is_forced`.
+        """
+        if self.is_over:
+            return resume(None, _ended())
+        self._wishes.append(_Wish(resume, is_forced))
+        self._tick_now()
+
     def end(self) -> None:
+        """Give up the round and the sweep, and tell those that wait."""
+        self.is_over = True
         self._timer.cancel()
         for job in (self._work, self._sweep):
             if job is not None:
                 job.cancel()
+        for wish in (*self._served, *self._wishes):
+            wish.resume(None, _ended())
+
+    def _tick_now(self) -> None:
+        self._timer.cancel()
+        self._timer = self._clock.call_at(self._clock.monotonic(), self._tick)
 
     def _next_tick(self) -> Timer:
         seconds = min(TICK_SECONDS, self._settings.kbroker_bucket_interval_ms * 0.001 / LOOKS_PER_INTERVAL)
@@ -134,10 +167,15 @@ class Term:
         now, interval = self._clock.monotonic(), self._settings.kbroker_bucket_interval_ms * 0.001
         is_round_due = now >= self._round_at + min(interval, self._retry_seconds or interval)
         is_look_due = now >= self._looked_at + interval / LOOKS_PER_INTERVAL
-        if is_look_due and (is_round_due or not self._has_changes):
-            self._looked_at = now
-            self._work = Job(self._look(may_write=is_round_due), self._work_ended, expected=EXPECTED)
+        if self._wishes or (is_look_due and (is_round_due or not self._has_changes)):
+            self._looked_at, self._served, self._wishes = now, self._wishes, []
+            steps = self._look(may_write=is_round_due or bool(self._served))
+            self._work = Job(steps, self._work_ended, expected=EXPECTED)
             self._work.start()
+
+    @property
+    def _is_forced(self) -> bool:
+        return any(wish.is_forced for wish in self._served)
 
     def _look(self, *, may_write: bool) -> Steps[None]:
         features.check_level(features.BACKUP, self._cluster.state.brokers.values())
@@ -150,12 +188,12 @@ class Term:
             self._note_lacks(look)
         if may_write and self._is_sweep_due():
             yield from self._round_and_sweep(look)
-        elif may_write and has_changed:
+        elif self._is_forced or (may_write and has_changed):
             yield from self._round(look, tidies=False)
 
     def _round(self, look: Cut, *, tidies: bool) -> Steps[None]:
         self._round_at = self._looked_at
-        cut = yield from self._rounds.run(look, tidies=tidies)
+        cut = yield from self._rounds.run(look, tidies=tidies, is_forced=self._is_forced)
         point = self._points.newest
         assert point is not None
         if point.summary.is_whole:
@@ -174,6 +212,11 @@ class Term:
             self._round_at = self._looked_at
             self._back_off()
             self._note(str(error) if isinstance(error, EXPECTED) else repr(error))
+        served, self._served = self._served, []
+        for wish in served:
+            wish.resume(self._problem, error)
+        if self._wishes and not self.is_over:
+            self._tick_now()
 
     def _back_off(self) -> None:
         self._has_changes = True
@@ -207,7 +250,7 @@ class Term:
             yield from self._begin_sweep()
         except EXPECTED as error:
             self._sweep_ended(error)
-            if self._has_changes:
+            if self._has_changes or self._served:
                 raise
 
     def _begin_sweep(self) -> Steps[None]:
@@ -237,3 +280,7 @@ def newest_whole(cluster: ReplicatedLog, url: str) -> tuple[int, int]:
     """Return the number and the time of the newest whole point at a URL."""
     progress = cluster.state.backup
     return (progress.whole, progress.whole_ms) if progress.url == url else (0, -1)
+
+
+def _ended() -> KafkaError:
+    return KafkaError(ErrorCode.NOT_CONTROLLER, "this broker is no longer the controller")

@@ -76,7 +76,7 @@ VERBS = {
         "completion",
         "Print what makes a shell complete verbs, options and topics.",
     ),
-    "backup": Verb("kbroker.cli.backup", "backup", "List and verify the restore points in a bucket."),
+    "backup": Verb("kbroker.cli.backup", "backup", "Make, list and verify the restore points in a bucket."),
     "recover": Verb(
         "kbroker.cli.recover",
         "recover",

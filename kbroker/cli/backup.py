@@ -20,6 +20,7 @@ from kbroker.bucket.points import read_point
 from kbroker.bucket.restore import points, reads
 from kbroker.bucket.restore.reads import Read
 from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
+from kbroker.cli.backup_now import now
 from kbroker.cli.common import Failure, stdout_written
 from kbroker.cli.output import json_text, printable, size_cell, table
 from kbroker.cli.progress import Progress
@@ -64,7 +65,10 @@ _output_option = click.option(
 
 @click.group()
 def backup() -> None:
-    """List and verify the restore points in a bucket."""
+    """Make, list and verify the restore points in a bucket."""
+
+
+backup.add_command(now)
 
 
 @backup.command("list")

@@ -33,6 +33,7 @@ DEAD_LETTERS = KAFKA_4_4  # dead-letter topics (KIP-1191), and their calls betwe
 STREAMS_GROUPS = KAFKA_4_4  # streams groups (KIP-1071) and their records
 RETRY_PAUSES = 14  # pauses before the retries of share groups, and their call between brokers
 TOPIC_RESTORE = 15  # topics that are restored in a running cluster, and restores from damaged backups
+POINTS_ON_DEMAND = TOPIC_RESTORE  # restore points on request and at a stop, and their calls between brokers
 
 LEVEL = TOPIC_RESTORE  # the highest that this version knows
 

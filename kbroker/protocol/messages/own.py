@@ -142,6 +142,23 @@ class DescribeHistoryResponse(Message, key=27504, valid="0", flexible=0):
     other_histories: list[OtherHistory] = array(OtherHistory)
 
 
+class CreateRestorePointRequest(Message, key=27505, valid="0", flexible=0):
+    """A new whole restore point, with all that was acknowledged before this request."""
+
+    timeout_ms: int = int32()
+
+
+class CreateRestorePointResponse(Message, key=27505, valid="0", flexible=0):
+    """The point, or why there is none."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)
+    url: str = string()
+    point: int = int64()
+    point_time_ms: int = int64()
+
+
 class DescribeDeadLettersRequest(Message, key=27510, valid="0", flexible=0):
     """A share group whose dead letters are asked for."""
 

@@ -218,6 +218,12 @@ def _alter_moves(request: own.AlterMovesRequest, response: own.AlterMovesRespons
         yield "BROKER", str(broker), response.error_code, {"removal": action}
 
 
+def _create_restore_point(
+    request: own.CreateRestorePointRequest, response: own.CreateRestorePointResponse
+) -> Changes:
+    yield "CLUSTER", None, response.error_code, {"point": response.point} if response.point else None
+
+
 # By api key, for each API that is declared as `audited`.
 CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     19: _create_topics,
@@ -242,4 +248,5 @@ CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     91: _alter_share_offsets,
     92: _delete_share_offsets,
     27502: _alter_moves,
+    27505: _create_restore_point,
 }

@@ -1,9 +1,17 @@
-"""DescribeBackup: the newest whole restore point, and what keeps a newer one from being made."""
+"""DescribeBackup, CreateRestorePoint: the newest whole restore point, and a new one on request."""
 
 from __future__ import annotations
 
-from kbroker.protocol.messages.own import DescribeBackupRequest, DescribeBackupResponse
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.net.responses import Slot
+from kbroker.protocol.messages.own import (
+    CreateRestorePointRequest,
+    CreateRestorePointResponse,
+    DescribeBackupRequest,
+    DescribeBackupResponse,
+)
 from kbroker.server.call import Call
+from kbroker.server.handlers.shared import reason
 from kbroker.server.services import Services
 
 
@@ -26,3 +34,38 @@ def handle_describe_backup(
         problem=status.problem,
         sweep_problem=status.sweep_problem,
     )
+
+
+def handle_create_restore_point(
+    services: Services, call: Call, request: CreateRestorePointRequest
+) -> CreateRestorePointResponse | Slot:
+    """CreateRestorePoint: v0.
+
+    Only the controller answers. Writes a point even if nothing has changed, so a response proves that the bucket takes
+    one. KAFKA_STORAGE_ERROR if the bucket refuses, REQUEST_TIMED_OUT with the last obstacle after `timeout_ms`.
+    """
+    backup = services.backup
+    if services.cluster.leader != services.node_id:
+        return _refusal(KafkaError(ErrorCode.NOT_CONTROLLER))
+    if backup is None:
+        why = f"Broker {services.node_id} has no backup: set kbroker.bucket.url on every broker."
+        return _refusal(KafkaError(ErrorCode.INVALID_CONFIG, why))
+
+    def done(error: KafkaError | None) -> None:
+        status = backup.status
+        made = CreateRestorePointResponse(
+            url=backup.url, point=status.whole_point, point_time_ms=status.whole_point_ms
+        )
+        slot.fill(made if error is None else _refusal(error))
+
+    try:
+        asked = backup.create_point(request.timeout_ms * 0.001, done)
+    except KafkaError as error:
+        return _refusal(error)
+    slot = Slot(asked.cancel)
+    asked.start()
+    return slot
+
+
+def _refusal(error: KafkaError) -> CreateRestorePointResponse:
+    return CreateRestorePointResponse(error_code=error.code, error_message=reason(error))

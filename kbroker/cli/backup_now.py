@@ -1,0 +1,33 @@
+"""`kbroker backup now`: have the running cluster write a restore point."""
+
+from __future__ import annotations
+
+import click
+
+from kbroker.bucket.restore.points import time_text
+from kbroker.cli.common import Session, remote
+from kbroker.client.backups import TIMEOUT_SECONDS, create_point
+
+
+@click.command()
+@click.option(
+    "--timeout",
+    type=click.IntRange(1, 10**6),
+    default=TIMEOUT_SECONDS,
+    show_default=True,
+    metavar="SECONDS",
+    help="End with 1 if it takes longer. The upload goes on.",
+)
+@remote
+async def now(session: Session, timeout: int) -> None:
+    """Write a whole restore point with all that was acknowledged so far, and wait for it.
+
+    The point is written even if nothing has changed, so exit code 0 proves that the bucket takes one.
+    """
+    async with session.cluster() as cluster:
+        point = await create_point(cluster, timeout)
+    time = time_text(point.time_ms)
+    session.done(
+        f"point {point.number} of {time} is whole, at {point.url}",
+        {"url": point.url, "point": point.number, "time": time, "time_ms": point.time_ms},
+    )

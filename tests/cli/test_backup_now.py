@@ -1,0 +1,31 @@
+"""`kbroker backup now`, with a broker whose bucket is a folder."""
+
+from kbroker.testing import Broker
+
+
+def test_now_prints_a_new_point_that_verify_finds_with_the_last_record(cli, tmp_path):
+    url = f"file://{tmp_path}/backup"
+    with Broker(kbroker_bucket_url=url) as broker:
+        at = ("-b", broker.bootstrap_servers)
+        broker.produce("orders", b"one")
+
+        made = cli("backup", "now", *at, "-o", "json").json
+        again = cli("backup", "now", *at).out
+
+    found = cli("backup", "verify", url, "--at", made["time"], "-o", "json").json
+    assert {"url": url} | {name: found[name] for name in ("point", "time", "time_ms")} == made
+    assert 1 == found["records"]
+    assert again.startswith(f"point {made['point'] + 1} of ")
+
+
+def test_now_names_the_option_that_a_broker_without_a_bucket_lacks(cli):
+    assert "set kbroker.bucket.url on every broker" in cli("backup", "now", code=1).err
+
+
+def test_now_names_the_refusal_of_the_bucket_although_nothing_has_changed(cli, tmp_path):
+    (tmp_path / "mount").mkdir()
+    with Broker(kbroker_bucket_url=f"file://{tmp_path}/mount/backup") as broker:
+        cli("backup", "now", "-b", broker.bootstrap_servers)
+        (tmp_path / "mount").rename(tmp_path / "unmounted")
+
+        assert "mount or create it" in cli("backup", "now", "-b", broker.bootstrap_servers, code=1).err

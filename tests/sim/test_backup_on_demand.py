@@ -1,0 +1,129 @@
+"""Restore points that a client asks for."""
+
+from unittest.mock import patch
+
+import pytest
+
+from kbroker.cluster import features
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.own import CreateRestorePointRequest
+from tests.sim.checks.points import Saved, point_numbers
+from tests.sim.cluster import SimCluster
+from tests.sim.test_backup import OPTIONS, backed_up, saved, write
+
+# No point is made but the first, and those that are asked for.
+RARELY = {"kbroker.bucket.interval.ms": "3600000"}
+
+
+def ask(sim, broker=None, seconds=8):
+    request = CreateRestorePointRequest(timeout_ms=seconds * 1000)
+    return sim.wait(sim.client.ask(broker or sim.controller(), request))
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_each_request_gets_a_new_whole_point_also_if_nothing_has_changed(size):
+    with backed_up(size, RARELY) as sim:
+        write(sim, b"one")
+
+        first, second = ask(sim), ask(sim)
+
+        assert [first.point, second.point] == point_numbers(sim.store.objects)[-2:]
+        for answer in (first, second):
+            point = Saved(sim.store.objects, answer.point)
+            summary = point.point.summary
+            assert (True, answer.point_time_ms, [b"one"]) == (
+                summary.is_whole,
+                summary.time_ms,
+                point.values("t"),
+            )
+
+
+def test_a_request_during_a_round_waits_for_the_next_one():
+    with backed_up() as sim:
+        saved(sim)
+        gate = sim[0].threads.pools["bucket-send"].work
+        gate.hold()
+        write(sim, b"in the round")
+        sim.until(lambda: gate.waiting)
+        write(sim, b"after its cut")
+        sim.scheduler.after(1, gate.release)
+
+        assert [b"in the round", b"after its cut"] == Saved(sim.store.objects, ask(sim).point).values("t")
+
+
+def test_a_point_on_request_has_records_that_were_acknowledged_before_their_commit():
+    with backed_up(3, RARELY, replicas=[[0]]) as sim:
+        write(sim, b"committed")
+        gate = sim[0].threads.pools["sync"].work
+        gate.hold()
+        sim.wait(sim.client.produce("t", 0, b"only written", acks=1))
+
+        assert "broker 0 cannot commit the last records of t-0" in ask(sim, seconds=4).error_message
+        sim.scheduler.after(1, gate.release)
+        assert [b"committed", b"only written"] == Saved(sim.store.objects, ask(sim).point).values("t")
+
+
+def test_an_idle_cluster_names_a_bucket_that_is_down_and_gets_its_point_when_that_is_back():
+    with backed_up() as sim:
+        before = saved(sim).point.summary.number
+        sim.store.faults["down"] = 1
+
+        answer = ask(sim, seconds=2)
+        sim.scheduler.after(2, sim.store.faults.clear)
+
+        assert (ErrorCode.REQUEST_TIMED_OUT, True) == (answer.error_code, "is down" in answer.error_message)
+        assert before + 1 == ask(sim).point
+
+
+def test_a_request_ends_in_time_while_the_bucket_hangs():
+    with backed_up() as sim:
+        saved(sim)
+        sim.store.request_seconds = 1e6
+
+        assert "a round is under way: the controller waits for the bucket" in ask(sim).error_message
+
+
+def test_an_offline_partition_is_named_and_makes_one_partial_point():
+    with backed_up(3, RARELY, replicas=[[2]]) as sim:
+        write(sim, b"one")
+        before = ask(sim).point
+        sim[2].kill()
+        sim.until(lambda: sim.leader_of("t") is None)
+
+        assert "t-0 lacks records: it has no leader" == ask(sim).error_message
+        assert before + 1 == point_numbers(sim.store.objects)[-1]
+
+
+def test_the_prefix_of_another_cluster_is_refused():
+    with SimCluster(2, voters=0, options=OPTIONS) as sim:
+        sim.start(sim[0])
+        saved(sim)
+        sim.start(sim[1])
+
+        answer = ask(sim, sim[1])
+
+        assert ErrorCode.KAFKA_STORAGE_ERROR == answer.error_code
+        assert "set kbroker.bucket.url to an empty prefix" in answer.error_message
+
+
+def test_a_controller_that_is_replaced_sends_its_client_to_the_next():
+    with backed_up(3, RARELY) as sim:
+        former, sim.store.request_seconds = sim.controller(), 4
+        assert ErrorCode.NOT_CONTROLLER == ask(sim, sim.others(former)[0]).error_code
+        sim.scheduler.after(
+            0.1, lambda: former.process.inside(lambda: former.node.cluster.hand_over(lambda: None))
+        )
+
+        assert ErrorCode.NOT_CONTROLLER == ask(sim, former).error_code
+        sim.store.request_seconds = 0.1
+        assert ask(sim).point
+
+
+def test_a_broker_of_an_earlier_version_is_named_and_not_called():
+    with SimCluster(4, voters=3, options=OPTIONS) as sim:
+        sim.start(*sim.others(sim[3]))
+        with patch.object(features, "LEVEL", features.POINTS_ON_DEMAND - 1):
+            sim.start(sim[3])
+
+        with pytest.raises(KafkaError, match="upgrade or unregister broker 3"):
+            sim.wait(sim.client.ask_controller(CreateRestorePointRequest(timeout_ms=5000)))
