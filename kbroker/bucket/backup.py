@@ -1,6 +1,6 @@
 """`Backup`: the continuous backup of one broker. Every broker uploads; the controller also says when, and sweeps.
 
-No other part waits for it, and only its own threads call the bucket.
+Only a stop waits for it, and only its own threads call the bucket.
 """
 
 from __future__ import annotations
@@ -8,18 +8,19 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.bucket.asked import AskedPoint
+from kbroker.bucket.departure import Departure
 from kbroker.bucket.leader import Leader
+from kbroker.bucket.methods import REPORT, Advice, Report, Step
+from kbroker.bucket.stops import Stops
 from kbroker.bucket.store import Bucket
 from kbroker.bucket.term import BackupStatus, Term, newest_whole
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.coordination.calls import Calls
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.observe import logs
+from kbroker.observe.health import Health
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random, Threads
-
-logger = logs.get_logger("backup")
 
 
 class Backup:
@@ -33,6 +34,7 @@ class Backup:
         cluster: ReplicatedLog,
         partitions: Replicas,
         calls: Calls,
+        health: Health,
         clock: Clock,
         threads: Threads,
         random: Random,
@@ -48,6 +50,9 @@ class Backup:
             threads=threads,
             random=random,
         )
+        self.departure = Departure(
+            settings=settings, cluster=cluster, calls=calls, health=health, clock=clock
+        )
         self._bucket = bucket
         self._settings = settings
         self._cluster = cluster
@@ -58,6 +63,8 @@ class Backup:
         self._started_at = 0.0
         self._is_stopped = False
         self._term: Term | None = None
+        self._stops: Stops | None = None  # with the term
+        calls.serve(REPORT, self._advise)
 
     @property
     def status(self) -> BackupStatus:
@@ -73,17 +80,12 @@ class Backup:
         self.leader.start()
         self._started_at = self._clock.monotonic()
         self._cluster.on_term(self._begin_term, self._end_term)
+        self.departure.start()
 
     def stop(self) -> None:
         """Give up what is under way. Requests that were sent may still take effect."""
         self._is_stopped = True
-        if self._term is not None:
-            status = self._term.status
-            logger.info(
-                "backup stopped without a last point",
-                point=status.whole_point,
-                unsaved_seconds=round(status.unsaved_seconds, 1),
-            )
+        self.departure.stop()
         self._end_term()
         self.leader.stop()
 
@@ -94,6 +96,10 @@ class Backup:
         return AskedPoint(
             self._term, seconds, done, state=self._cluster.state, calls=self._calls, clock=self._clock
         )
+
+    def _advise(self, report: Report, answer: Callable[[Advice], None]) -> None:
+        stops = self._stops
+        answer(Advice("no controller answers", Step.WAIT) if stops is None else stops.advise(report))
 
     def _begin_term(self) -> None:
         if not self._is_stopped:
@@ -107,8 +113,11 @@ class Backup:
                 threads=self._threads,
                 random=self._random,
             )
+            self._stops = Stops(self._term, settings=self._settings, cluster=self._cluster, clock=self._clock)
 
     def _end_term(self) -> None:
-        term, self._term = self._term, None
-        if term is not None:
-            term.end()
+        parts = self._stops, self._term
+        self._stops = self._term = None
+        for each in parts:
+            if each is not None:
+                each.end()

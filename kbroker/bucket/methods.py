@@ -1,4 +1,4 @@
-"""The controller's calls to the leaders of partitions, as MessagePack arrays. A new field goes to the end with a default.
+"""The backup's calls from and to the controller, as MessagePack arrays. A new field goes to the end with a default.
 
 Each answer begins with the reason of a refusal, and needs no other field: `node/backups.py` answers for a broker
 without a bucket.
@@ -96,7 +96,41 @@ class Committed(Struct, array_like=True):
     refusal: str
 
 
+class Phase(IntEnum):
+    """A broker's way to its stop."""
+
+    SERVING = 0
+    DRAINING = 1  # its stop is announced
+    STOPPING = 2  # it was told to stop, and may still serve clients
+    QUIET = 3  # it acknowledges nothing more
+
+
+class Report(Struct, array_like=True):
+    """A broker's phase, which it tells the controller again and again."""
+
+    broker: int
+    epoch: int  # of its registration
+    phase: Phase
+
+
+class Step(IntEnum):
+    """The next step of a stopping broker."""
+
+    WAIT = 0
+    DROP_CLIENTS = 1
+    LEAVE = 2
+
+
+class Advice(Struct, array_like=True):
+    """The answer to `Report`."""
+
+    problem: str  # why there is no whole last point, so far
+    step: Step = Step.LEAVE
+    point: int = 0  # the last one; 0 without a problem: the backup goes on without this broker
+
+
 TAKE_MARKS = Method(BACKUP_METHODS[0], TakeMarks, Marks)
 RELEASE = Method(BACKUP_METHODS[1], Release, Released)
 UPLOAD = Method(BACKUP_METHODS[2], Upload, Uploaded)
 AWAIT_COMMITS = Method(BACKUP_METHODS[3], AwaitCommits, Committed)
+REPORT = Method(BACKUP_METHODS[4], Report, Advice)

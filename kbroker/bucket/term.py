@@ -186,7 +186,8 @@ class Term:
             self._saved_until = look.began
         if not has_changed:
             self._note_lacks(look)
-        if may_write and self._is_sweep_due():
+        is_urgent = not all(wish.is_forced for wish in self._served)  # a stop has no time for tidying
+        if may_write and not is_urgent and self._is_sweep_due():
             yield from self._round_and_sweep(look)
         elif self._is_forced or (may_write and has_changed):
             yield from self._round(look, tidies=False)

@@ -1010,6 +1010,10 @@ class BrokerOptions:
         "kbroker.bucket.keep.ms", LONG, 24 * HOUR_MS, at_least=0, dynamic=CLUSTER_WIDE,
         doc="How far a restore can go back at least. Older points are deleted, but never the newest whole one.",
     )  # fmt: skip
+    kbroker_bucket_stop_timeout_ms: int = option(
+        "kbroker.bucket.stop.timeout.ms", LONG, 20_000, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Longest wait of a stopping broker for a last restore point. 0: a stop makes none.",
+    )  # fmt: skip
     kbroker_bucket_sweep_interval_ms: int = option(
         "kbroker.bucket.sweep.interval.ms", LONG, 6 * HOUR_MS, at_least=1000, dynamic=CLUSTER_WIDE,
         doc="Time between two sweeps, which delete old points and the objects that no point needs.",

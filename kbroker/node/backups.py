@@ -9,6 +9,7 @@ from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.coordination.calls import BACKUP_METHODS, Calls, Method
 from kbroker.errors import StartError
+from kbroker.observe.health import Health
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random, Threads
 
@@ -41,6 +42,7 @@ def new_backup(
     cluster: ReplicatedLog,
     partitions: Replicas,
     calls: Calls,
+    health: Health,
     clock: Clock,
     threads: Threads,
     random: Random,
@@ -60,6 +62,7 @@ def new_backup(
         cluster=cluster,
         partitions=partitions,
         calls=calls,
+        health=health,
         clock=clock,
         threads=threads,
         random=random,

@@ -35,7 +35,6 @@ from kbroker.observe import logs
 from kbroker.observe.health import Health
 from kbroker.peers.calls import PeerCalls
 from kbroker.peers.links import Links
-from kbroker.replication.replicas import Replicas
 from kbroker.replication.replicator import Replicator
 from kbroker.seams import Clock, Disk, Net, Random, Threads
 from kbroker.server.listeners import Listeners
@@ -382,7 +381,7 @@ class Membership:
     async def leave(self, services: Services) -> None:
         """Hand the partitions and the lead of the log to other brokers, as far as a majority agrees. Then close."""
         await self._parted()
-        await waiting.until(self._clock, partial(_all_committed, services.partitions), COMMIT_SECONDS)
+        await waiting.until(self._clock, partial(waiting.all_committed, services.partitions), COMMIT_SECONDS)
         broker = self.registration.entry
         if broker is not None:
             fence = c.FenceBroker(broker.id, broker.epoch, stopping=True)
@@ -398,9 +397,10 @@ class Membership:
             self._asking.wake()
 
         ask(done)
-        await self._asking.until(lambda: bool(answers) or not self._has_majority(), LEAVE_SECONDS)
+        await self._asking.until(lambda: bool(answers) or not self.has_majority(), LEAVE_SECONDS)
 
-    def _has_majority(self) -> bool:
+    def has_majority(self) -> bool:
+        """Tell whether this broker and those that it has links to are a majority of the voters."""
         links = self.links
         return links.voters.is_majority([links.node_id, *links.connected])
 
@@ -418,7 +418,3 @@ class Membership:
         self.seat.stop()
         self.log.close()
         self.links.close()
-
-
-def _all_committed(partitions: Replicas) -> bool:
-    return all(each.high_watermark >= each.log.end for each in partitions if each.is_leader)

@@ -170,6 +170,7 @@ class Node:
         )
         self._compact_in_process = compact_in_process
         self._opened: _Parts | None = None
+        self._takes_clients = True  # until the last restore point of a stop
         # Each part's stop is registered where the part starts. A stop, a failed start and `abandon` all run both.
         self._before_flush = ExitStack()  # parts that bring new work
         self._after_flush = ExitStack()  # parts that the last responses need
@@ -340,6 +341,7 @@ class Node:
             cluster=storage.cluster,
             partitions=partitions,
             calls=calls,
+            health=self.health,
             clock=clock,
             threads=self._threads,
             random=self._random,
@@ -488,7 +490,7 @@ class Node:
         if cut_off:
             self._listeners.turn_clients_away()
             self.connections.disconnect_all()
-        else:
+        elif self._takes_clients:
             self._listeners.serve(self.connections, self._parts.dispatcher)
 
     async def propose(self, command: Command) -> Any:
@@ -528,6 +530,8 @@ class Node:
 
         After a failure of the disk nothing more is written or marked.
         """
+        if (backup := self.services.backup) is not None and self.failure is None:
+            await self._await_last_point(backup)
         self._before_flush.close()
         if len(self.connections):
             await waiting.until(self._clock, lambda: not self._driver.running, GOODBYE_SECONDS)
@@ -540,6 +544,27 @@ class Node:
         self._parts.storage.close()
         await self.monitoring.send_last_spans()
         self.monitoring.close()
+
+    async def _await_last_point(self, backup: Backup) -> None:
+        from kbroker.node.last_point import await_last_point
+
+        def turn_clients_away() -> None:
+            self._takes_clients = False
+            self._listeners.turn_clients_away()
+
+        def obstacle() -> str:
+            if self.failure is not None:
+                return str(self.failure)
+            return "" if self.membership.has_majority() else "no majority of the voters is left"
+
+        self.health.stop()
+        await await_last_point(
+            backup.departure,
+            self.services,
+            self.connections,
+            turn_clients_away=turn_clients_away,
+            obstacle=obstacle,
+        )
 
     async def _answer_what_is_written(self) -> None:
         """Flush all that was appended, send its responses, and leave the cluster.

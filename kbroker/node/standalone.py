@@ -101,6 +101,10 @@ class Standalone:
     def watch_isolation(self, on_change: Callable[[bool], None]) -> None:
         """Do nothing: a single broker is never cut off."""
 
+    def has_majority(self) -> bool:
+        """Return True: the broker decides alone."""
+        return True
+
     async def leave(self, services: Services) -> None:
         """Do nothing: no other broker takes the partitions."""
 

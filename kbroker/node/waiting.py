@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
+from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock
 from kbroker.storage.directory import LogDirectory
 
@@ -36,3 +37,8 @@ async def flushed(directory: LogDirectory, seconds_max: float = inf) -> None:
         return directory.all_flushed
 
     await until(directory.clock, all_flushed, seconds_max)
+
+
+def all_committed(partitions: Replicas) -> bool:
+    """Tell whether all records are committed in the partitions that the broker leads."""
+    return all(each.high_watermark >= each.log.end for each in partitions if each.is_leader)

@@ -27,6 +27,11 @@ class Health:
             return why
         return None if self._serving else "the broker is starting: its logs are not recovered yet"
 
+    @property
+    def is_draining(self) -> bool:
+        """Whether `drain` has announced a stop."""
+        return self._draining
+
     def depend_on(self, why_not_ready: Callable[[], str | None]) -> None:
         """Be ready only while the cluster gives no reason against it."""
         self._cluster = why_not_ready

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 from msgspec.structs import replace
 
@@ -28,7 +28,7 @@ from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode
 from kbroker.groups.share.listing import Listing
-from kbroker.node import inspection, startup
+from kbroker.node import inspection, last_point, startup
 from kbroker.node.node import Node
 from kbroker.node.restore.restorer import Restorer
 from kbroker.replication.follower.fetcher import Fetcher
@@ -314,6 +314,11 @@ def _overlook_gaps(read, source, offset):
 @_wraps("B5", rows, "kept")
 def _overlook_other_epochs(kept, row, mark, local, **named):
     return kept(row, mark, local._replace(last_epoch=row.last_epoch), **named)
+
+
+@_wraps("B9", last_point, "await_last_point")
+def _serve_clients_during_the_last_round(await_last_point, departure, services, connections, **named):
+    return await_last_point(departure, services, Mock(), **named | {"turn_clients_away": Mock()})
 
 
 @_wraps("L2", History, "replaces")

@@ -3,7 +3,7 @@
 `backup_cut.py`: a restore has each transaction whole or not at all, and no group ahead of its log.
 `backup_log.py`: a row that lacks nothing is the log at the cut, whatever compaction and unclean elections do.
 `backup_points.py`: no kept point loses an object, whatever former controllers and a twin cluster do.
-B1 needs bytes, so only the simulation has it.
+B1 needs bytes and B9 needs clocks, so only the simulation has them.
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ RULES = {
     **CUT_RULES,
     **LOG_RULES,
     **POINT_RULES,
+    "B9": "A stopping broker that whole points need drops its clients, and stays until a later cut is stored.",
 }
 
 

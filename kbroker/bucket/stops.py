@@ -1,0 +1,223 @@
+"""`Stops`: the controller's answers to stopping brokers, and the last point that it makes for them (rule B9).
+
+A broker leaves at once if the others can make whole points without it. Else it stays, as a voter and a leader, until a
+point holds all that it has acknowledged. It serves clients during most of that time: only the last round goes without.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Set
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from kbroker.bucket.methods import Advice, Phase, Report, Step
+from kbroker.bucket.store import BucketError, BucketUnavailable
+from kbroker.bucket.term import Term
+from kbroker.bucket.waits import pause
+from kbroker.cluster import features
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.cluster.state import ClusterState
+from kbroker.config import Settings
+from kbroker.cooperative import Job, Steps
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.seams import Clock
+
+# A broker that has not reported for so long is not counted on.
+SILENCE_SECONDS = 2.0
+# The last round waits so long for further brokers to stop, but at most for half of `kbroker.bucket.stop.timeout.ms`:
+# if only partitions go offline, which may be a rolling restart; if the majority ends; if one has announced its stop.
+OFFLINE_SECONDS, MAJORITY_SECONDS, DRAINING_SECONDS = 2.0, 5.0, 10.0
+# Longest wait for stopping brokers to drop their clients, or to hand their partitions over.
+QUIET_SECONDS = 6.0
+# The last round is made so often in all while its point is partial: leaders may just have changed.
+TRIES_MAX = 3
+RETRY_SECONDS = 0.5
+POLL_SECONDS = 0.02
+
+
+def needed_brokers(state: ClusterState, voters: Collection[int], remaining: Set[int]) -> set[int]:
+    """Return the voters if the `remaining` brokers are no majority, and the in-sync replicas of what they cannot commit."""
+    needed = set() if _is_majority(remaining, voters) else set(voters)
+    for topic, _, partition in state.partitions():
+        if sum(each in remaining for each in partition.isr) < state.in_sync_floor(topic.name, partition):
+            needed.update(partition.isr)
+    return needed
+
+
+def _is_majority(brokers: Set[int], voters: Collection[int]) -> bool:
+    return 2 * sum(each in brokers for each in voters) > len(voters)
+
+
+@dataclass(slots=True)
+class _Member:
+    """The reports of one registration."""
+
+    epoch: int
+    phase: Phase = Phase.SERVING
+    heard_at: float = 0.0
+    stopping_since: float | None = None
+    farewell: Advice | None = None
+    is_informed: bool = False  # of its farewell
+    may_leave: bool = False
+
+
+class Stops:
+    """Lasts as long as its `Term`."""
+
+    def __init__(self, term: Term, *, settings: Settings, cluster: ReplicatedLog, clock: Clock) -> None:
+        self._term = term
+        self._settings = settings
+        self._cluster = cluster
+        self._clock = clock
+        self._members: dict[int, _Member] = {}
+        self._needed: tuple[object, set[int]] = None, set()  # with what it was computed from
+        self._last_point: Job | None = None
+        self._first_round: Job | None = None
+        self._drops_clients = False
+        self._problem = ""  # of the latest round
+
+    def advise(self, report: Report) -> Advice:
+        """Take a broker's report, and return its next step."""
+        known = self._cluster.state.unfenced.get(report.broker)
+        if known is None or known.epoch != report.epoch:
+            return Advice("")
+        member = self._members.get(report.broker)
+        if member is None or member.epoch != report.epoch:
+            member = self._members[report.broker] = _Member(report.epoch)
+        member.phase, member.heard_at = report.phase, self._clock.monotonic()
+        if report.phase < Phase.STOPPING:
+            return Advice("", Step.WAIT)
+        if member.stopping_since is None:
+            member.stopping_since = member.heard_at
+        if member.farewell is None and report.broker not in self._needed_brokers():
+            member.farewell = Advice("")
+        if member.farewell is not None:
+            return self._take_leave(report.broker, member, member.farewell)
+        if self._last_point is None or self._last_point.ended:
+            self._last_point = Job(self._make_last_point())
+            self._last_point.start()
+        return Advice(
+            self._problem or self._term.progress, Step.DROP_CLIENTS if self._drops_clients else Step.WAIT
+        )
+
+    def end(self) -> None:
+        """Ask for no further round."""
+        for job in (self._last_point, self._first_round):
+            if job is not None:
+                job.cancel()
+
+    # -- the brokers
+
+    def _registered(self) -> dict[int, _Member]:
+        """Return the members that are not fenced."""
+        unfenced = self._cluster.state.unfenced
+        return {
+            id: each
+            for id, each in self._members.items()
+            if id in unfenced and unfenced[id].epoch == each.epoch
+        }
+
+    def _heard(self) -> dict[int, _Member]:
+        since = self._clock.monotonic() - SILENCE_SECONDS
+        return {id: each for id, each in self._registered().items() if each.heard_at > since}
+
+    def _staying(self) -> dict[int, _Member]:
+        """Return the brokers that wait for a last point."""
+        return {
+            id: each
+            for id, each in self._heard().items()
+            if each.phase >= Phase.STOPPING and each.farewell is None
+        }
+
+    def _remaining(self) -> set[int]:
+        """Return the brokers that are known to go on. Those of earlier versions send no reports."""
+        unfenced = self._cluster.state.unfenced
+        earlier = {id for id, each in unfenced.items() if each.feature_level < features.POINTS_ON_DEMAND}
+        return earlier | {id for id, each in self._heard().items() if each.phase is Phase.SERVING}
+
+    def _voters(self) -> list[int]:
+        return self._cluster.status.voter_ids or [self._settings.node_id]
+
+    def _needed_brokers(self) -> set[int]:
+        remaining = self._remaining()
+        if self._needed[0] != (given := (self._cluster.status.index, remaining)):
+            self._needed = given, needed_brokers(self._cluster.state, self._voters(), remaining)
+        return self._needed[1]
+
+    def _take_leave(self, broker: int, member: _Member, farewell: Advice) -> Advice:
+        """Let all hear of the last point before the first ends the majority, and let the controller leave last."""
+        others = [each for id, each in self._heard().items() if id != broker and each.farewell is not None]
+        is_controller = broker == self._settings.node_id
+        member.is_informed = True
+        member.may_leave = all(each.may_leave if is_controller else each.is_informed for each in others)
+        return farewell if member.may_leave else replace(farewell, step=Step.WAIT)
+
+    # -- the last point
+
+    def _make_last_point(self) -> Steps[None]:
+        quiet: dict[int, _Member] = {}
+        while self._staying().keys() - quiet.keys():  # again for a broker that has come late: the others wait
+            yield from self._await_other_stops()
+            if not self._staying():
+                return
+            self._drops_clients = True
+            yield from self._await_quiet()
+            quiet = {id: each for id, each in self._staying().items() if each.phase is Phase.QUIET}
+            yield from self._save(TRIES_MAX)
+            self._drops_clients = False
+        for member in quiet.values():
+            member.farewell = Advice(self._problem, Step.LEAVE, self._term.status.whole_point)
+        self._problem = ""
+
+    def _await_other_stops(self) -> Steps[None]:
+        """Upload the backlog while clients are served, and give the other brokers time to stop too."""
+        if not self._are_all_stopping():
+            first = self._first_round = Job(self._save(1))
+            first.start()
+            while (
+                self._staying() and not self._are_all_stopping() and not (first.ended and self._has_waited())
+            ):
+                yield pause(self._clock, POLL_SECONDS)
+            first.cancel()
+
+    def _are_all_stopping(self) -> bool:
+        stopping = {id for id, each in self._registered().items() if each.phase >= Phase.STOPPING}
+        return self._cluster.state.unfenced.keys() <= stopping
+
+    def _has_waited(self) -> bool:
+        if any(each.phase is Phase.DRAINING for each in self._heard().values()):
+            seconds = DRAINING_SECONDS
+        else:
+            seconds = OFFLINE_SECONDS if _is_majority(self._remaining(), self._voters()) else MAJORITY_SECONDS
+        since = max(each.stopping_since or 0.0 for each in self._staying().values())
+        return self._clock.monotonic() >= since + min(
+            seconds, self._settings.kbroker_bucket_stop_timeout_ms / 2000
+        )
+
+    def _await_quiet(self) -> Steps[None]:
+        until = self._clock.monotonic() + QUIET_SECONDS
+        while self._clock.monotonic() < until and any(
+            each.phase is Phase.STOPPING for each in self._registered().values()
+        ):
+            yield pause(self._clock, POLL_SECONDS)
+
+    def _save(self, tries: int) -> Steps[None]:
+        """Have a point made, and note its problem. A bucket that is down is asked for as long as a broker waits."""
+        while self._staying():
+            try:
+                self._problem = yield self._term.next_round
+                tries -= 1
+            except (BucketError, KafkaError) as error:
+                self._problem = str(error)
+                if not _may_pass(error):
+                    return
+            if not self._problem or not tries:
+                return
+            yield pause(self._clock, RETRY_SECONDS)
+
+
+def _may_pass(error: BucketError | KafkaError) -> bool:
+    if isinstance(error, KafkaError):
+        return error.code != ErrorCode.UNSUPPORTED_VERSION
+    return isinstance(error, BucketUnavailable)

@@ -1,0 +1,70 @@
+"""The first step of the stop of a broker that has a bucket: the wait for a last restore point, where one is needed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from kbroker.node import waiting
+from kbroker.observe import logs
+from kbroker.server.connections import Connections
+from kbroker.server.services import Services
+
+if TYPE_CHECKING:
+    from kbroker.bucket.departure import Departure
+
+logger = logs.get_logger("backup")
+
+# Time that requests under way and appended records get to be committed before the last cut.
+COMMIT_SECONDS = 5.0
+# A stop that has waited so long says what for.
+NOTICE_SECONDS = 1.0
+
+
+async def await_last_point(
+    departure: Departure,
+    services: Services,
+    connections: Connections,
+    *,
+    turn_clients_away: Callable[[], None],
+    obstacle: Callable[[], str],  # why no point can be made any more; empty while one can
+) -> None:
+    """Do as the controller advises, for at most `kbroker.bucket.stop.timeout.ms`, and log the outcome."""
+    clock, seconds = services.clock, services.settings.kbroker_bucket_stop_timeout_ms * 0.001
+    began = clock.monotonic()
+
+    def is_over() -> bool:
+        return departure.may_leave or bool(obstacle()) or clock.monotonic() >= began + seconds
+
+    def is_settled() -> bool:
+        return not services.driver.running and waiting.all_committed(services.partitions)
+
+    if not seconds:
+        return
+    notice = clock.call_at(
+        began + NOTICE_SECONDS,
+        lambda: logger.info("stop waits for a last restore point", seconds_max=seconds),
+    )
+    departure.note_stopping()
+    await waiting.until(clock, lambda: departure.must_drop_clients or is_over())
+    if not is_over():
+        turn_clients_away()
+        connections.pause_all()
+        await waiting.until(clock, lambda: is_settled() or is_over(), COMMIT_SECONDS)
+        if not waiting.all_committed(services.partitions):
+            logger.warning("the last restore point may lack records of acks=1", why="they are not committed")
+        services.turn.run()
+        connections.disconnect_all()  # a request that still waits must not be acknowledged after the cut
+        departure.note_quiet()
+        await waiting.until(clock, is_over)
+    notice.cancel()
+    advice = departure.advice
+    if not (departure.may_leave or advice.point):
+        why = obstacle() or f"kbroker.bucket.stop.timeout.ms is over: {advice.problem}"
+        logger.warning("stop without a whole last restore point", why=why)
+    elif advice.problem:
+        logger.warning("stop without a whole last restore point", why=advice.problem)
+    elif advice.point:
+        logger.info(
+            "last restore point is whole", point=advice.point, seconds=round(clock.monotonic() - began, 3)
+        )
