@@ -23,6 +23,10 @@ class BucketRefused(BucketError):
     """The bucket does not exist, or the keys or their rights are wrong: the same request will fail again."""
 
 
+class ObjectProtected(BucketRefused):
+    """A retention policy, a hold or an object lock keeps an object from being deleted."""
+
+
 class ObjectMissing(BucketError):
     """The bucket has no object of this name."""
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from kbroker.bucket.cuts import Cut, Cutter
 from kbroker.bucket.points import OwnPoints
 from kbroker.bucket.rounds import Rounds
-from kbroker.bucket.store import Bucket, BucketError
+from kbroker.bucket.store import Bucket, BucketError, ObjectProtected
 from kbroker.bucket.sweep import Sweep
 from kbroker.cluster import features
 from kbroker.cluster.log import ReplicatedLog
@@ -28,7 +28,7 @@ LOOKS_PER_INTERVAL = 6
 RETRY_SECONDS = 2.0
 # A round that lasts so long is shown in the status, and logged again and again.
 LONG_ROUND_SECONDS = 30.0
-# A sweep that has failed is repeated after this share of the time between sweeps.
+# A sweep that has failed is repeated after this share of the time between sweeps, unless objects were protected.
 SWEEP_RETRY_SHARE = 0.1
 
 EXPECTED = (BucketError, KafkaError)
@@ -95,6 +95,8 @@ class Term:
         self._retry_seconds: float | None = None  # set while the last round has made no whole point
         self._has_changes = True  # that no whole point holds, as far as the last look has shown
         self._problem = self._sweep_problem = ""
+        self._repeats_sweep = False
+        self._tidied_at = float("-inf")
         self._has_logged = False
         self._reported_at = float("-inf")  # the progress of a long round
         # All changes before this time are in a whole point.
@@ -242,12 +244,16 @@ class Term:
             return False
         if self._clock.monotonic() < self._sweep_tried_at + every_ms * 0.001 * SWEEP_RETRY_SHARE:
             return False
-        return bool(self._sweep_problem) or abs(self._clock.wall_ms() - swept_ms) >= every_ms
+        return self._repeats_sweep or abs(self._clock.wall_ms() - swept_ms) >= every_ms
 
     def _round_and_sweep(self, look: Cut) -> Steps[None]:
         self._sweep_tried_at = self._looked_at
         try:
-            yield from self._round(look, tidies=True)
+            # Tidying uploads logs anew, so the repetitions of a failed sweep go without it.
+            every_seconds = self._settings.kbroker_bucket_sweep_interval_ms * 0.001
+            tidies = not self._repeats_sweep or self._looked_at >= self._tidied_at + every_seconds
+            yield from self._round(look, tidies=tidies)
+            self._tidied_at = self._looked_at if tidies else self._tidied_at
             yield from self._begin_sweep()
         except EXPECTED as error:
             self._sweep_ended(error)
@@ -275,6 +281,7 @@ class Term:
         if problem and problem != self._sweep_problem:
             logger.warning("bucket not swept", url=self._bucket.url, why=problem)
         self._sweep_problem = problem
+        self._repeats_sweep = error is not None and not isinstance(error, ObjectProtected)
 
 
 def newest_whole(cluster: ReplicatedLog, url: str) -> tuple[int, int]:

@@ -861,6 +861,58 @@ def test_a_sweep_that_cannot_read_the_oldest_point_deletes_nothing_and_says_so()
         assert ("", set()) == (status(sim).sweep_problem, garbage_in(sim.store.objects))
 
 
+def assert_listed_points_are_usable(sim):
+    for number in point_numbers(sim.store.objects):
+        Saved(sim.store.objects, number)
+
+
+def test_under_a_retention_policy_a_sweep_deletes_what_it_may_and_the_protected_points_stay_usable():
+    with backed_up(options=SWEEPING) as sim:
+        sim.store.protected_seconds = 10
+        sim.wait(sim.client.create_topic("deleted"))
+        write(sim, b"secret", topic="deleted")
+        saved(sim)
+        sim.wait(sim.client.delete_topic("deleted"))
+
+        for _ in range(20):
+            write(sim, b"more")
+            sim.run(1)
+            assert_listed_points_are_usable(sim)
+
+        assert not is_in_bucket(sim, b"secret")
+        assert "raise kbroker.bucket.keep.ms above" in status(sim).sweep_problem
+
+
+def test_a_hold_on_one_point_keeps_only_its_own_objects():
+    with backed_up(options=SWEEPING) as sim:
+        for topic in ("held", "deleted"):
+            sim.wait(sim.client.create_topic(topic))
+            write(sim, f"secret of {topic}".encode(), topic=topic)
+            number = saved(sim).point.summary.number
+            if topic == "held":
+                sim.store.stored_at[layout.point_name(number)] = float("inf")
+            sim.wait(sim.client.delete_topic(topic))
+
+        swept(sim)
+
+        assert [True, False] == [is_in_bucket(sim, b"secret of " + each) for each in (b"held", b"deleted")]
+        assert_listed_points_are_usable(sim)
+
+
+def test_a_lost_object_is_replaced_although_the_bucket_deletes_nothing():
+    with backed_up(options=SWEEPING) as sim:
+        sim.store.protected_seconds = 1e6
+        write(sim, b"lost")
+        saved(sim)
+        swept(sim)
+        for name in [name for name, data in sim.store.objects.items() if b"lost" in data]:
+            del sim.store.objects[name]
+
+        swept(sim)
+
+        assert [b"lost"] == saved(sim).values("t")
+
+
 # -- the checks themselves
 
 

@@ -349,12 +349,13 @@ groups:
         expr: kbroker_backup_sweep_failed > 0
         for: 2h
         labels:
-          severity: info
+          severity: warning
         annotations:
           summary: Old objects of the backup are not deleted
           description: The bucket grows, and keeps deleted records.
           runbook: >-
-            `kbroker cluster status` names the cause. The brokers need the rights to list and to delete objects.
+            `kbroker cluster status` names the cause. The brokers need the rights to list and to delete objects, and
+            `kbroker.bucket.keep.ms` must exceed a retention policy of the bucket.
 
       - alert: KbrokerMetricsTruncated
         expr: kbroker_metrics_truncated > 0

@@ -34,6 +34,7 @@ POINT_RULES = {
     "B8b": "A sweep deletes no object with a higher number than the oldest kept point.",
     "B8c": "The newest whole point up to the oldest kept one stays too, however old.",
     "B8d": "A sweep trusts the points that it has read only if the oldest kept point is still the same afterwards.",
+    "B8e": "An old point that the store refuses to delete keeps its objects.",
 }
 RULES = {
     "B1": "Objects hold only committed batches, whose CRCs, offsets and leader epochs were checked.",

@@ -1,7 +1,8 @@
 """The executable specification of rounds and sweeps in one bucket. Imports nothing of the broker.
 
 Controllers pause between any two requests, for any time, and go on after they were replaced. A write may be stored
-long after its writer gave up. At some moment the cluster is copied, and the twin uses the same prefix. Random walks.
+long after its writer gave up, and a deletion may be refused.
+At some moment the cluster is copied, and the twin uses the same prefix. Random walks.
 """
 
 from __future__ import annotations
@@ -95,7 +96,12 @@ class Walk:
             del actors[at]
 
     def _check(self) -> None:
-        """Check the points that the cluster which owns the newest point has promised to keep."""
+        """Check the points that the cluster which owns the newest point has promised to keep, and all listed ones."""
+        if not self.counts.get(
+            "points stored after their sweep"
+        ):  # such a point misleads about those behind it
+            for point in self._points.values():
+                require(point.reach <= self._data, "a listed point has lost an object")
         for cluster in self._clusters:
             if not self._line or cluster.adopted.get(len(self._line)) != self._line[-1]:
                 continue
@@ -175,7 +181,7 @@ class Walk:
         return True
 
     def _sweep(self, cluster: Cluster, term: int, numbers: list[int]) -> Iterator[None]:
-        without = self._without
+        without, refusing = self._without, self._random.choice((0, 0, 0.6))
         floor = self._random.choice(
             [each for each in numbers if each >= cluster.floor or "B8a" in without] or [0]
         )
@@ -194,11 +200,23 @@ class Walk:
         yield
         if cluster.floor != committed and "B8d" not in without:
             return
+        staying = set()
         for number in (each for each in numbers if each < floor and each not in kept):
             yield
-            self._points.pop(number, None)
+            if self._random.random() >= refusing:
+                self._points.pop(number, None)
+            elif "B8e" not in without:
+                staying.add(number)
+                self.counts["deletions refused"] += 1
+        covered = -1
+        for number in sorted(staying):
+            yield
+            if number == covered + 1:
+                covered = number
+            elif number in self._points:
+                needed, covered = needed | self._points[number].reach, number
         for each in sorted(self._data - needed):
-            if each.number <= floor or "B8b" in without:
+            if (each.number <= floor or "B8b" in without) and each.number not in staying:
                 yield
                 self._data.discard(each)
                 self.counts["objects deleted"] += 1

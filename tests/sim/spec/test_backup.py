@@ -42,6 +42,7 @@ def test_no_kept_point_loses_an_object(walks):
         "points of a predecessor adopted",
         "points stored after their sweep",
         "objects deleted",
+        "deletions refused",
         "twins stopped",
     } == counts.keys()
 

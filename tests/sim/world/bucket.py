@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 
 from kbroker.bucket.sender import REQUESTS_MAX
-from kbroker.bucket.store import BucketUnavailable
+from kbroker.bucket.store import BucketUnavailable, ObjectProtected
 from kbroker.config.bucket_url import BucketUrl
 from tests.sim.world.scheduler import Scheduler
 from tests.sim.world.threads import SimThreads
@@ -28,6 +29,8 @@ class SimStore:
             str, float
         ] = {}  # down, full, stored but failed, stored later, short read, flipped bit
         self.lost: dict[str, bytes] = {}  # objects that a fault has deleted
+        self.protected_seconds = 0.0  # a retention policy: younger objects are not deleted
+        self.stored_at: dict[str, float] = {}
         self.hits = 0  # requests that met a fault
         self.late_seconds = 10.0  # the longest time until a write that has failed is stored
         self.late = 0  # such writes that are still to come
@@ -44,6 +47,11 @@ class SimStore:
         for name, size in (("bucket-send", REQUESTS_MAX), ("bucket-points", 2)):
             threads.pool(name, size).delay = lambda: self.scheduler.random.random() * self.request_seconds / 2
         return SimBucket(self, str(url), broker)
+
+    def protects(self, name: str) -> bool:
+        is_hit = self.scheduler.now < self.stored_at.get(name, -inf) + self.protected_seconds
+        self.hits += is_hit
+        return is_hit
 
     def strikes(self, fault: str) -> bool:
         is_hit = fault in self.faults and self.scheduler.random.random() < self.faults[fault]
@@ -82,6 +90,8 @@ class SimBucket(MemoryBucket):
     def _before(self, operation: str, name: str) -> None:
         store = self._store
         store.requests.append((self._broker, operation, name))
+        if operation == "delete" and name in self.objects and store.protects(name):
+            raise ObjectProtected(f"{self.url}: a retention policy protects its objects")
         for call in store.on_request:
             call(self._broker, operation, name)
         if store.strikes("down") or (operation in WRITES and store.strikes("full")):
@@ -106,6 +116,6 @@ class SimBucket(MemoryBucket):
 
     def _keep(self, name: str, data: bytes) -> None:
         if name not in self.objects:  # only points are ever written twice, and those if absent
-            self.objects[name] = data
+            self.objects[name], self._store.stored_at[name] = data, self._store.scheduler.now
             for call in self._store.on_stored:
                 call(self._broker, name)
