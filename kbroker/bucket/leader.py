@@ -28,6 +28,7 @@ from kbroker.bucket.methods import (
 )
 from kbroker.bucket.sender import Requests, Sender
 from kbroker.bucket.store import Bucket
+from kbroker.bucket.unsaved import UnsavedRecords
 from kbroker.bucket.uploads import Unfinished, Uploading
 from kbroker.bucket.waits import pause
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
@@ -125,6 +126,7 @@ class Leader:
         self._readers = threads.pool("bucket-read", 1, low_priority=True)
         self._requests = Requests(bucket, threads)
         self._unfinished: Unfinished = {}
+        self._unsaved = UnsavedRecords(settings=settings, state=state, partitions=partitions, clock=clock)
         self._random = random
         self._is_serving = False  # before that a log that is not open may have records
         self._cut: _Cut | None = None
@@ -142,6 +144,10 @@ class Leader:
         """Give up the present cut, and take part in no other."""
         self._is_serving = False
         self._end_cut()
+
+    def compactable_end(self, partition: Partition) -> int:
+        """Return the offset below which a round of compaction may begin to work."""
+        return self._unsaved.compactable_end(partition)
 
     def when_free(self, partition: Partition, seconds: float, go_on: Callable[[], None]) -> None:
         """Call `go_on` once compaction may change a partition's log, or after `seconds`."""
@@ -207,6 +213,7 @@ class Leader:
         self.marked_at = self._clock.monotonic()
         if request.stage is Stage.TRANSACTIONS:
             self._end_cut()
+            self._unsaved.note_cut()
             self._cut = _Cut(request.cut, self._clock)
             self._cut.hold = self._clock.call_at(self._clock.monotonic() + HOLD_SECONDS, self._cut.end_hold)
         cut = self._called(request.cut)

@@ -58,6 +58,11 @@ class LogReader:
         except (OSError, scan.Damaged, KafkaError) as error:
             raise Unreadable(f"its leader epochs cannot be read: {error}") from error
 
+    @property
+    def log_bytes(self) -> int:
+        """The size of the whole log."""
+        return self._log.size
+
     def seen_from(self, offset: int) -> Steps[rows.Local]:
         """Return the facts that decide on a row which ends at `offset`."""
         log, beyond = self._log, 0
@@ -70,11 +75,11 @@ class LogReader:
             beyond -= region.at
         return rows.Local(self.epochs.epoch_at(offset - 1), log.size - beyond, beyond, log.may_have_gaps)
 
-    def read(self, offset: int) -> Steps[Piece]:
-        """Return the batches from the one that holds `offset`, as many as fit a chunk."""
+    def read(self, offset: int, head: Piece | None = None) -> Steps[Piece]:
+        """Return the batches from the one that holds `offset`, as many as fit a chunk, behind a `head` that ends there."""
         end, room = self.mark.end, rows.CHUNK_BYTES_MAX
-        piece, buffer = Piece(memoryview(b""), 0, offset, offset, True), None
-        while piece.end < end:
+        piece, buffer = head or Piece(memoryview(b""), 0, offset, offset, True), None
+        while piece.end < end and len(piece.data) < room:
             used = len(piece.data)
             region = yield from self._find(piece.end, end, room - used, min_one=not used)
             if region is None and used:
@@ -86,9 +91,8 @@ class LogReader:
             # Only the pages that are written count, and they go back to the system at once.
             if buffer is None:
                 buffer = memoryview(mmap(-1, max(room, region.size)))
+                buffer[:used] = piece.data
             piece = yield from self._add(piece, region, buffer)
-            if len(piece.data) >= room:
-                break
         return piece
 
     def _check_unchanged(self) -> None:

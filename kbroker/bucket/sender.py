@@ -9,7 +9,8 @@ from kbroker.bucket import layout, rows
 from kbroker.bucket.layout import Extent, Index
 from kbroker.bucket.pieces import Piece
 from kbroker.bucket.store import Bucket
-from kbroker.cooperative import Done, Resume, Steps
+from kbroker.cooperative import Done, Resume, Steps, Wait, fan_out, in_thread
+from kbroker.protocol.crc import crc32c
 from kbroker.seams import Buffer, Random, Threads
 
 REQUESTS_MAX = 8
@@ -36,6 +37,10 @@ class Requests:
         """Store an object."""
         self._sizes[name] = len(data)
         self._threads.run(partial(self._bucket.put, name, data), partial(self._ended, name, done))
+
+    def get(self, extent: Extent) -> Wait:
+        """Return a wait for the checked batches of an extent."""
+        return in_thread(self._threads, _checked, self._bucket, extent)
 
     def next_end(self, resume: Resume) -> None:
         """Wait for the end of any request. Only the newest upload waits."""
@@ -91,6 +96,17 @@ class Sender:
         self._check()
         return index
 
+    def read_back(self, extents: list[Extent]) -> Steps[Piece]:
+        """Return some small extents without gaps, which follow each other, as one piece from the bucket."""
+        parts: dict[Extent, bytes] = {}
+
+        def read(extent: Extent) -> Steps[None]:
+            parts[extent] = yield self._requests.get(extent)
+
+        yield fan_out(map(read, extents), REQUESTS_MAX)
+        data = b"".join(parts[each] for each in extents)
+        return Piece(memoryview(data), crc32c(data), extents[0].base, extents[-1].end, True)
+
     def finish(self) -> Steps[None]:
         """Store the open pack, and wait for all requests."""
         yield from self._send_pack()
@@ -126,3 +142,9 @@ class Sender:
     def _check(self) -> None:
         if self._error is not None:
             raise self._error
+
+
+def _checked(bucket: Bucket, extent: Extent) -> bytes:
+    data = bucket.get(extent.name, extent.at, extent.size)
+    layout.check(extent, data)
+    return data

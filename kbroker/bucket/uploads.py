@@ -12,7 +12,7 @@ from kbroker.bucket.marked import MarkedLogs
 from kbroker.bucket.methods import Mark
 from kbroker.bucket.pieces import Deleted, LogReader, Piece, Unreadable
 from kbroker.bucket.sender import Sender
-from kbroker.bucket.store import BucketError
+from kbroker.bucket.store import BucketError, ObjectDamaged, ObjectMissing
 from kbroker.bucket.waits import pause
 from kbroker.cooperative import Pace, Steps
 from kbroker.seams import Clock, Threads
@@ -105,8 +105,12 @@ class Uploading:
         elif not is_anew:
             self._unfinished.pop(row.key, None)
         self._reach(row)
+        staying = row
         while row.end < mark.end:
             piece = yield from reader.read(row.end)
+            if not (piece.is_dense or is_anew) and row.end < before.end:
+                row = staying
+                piece = (yield from self._behind_stored_tail(before, row.end, reader)) or piece
             if piece.is_dense or is_anew:
                 row = yield from self._with_piece(row, piece, is_last=piece.end == mark.end)
             else:  # rule B4: the tombstone of an uploaded value may be gone
@@ -114,6 +118,20 @@ class Uploading:
                 self._unfinished[row.key] = mark.leader_epoch, ""
             del piece
             self._reach(row)
+
+    def _behind_stored_tail(self, before: Row, offset: int, reader: LogReader) -> Steps[Piece | None]:
+        """Return a row's tail from the bucket, since compaction has changed it in the log, and the batches after it.
+
+        None if the tail is lost, or if the whole log is not much larger.
+        """
+        tail = [each for each in before.extents if each.base >= offset]
+        if reader.log_bytes <= 2 * sum(each.size for each in tail):
+            return None
+        try:
+            head = yield from self._sender.read_back(tail)
+        except (ObjectDamaged, ObjectMissing):
+            return None
+        return (yield from reader.read(before.end, head))
 
     def _reach(self, row: Row) -> None:
         self._reached[row.key] = replace(row, lack="its upload has not ended")

@@ -455,7 +455,7 @@ class Node:
                 clock=clock,
                 threads=self._threads,
                 in_process=self._compact_in_process,
-                when_free=None if backup is None else backup.leader.when_free,
+                uploads=None if backup is None else backup.leader,
             ),
         )
 

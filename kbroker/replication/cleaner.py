@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 from heapq import nlargest
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from kbroker import cooperative
 from kbroker.config import Settings
@@ -44,6 +44,14 @@ UPLOAD_WAIT_SECONDS = 300.0
 
 # Calls its last argument when a compacted segment may be put into the partition's log, or after so many seconds.
 WhenFree = Callable[[Partition, float, Callable[[], None]], None]
+
+
+class Uploads(Protocol):
+    """The uploads of a backup, which compaction must not get ahead of."""
+
+    def compactable_end(self, partition: Partition) -> int: ...
+
+    def when_free(self, partition: Partition, seconds: float, go_on: Callable[[], None]) -> None: ...
 
 
 class DirtyLog(NamedTuple):
@@ -82,9 +90,12 @@ class Cleaner:
         clock: Clock,
         threads: Threads,
         in_process: bool,
-        when_free: WhenFree | None = None,  # of a backup
+        uploads: Uploads | None = None,
     ) -> None:
-        self._when_free = when_free or (lambda partition, seconds, go_on: go_on())
+        self._uploads = uploads
+        self._when_free: WhenFree = (
+            uploads.when_free if uploads else lambda partition, seconds, go_on: go_on()
+        )
         self._partitions = partitions
         self._directory = directory
         self._settings = settings
@@ -215,13 +226,15 @@ class Cleaner:
         """
         plog = partition.log
         limit = min(partition.last_stable_offset, plog.flushed)
+        if self._uploads is not None:
+            limit = min(limit, self._uploads.compactable_end(partition))
         found = _cleanable_part(partition, now_ms, limit)
         if found is None or not found.due:
             return None
         if plog.segments[found.last].base > plog.saved_to:
             self._directory.checkpoint()
             self._waits_for_checkpoint = True
-            found = _cleanable_part(partition, now_ms, plog.saved_to)
+            found = _cleanable_part(partition, now_ms, min(limit, plog.saved_to))
         return found if found is not None and found.due else None
 
     def _start_round(self, dirty: DirtyLog, now_ms: int) -> None:

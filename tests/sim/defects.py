@@ -307,8 +307,8 @@ def _compact_during_uploads(_, marked, partition, seconds, go_on):
 
 
 @_wraps("B4", pieces.LogReader, "read")
-def _overlook_gaps(read, source, offset):
-    return (yield from read(source, offset))._replace(is_dense=True)
+def _overlook_gaps(read, source, *arguments):
+    return (yield from read(source, *arguments))._replace(is_dense=True)
 
 
 @_wraps("B5", rows, "kept")

@@ -101,6 +101,12 @@ def compact_away(sim, value):
     pytest.fail("the log is not compacted")
 
 
+def write_lasting_keys(sim):
+    """Make the log of "t" much larger than what a test writes afterwards."""
+    for number in range(60):
+        write(sim, bytes(300), key=b"lasting %02d" % number)
+
+
 def hold_uploads(sim):
     """Stop the first broker's next upload before it reads a log. Return the gate."""
     gate = sim[0].threads.pools["bucket-read"].work
@@ -523,6 +529,39 @@ def test_a_key_that_was_deleted_and_compacted_during_an_outage_does_not_come_bac
         assert {b"filler", b"filler that stays"} == {each.key for each in saved(sim).committed("t")}
 
 
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_log_that_is_compacted_promptly_is_not_uploaded_again(size):
+    with patch.object(rows, "CHUNK_BYTES_MIN", 3000), backed_up(size, config=COMPACTED) as sim:
+        write_lasting_keys(sim)
+        saved(sim)
+
+        for number in range(50):
+            write(sim, *[b"value %d" % number] * 3, key=b"hot")
+            sim.run(0.25)
+            if (size, number) == (3, 30):
+                sim.stop(sim.leader_of("t"))
+
+        assert b"value 49" == saved(sim).values("t")[-1]
+        assert 1 == sum(b"lasting 00" in data for data in sim.store.objects.values())
+        assert b"value 40" not in sim.leader_of("t").records("t", 0).values()
+
+
+def test_a_tombstone_that_compaction_has_dropped_stays_in_the_merged_tail_of_its_row():
+    with patch.multiple(rows, CHUNK_BYTES_MIN=3000, PACKED_MAX=4), backed_up(config=COMPACTED) as sim:
+        write_lasting_keys(sim)
+        write(sim, b"deleted", key=b"doomed")
+        saved(sim)
+        write(sim, None, key=b"doomed")
+        compact_away(sim, b"doomed")
+
+        for _ in range(6):
+            write(sim, b"more", key=b"other")
+            point = saved(sim)
+
+        assert [b"deleted", None] == [each.value for each in point.committed("t") if each.key == b"doomed"]
+        assert len(point.logs["t", 0].row.extents) <= 7
+
+
 def test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_cut():
     with backed_up(config=COMPACTED) as sim:
         saved(sim)
@@ -530,7 +569,7 @@ def test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_cu
         write(sim, b"at the cut", key=b"key")
         sim.until(lambda: gate.waiting)
         write(sim, *[b"later"] * 12, key=b"key")
-        sim.run(5)
+        sim.run(10)  # longer than compaction waits for a point
         gate.release()
 
         point = next_point(sim)

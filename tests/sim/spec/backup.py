@@ -22,7 +22,7 @@ CUT_RULES = {
 }
 LOG_RULES = {
     "B3": "From its mark to the end of its upload, compaction changes no log. If it cannot wait, the row lacks records.",
-    "B4": "If compaction has removed a record beyond a row's end, the log is uploaded anew.",
+    "B4": "A gap beyond a row's end has the log uploaded anew. A tail with gaps in the log is merged from the bucket.",
     "B5": "If the log has another leader epoch at a row's end, it is uploaded anew.",
 }
 POINT_RULES = {

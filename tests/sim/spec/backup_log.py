@@ -1,7 +1,7 @@
 """The executable specification of one partition's row. Imports nothing of the broker. Every order of all steps is tried.
 
 The log gets values and tombstones of one key, and records of other keys. Compaction and an unclean election change it
-between the rounds and during them. An upload reads one record at a time.
+between the rounds and during them. An upload reads one record at a time, and may begin within the row, to merge its tail.
 """
 
 from __future__ import annotations
@@ -56,7 +56,13 @@ def _steps(without: Container[str], state: State) -> Iterator[State]:
         yield given_up._replace(history=state.history[:kept], log=state.history[:kept], epoch=1)
     for log in _compacted(state.log):
         yield (state if "B3" in without else given_up)._replace(log=log)
-    yield _marked(state, without) if state.mark is None else _uploaded(state, without)
+    if state.mark is not None:
+        yield _uploaded(state, without)
+        return
+    yield (marked := _marked(state, without))
+    records = marked.upload.records
+    if records and records[-1].offset == marked.upload.end - 1:
+        yield marked._replace(upload=Row(records[:-1], marked.upload.end - 1))
 
 
 def _compacted(log: tuple[Record, ...]) -> Iterator[tuple[Record, ...]]:
@@ -84,7 +90,8 @@ def _uploaded(state: State, without: Container[str]) -> State:
         return state._replace(row=upload, mark=None, upload=Row(), is_anew=False)
     found = tuple(each for each in state.log if each.offset == upload.end)
     if not (found or state.is_anew or "B4" in without):
-        return state._replace(upload=Row(), is_anew=True)
+        is_in_tail = upload.end < state.row.end
+        return state._replace(upload=state.row) if is_in_tail else state._replace(upload=Row(), is_anew=True)
     return state._replace(upload=Row(upload.records + found, upload.end + 1, state.history[upload.end].epoch))
 
 
