@@ -181,6 +181,8 @@ class Term:
 
     def _look(self, *, may_write: bool) -> Steps[None]:
         features.check_level(features.BACKUP, self._cluster.state.brokers.values())
+        if self._served:  # a controller that was replaced might see no change
+            yield self._cluster.barrier
         look = yield from self._cutter.look()
         has_changed = self._rounds.has_changed(look)
         self._has_changes = has_changed or bool(look.lacks)
