@@ -20,7 +20,7 @@ from tests.sim.checks.points import Saved, garbage_in, point_in, point_numbers
 from tests.sim.cluster import SimCluster
 from tests.sim.defects import planted
 from tests.sim.faults.kinds import ALL
-from tests.sim.runs.backup import FAULT_SECONDS, with_bucket
+from tests.sim.runs.backup import FAULT_SECONDS, late_marks, with_bucket
 from tests.sim.runs.restore import check_restore
 from tests.sim.runs.run import COMPACTED, run_seed
 from tests.sim.transactional import Scene
@@ -155,23 +155,20 @@ def test_an_open_transaction_is_in_no_partition_of_a_point_and_a_committed_one_i
 
 
 @contextmanager
-def late_marks(stage, seconds):
+def one_late_mark(stage, seconds):
     """Let broker 2 wait before it marks a stage, once the yielded list has an item. Takes that item out."""
-    take_marks, armed = leader.Leader._take_marks, []
+    armed = []
 
-    def late(own, request, answer):
-        if not (armed and request.stage is stage and own._settings.node_id == 2):
-            return take_marks(own, request, answer)
-        armed.clear()
-        own._clock.call_at(own._clock.monotonic() + seconds, partial(take_marks, own, request, answer))
+    def delay(broker, request):
+        return seconds if (broker, request.stage) == (2, stage) and armed and armed.pop() else 0
 
-    with patch.object(leader.Leader, "_take_marks", late):
+    with late_marks(delay):
         yield armed
 
 
 @pytest.mark.parametrize("version, seconds", [(1, 0.5), (2, 0.5), (2, 1.5)])
 def test_a_transaction_that_commits_between_the_marks_of_its_partitions_is_not_torn(version, seconds):
-    with late_marks(Stage.RECORDS, seconds) as armed, backed_up(3) as sim:
+    with one_late_mark(Stage.RECORDS, seconds) as armed, backed_up(3) as sim:
         sim.wait(sim.client.create_topic("u", replicas=[[0]]))
         producer = Scene(sim).producer(version=version)
         for topic in ("t", "u"):
@@ -190,7 +187,7 @@ def test_a_transaction_that_commits_between_the_marks_of_its_partitions_is_not_t
 
 def test_a_group_that_commits_during_a_cut_is_not_ahead_of_its_log():
     options = {"offsets.topic.num.partitions": "3"}
-    with late_marks(Stage.GROUPS, 0.5) as armed, backed_up(3, options, replicas=[[0]]) as sim:
+    with one_late_mark(Stage.GROUPS, 0.5) as armed, backed_up(3, options, replicas=[[0]]) as sim:
         group = next(
             each
             for each in "abcdefgh"
@@ -991,17 +988,7 @@ def test_a_random_run_with_a_faulty_bucket_ends_in_a_restore():
 
 @pytest.mark.long
 @pytest.mark.timeout(900)  # a seed takes some seconds
-@pytest.mark.parametrize(
-    "rule, harm",
-    [
-        ("B2a", "restore differs"),
-        pytest.param(
-            "B4",
-            "a key has the wrong value",
-            marks=pytest.mark.xfail(reason="the random runs miss this defect; only its aimed test finds it"),
-        ),
-    ],
-)
+@pytest.mark.parametrize("rule, harm", [("B2a", "restore differs"), ("B4", "a key has the wrong value")])
 def test_random_runs_find_a_missing_rule_within_100_seeds(rule, harm):
     with planted(rule):
         assert any(harm in (run_with_backup(seed).failure or "") for seed in range(100))

@@ -108,6 +108,23 @@ def check_log(log: SavedLog, history: History, who: str, *, is_pruned: bool) -> 
         history.require(expected == found, "a key has the wrong value", f"{who} has {found}, not {expected}")
 
 
+def committed_ends(histories: Mapping[Place, History]) -> list[tuple[Place, History, int]]:
+    """Return the present ends of the partitions that a run never deletes, and that have no markers of transactions."""
+    return [(tp, each, each.end) for tp, each in histories.items() if tp[0] in ("events", "table")]
+
+
+def check_holds(objects: Mapping[str, bytes], number: int, ends: list[tuple[Place, History, int]]) -> None:
+    """Check that a point is whole, and reaches the `committed_ends` of some moment."""
+    point = point_in(objects, number)
+    require(point.summary.is_whole, f"a partial point was called whole: {number}")
+    topics, rows = ClusterState.restore(point.state).topics, {row.key: row.end for row in point.rows}
+    for (topic, partition), history, end in ends:
+        found = rows.get((topics[topic].id, partition), 0) if topic in topics else 0
+        history.require(
+            found >= end, "record lost", f"the promised point {number} ends at {found}, not {end}"
+        )
+
+
 def _values(records: list[Record]) -> dict[bytes | None, bytes]:
     last = {each.key: each.value for each in records}
     return {key: value for key, value in last.items() if value is not None}

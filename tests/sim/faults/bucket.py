@@ -1,10 +1,22 @@
-"""Faults of the object store. They strike no broker."""
+"""Faults of the runs with a backup: those of the object store, and the stop of the cluster."""
 
 from __future__ import annotations
 
+import asyncio
+import re
+from contextlib import suppress
+
 from kbroker.bucket import layout
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages.own import CreateRestorePointRequest
+from tests.sim.checks.points import check_holds, committed_ends
 from tests.sim.faults.strike import Strike
+from tests.sim.runs.stage import TABLE
 from tests.sim.world.bucket import REQUEST_SECONDS
+
+# Compaction first waits for the bucket, and then takes three rounds to drop a tombstone.
+EXPIRY_SECONDS_MAX = 12.0
+LAST_POINT = re.compile(r"last restore point is whole point=(\d+)")
 
 
 async def fail(strike: Strike, fault: str) -> bool:
@@ -34,4 +46,76 @@ async def lose_object(strike: Strike) -> bool:
     name = strike.random.choice(names)
     strike.sim.log.note("bucket", f"{name} is lost")
     store.lost[name] = store.objects.pop(name)
+    return True
+
+
+async def protect(strike: Strike) -> bool:
+    """Refuse to delete young objects, or all, as a retention policy does."""
+    store, hits = strike.sim.store, strike.sim.store.hits
+    store.protected_seconds = strike.random.choice((3, 1e6))
+    strike.sim.log.note("bucket", f"objects are protected for {store.protected_seconds} s")
+    await asyncio.sleep(strike.random.uniform(2, 7))
+    store.protected_seconds = 0
+    return store.hits > hits
+
+
+async def miss_tombstone(strike: Strike) -> bool:
+    """Keep the bucket down from a key's deletion until compaction has dropped its tombstone."""
+    sim, key = strike.sim, b"saved %d" % strike.random.getrandbits(32)
+    client = sim.new_client("bucket's tombstones")
+    client.timeout_seconds = client.retry_seconds = 3.0
+
+    def has_expired() -> bool:
+        leader = sim.newest and sim.leader_of(*TABLE)
+        return bool(leader) and not any(key in leader.read(name) for name in leader.files("table-0/*.log"))
+
+    try:
+        await client.produce(*TABLE, b"to be deleted", key=key)
+        for number in range(12):  # a row that is twice its log is uploaded anew in any case
+            await client.produce(*TABLE, bytes(300), key=b"lasting %d" % number)
+        await client.ask_controller(CreateRestorePointRequest(timeout_ms=2000))
+    except KafkaError:
+        return False
+    sim.log.note("bucket", "down, until a tombstone has expired")
+    sim.store.faults["down"], end = 1.0, sim.now + EXPIRY_SECONDS_MAX
+    with suppress(KafkaError):
+        await client.produce(*TABLE, None, key=key)
+        while not has_expired() and sim.now < end:
+            await client.produce(*TABLE, b"fills a segment " * 18, key=b"filler")
+            await asyncio.sleep(1)
+    sim.store.faults.pop("down", None)
+    return has_expired()
+
+
+async def stop_of_all(strike: Strike) -> bool:
+    """Stop all free brokers within a second, and check the last points that they promise."""
+    sim, histories = strike.sim, strike.stage.replicas.histories
+    skew, first_line = strike.random.choice((0, 0.05, 1)), len(sim.log.lines)
+
+    def lines(*names: str) -> str:
+        return "\n".join(each.text for each in sim.log.lines[first_line:] if each.speaker in names)
+
+    async def stop(one: Strike) -> None:
+        await asyncio.sleep(strike.random.uniform(0, skew))
+        ends = committed_ends(histories)
+        await one.stop()
+        if promised := LAST_POINT.search(lines(one.victim.name)):
+            check_holds(sim.store.all_stored, int(promised[1]), ends)
+            strike.stage.counts["last points of a stop"] += 1
+
+    with strike.on_the_others() as others:
+        strikes = (strike, *others)
+        is_healthy = len(strikes) == len(sim.brokers) and all(
+            each.serving and each.node.health.why_not_ready is None for each in sim.brokers
+        )
+        await asyncio.gather(*map(stop, strikes))
+        logged = lines(*(each.name for each in sim.brokers))
+        if (
+            is_healthy
+            and "stop without a whole last" not in logged
+            and (numbers := LAST_POINT.findall(logged))
+        ):
+            check_holds(sim.store.all_stored, max(map(int, numbers)), committed_ends(histories))
+            strike.stage.counts["last points of a whole cluster"] += 1
+        await asyncio.gather(*(each.start_later() for each in strikes))
     return True

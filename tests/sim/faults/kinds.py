@@ -72,6 +72,9 @@ BUCKET: dict[str, Callable[[Strike], Awaitable[bool]]] = {
     "short read of an object": partial(bucket.fail, fault="short read"),
     "flipped bit in a read object": partial(bucket.fail, fault="flipped bit"),
     "lost object": bucket.lose_object,
+    "protected objects": bucket.protect,
+    "tombstone that the bucket misses": bucket.miss_tombstone,
+    "clean stop of all": bucket.stop_of_all,
 }
 KINDS = {name: fault for group in GROUPS.values() for name, fault in group.items()}
 # The kinds that can stay on one broker, and how often each is chosen for that.

@@ -2,19 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from random import Random
 from unittest.mock import patch
 
 from kbroker.bucket import layout, leader, rows, sender
+from kbroker.bucket.methods import TakeMarks
 from kbroker.cluster.commands import AlterConfigs, ConfigChange
 from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.config import ResourceType
 from kbroker.config.alter import SET, ConfigOp
+from kbroker.protocol.messages.own import CreateRestorePointRequest
 from kbroker.replication import cleaner
-from tests.sim.checks.points import Saved, check_log, garbage_in, point_in, point_numbers, reach_of
+from tests.sim.checks.points import (
+    Saved,
+    check_holds,
+    check_log,
+    committed_ends,
+    garbage_in,
+    point_in,
+    point_numbers,
+    reach_of,
+)
 from tests.sim.faults.kinds import BUCKET
 from tests.sim.runs import sharers
 from tests.sim.runs.admin import Moves, Topics
@@ -26,12 +37,14 @@ from tests.sim.world.scheduler import require
 
 FAULT_SECONDS = 6.0
 FOLLOWING = "following"
-OWN_KEYS = 3  # that have a value at one time
 SWEEP_SECONDS_MAX = 60.0
 WORK = [
     "whole points",
     "partial points",
     "points with open transactions",
+    "points on request",
+    "last points of a stop",
+    "last points of a whole cluster",
     "objects swept",
     "indexes",
     "restores",
@@ -49,19 +62,20 @@ def options(random: Random) -> dict[str, str]:
         "kbroker.bucket.interval.ms": random.choice(("400", "1000", "3000")),
         "kbroker.bucket.keep.ms": random.choice(("0", "2000", "8000")),
         "kbroker.bucket.sweep.interval.ms": random.choice(("1500", "4000")),
-        "log.cleaner.backoff.ms": random.choice(("150", "1000")),
+        "kbroker.bucket.stop.timeout.ms": "8000",
     }
 
 
 def small_objects(random: Random) -> ExitStack:
     """Shrink the sizes, so that a few records make chunks, merges and indexes."""
-    stack = ExitStack()
+    stack, rewritten = ExitStack(), random.choice((0, 1 << 20))
     for module, name, value in (
         (rows, "CHUNK_BYTES_MAX", 600),
-        (rows, "CHUNK_BYTES_MIN", random.choice((1, 150, 500))),
+        (rows, "CHUNK_BYTES_MIN", random.choice((150, 500))),
         (rows, "PACKED_MAX", 2),
         (rows, "INDEX_EXTENTS", 2),
-        (rows, "REWRITE_BYTES_MAX", random.choice((0, 1 << 20))),
+        (rows, "REWRITE_BYTES_MAX", rewritten),
+        (rows, "COMPACTED_REWRITE_BYTES_MAX", rewritten),  # a log that is tidied often hides a wrong row
         (sender, "PACK_BYTES_MAX", 800),
         (cleaner, "UPLOAD_WAIT_SECONDS", random.choice((0.1, 5))),
     ):
@@ -69,18 +83,29 @@ def small_objects(random: Random) -> ExitStack:
     return stack
 
 
-def late_marks(stage: Stage, random: Random) -> AbstractContextManager[object]:
-    """In half of the runs, let leaders answer some calls for marks late: transactions then end between the marks."""
-    take_marks, share = leader.Leader._take_marks, random.choice((0, 0.4))
+def late_marks(delay: Callable[[int, TakeMarks], float]) -> AbstractContextManager[object]:
+    """Let leaders take their marks `delay(broker, request)` seconds late."""
+    take_marks = leader.Leader._take_marks
 
-    def take_late(own: leader.Leader, *arguments: object) -> None:
-        if random.random() >= share:
-            return take_marks(own, *arguments)
-        stage.stir(0.05)
-        later = own._clock.monotonic() + random.uniform(0, leader.HOLD_SECONDS / 2)
-        own._clock.call_at(later, partial(take_marks, own, *arguments))
+    def take_late(own: leader.Leader, request: TakeMarks, answer: object) -> None:
+        if not (seconds := delay(own._settings.node_id, request)):
+            return take_marks(own, request, answer)
+        own._clock.call_at(own._clock.monotonic() + seconds, partial(take_marks, own, request, answer))
 
     return patch.object(leader.Leader, "_take_marks", take_late)
+
+
+def some_late_marks(stage: Stage, random: Random) -> AbstractContextManager[object]:
+    """In half of the runs, delay some marks: transactions then end between them."""
+    share = random.choice((0, 0.4))
+
+    def delay(broker: int, request: TakeMarks) -> float:
+        if random.random() >= share:
+            return 0
+        stage.stir(0.05)
+        return random.uniform(0, leader.HOLD_SECONDS / 2)
+
+    return late_marks(delay)
 
 
 class Following(PartitionWorkload):
@@ -95,17 +120,28 @@ class Following(PartitionWorkload):
 
 
 class Tombstones(PartitionWorkload):
-    """Deletes keys of other producers, and keys of its own: no later record hides a lost tombstone of these."""
-
-    rest_seconds_max = 0.6
-    written = 0
+    """Deletes the keys of other producers."""
 
     async def step(self) -> None:
         broker = await self.client.leader(*self.tp)
-        self.written += 1
         await self.client.produce(*self.tp, None, key=self.random.choice(KEYS), at=broker)
-        await self.client.produce(*self.tp, b"for a while", key=b"own %d" % self.written, at=broker)
-        await self.client.produce(*self.tp, None, key=b"own %d" % (self.written - OWN_KEYS), at=broker)
+
+
+class AskedPoints(Workload):
+    """Does what `kbroker backup now` does."""
+
+    writes = False
+
+    async def step(self) -> None:
+        store, ends = self.stage.sim.store, committed_ends(self.stage.replicas.histories)
+        before = max(point_numbers(store.all_stored), default=0)
+        request = CreateRestorePointRequest(timeout_ms=2000)
+        answer = await self.client.call(
+            request, at=self.stage.sim.controller_now() or self.client.any_broker()
+        )
+        require(answer.point > before, f"no new point was made: {answer.point}")
+        check_holds(store.all_stored, answer.point, ends)
+        self.stage.counts["points on request"] += 1
 
 
 class BackupCheck:
@@ -131,6 +167,7 @@ class BackupCheck:
             CarelessProducer(stage, *random.choice(REPLICATED)),
             Following(stage, "events", 0),
             Tombstones(stage, *TABLE),
+            *([AskedPoints(stage, "operator")] if random.random() < 0.5 else ()),
             *self._transactions,
             Topics(stage),
             Moves(stage, [*REPLICATED, LEDGER, ACCOUNTS]),

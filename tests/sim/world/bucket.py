@@ -30,6 +30,7 @@ class SimStore:
         ] = {}  # down, full, stored but failed, stored later, short read, flipped bit
         self.lost: dict[str, bytes] = {}  # objects that a fault has deleted
         self.protected_seconds = 0.0  # a retention policy: younger objects are not deleted
+        self.all_stored: dict[str, bytes] = {}  # also what was deleted; of each name the first
         self.stored_at: dict[str, float] = {}
         self.hits = 0  # requests that met a fault
         self.late_seconds = 10.0  # the longest time until a write that has failed is stored
@@ -117,5 +118,6 @@ class SimBucket(MemoryBucket):
     def _keep(self, name: str, data: bytes) -> None:
         if name not in self.objects:  # only points are ever written twice, and those if absent
             self.objects[name], self._store.stored_at[name] = data, self._store.scheduler.now
+            self._store.all_stored.setdefault(name, data)
             for call in self._store.on_stored:
                 call(self._broker, name)
