@@ -106,6 +106,7 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.bucket.url",
         "kbroker.bucket.interval.ms",
         "kbroker.bucket.keep.ms",
+        "kbroker.bucket.stop.timeout.ms",
         "kbroker.bucket.sweep.interval.ms",
         "kbroker.restore.url",
         "kbroker.restore.at",
