@@ -1,59 +1,43 @@
-"""Cooperative work: generators that pause, so that the event loop serves others between their steps.
+"""Cooperative work: generators that share the event loop, their runner `Job`, and the `Scheduler` of the loop's time.
 
-A step lasts some milliseconds. The caller of the work decides what a pause is: another iteration of the loop, or nothing
-where nobody else waits. A `Job` pauses for threads and callbacks. Knows nothing of ours, and nothing of what the work is.
+A generator yields a count of the items that it has done, or a `Wait`. Its runner decides where it pauses.
+No other module steps such a generator. Knows nothing of what the work is. docs/scheduling.md has an example.
 """
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Awaitable, Callable, Generator, Hashable, Iterable, Iterator
+from contextlib import closing
 from functools import partial
 from itertools import islice
-from typing import Any, ParamSpec, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar, TypeVarTuple
 
 T = TypeVar("T")
+Y = TypeVar("Y")
 K = TypeVar("K", bound=Hashable)
 P = ParamSpec("P")
 Ts = TypeVarTuple("Ts")
-
-# Work in steps: each `yield` is a pause, `return` is the result. Some work yields how much it has done since the last
-# pause, and leaves the decision to `Pace.all_of` or `TimedSteps`. That of a request may yield something to wait for.
-Work = Generator[Any, None, T]
 
 Done = Callable[[BaseException | None], None]
 Resume = Callable[[Any, BaseException | None], None]  # takes a result, or an error
 # Begins something, and calls its argument once that has ended: later, or at once.
 Wait = Callable[[Resume], None]
-# The steps of a `Job`. Each `yield` of a wait returns the wait's result, or raises its error.
-Steps = Generator[Wait, Any, T]
+# A computation. Each `yield` counts the items since the last one, and the runner may pause there.
+Work = Generator[Any, None, T]
+# Work that may also wait. The `yield` of a wait returns the wait's result, or raises its error.
+Steps = Generator[int | Wait, Any, T]
 
-# Items (groups, names, partitions, offsets) in one step: one to five milliseconds. Read in this module alone.
+# The limits of one step, and the budget of one iteration of the loop. An item takes one to five microseconds.
+# The limit of items also holds where a clock hardly moves, as in tests, and for costs that follow the step.
 SLICE = 1000
-# Time after which a step of `TimedSteps` ends, however few its items were.
 STEP_SECONDS = 0.005
+# Bytes that count as one item when they are read, checked or copied.
+ITEM_BYTES: Final = 1024
+# The count that ends any step.
+PAUSE: Final = 1 << 29
 
-
-def run_now(work: Work[T]) -> T:
-    """Do the work to its end without a pause, and return its result."""
-    while True:
-        try:
-            next(work)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-
-
-class _NextIteration:
-    """An awaitable that resumes in the next iteration of the event loop."""
-
-    def __await__(self) -> Generator[None, None, None]:
-        yield  # a bare yield in a task is asyncio's "again in the next iteration"
-
-
-def breathe() -> Awaitable[None]:
-    """Let the loop serve others, then go on."""
-    return _NextIteration()
+QUEUES: Final = ("requests", "replication", "coordinators", "background")
 
 
 def is_large(items: int) -> bool:
@@ -88,7 +72,7 @@ def weighed_slices(items: Iterable[T], weight_of: Callable[[T], int]) -> Iterato
 
 
 def counted(items: Iterable[K]) -> Work[Counter[K]]:
-    """Count how often each item comes. Yields how many it has counted."""
+    """Count how often each item comes."""
     left, times = iter(items), Counter[K]()
     while some := list(islice(left, SLICE)):
         times.update(some)
@@ -96,51 +80,348 @@ def counted(items: Iterable[K]) -> Work[Counter[K]]:
     return times
 
 
-class TimedSteps:
-    """Takes work in steps that end by their cost. The work yields how many items it has done, as often as it can.
+def run_now(work: Work[T]) -> T:
+    """Do the work to its end without a pause, and return its result."""
+    try:
+        while True:
+            next(work)
+    except StopIteration as end:
+        result: T = end.value
+        return result
 
-    A step ends after STEP_SECONDS, or after SLICE items: the clocks of tests and simulations hardly move.
+
+def begin_now(work: Work[T], steps: int) -> T | None:
+    """Do the items of so many steps without a pause. Return the result, or None if work is left."""
+    items_left = steps * SLICE
+    try:
+        while items_left > 0:
+            items_left -= min(next(work), SLICE)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    return None
+
+
+def as_long_as(holds: Callable[[], bool], steps: Generator[Y, Any, T]) -> Generator[Y, Any, T | None]:
+    """Take the steps, and ask `holds` at first and after each `yield`. Once it is false, close them and return None."""
+    result, error = None, None
+    with closing(steps):
+        while holds():
+            try:
+                yielded = steps.send(result) if error is None else steps.throw(error)
+            except StopIteration as end:
+                found: T = end.value
+                return found
+            try:
+                result, error = (yield yielded), None
+            except Exception as raised:  # noqa: BLE001 - it is raised in the steps
+                error = raised
+    return None
+
+
+class Clock(Protocol):
+    """The loop's time."""
+
+    def monotonic(self) -> float: ...
+
+    def call_at(self, when: float, call: Callable[[], None]) -> Any: ...
+
+
+class Scheduler:
+    """The paused jobs of one broker. In each iteration of the loop they take steps until one budget is spent.
+
+    The queue that has waited longest goes first, so each gets at least every fourth iteration.
+    `broken` gets the name of a queue and an error that nobody else takes; the other jobs go on.
     """
 
-    __slots__ = ("_began", "_items_before", "_now", "_seconds", "_seconds_before", "items", "work")
+    def __init__(self, clock: Clock, broken: Callable[[str, BaseException], None]) -> None:
+        self.now = clock.monotonic
+        self.broken = broken
+        self._clock = clock
+        self._is_due = False  # a timer is set, or steps are being taken
+        self.items = 0  # of all steps so far
+        self.seconds = 0.0
+        self.queues = [Queue(name, self) for name in QUEUES]  # in the order of their next turns
+        self.requests, self.replication, self.coordinators, self.background = self.queues
 
-    def __init__(self, work: Work[Any], now: Callable[[], float]) -> None:
-        self.work = work
-        self._now = now
-        self.items = self._items_before = 0  # of all steps, and of those before this one
-        self._seconds = self._seconds_before = 0.0
-        self._began: float | None = None  # of the call of `take` that is under way
+    def wake(self) -> None:
+        """Take steps in the next iteration of the loop."""
+        if not self._is_due:
+            self._is_due = True
+            self._clock.call_at(self.now(), self._iteration)
 
-    @property
-    def seconds(self) -> float:
-        """The time that the work has taken so far."""
-        return self._seconds + (0.0 if self._began is None else self._now() - self._began)
-
-    def go_on_with(self, work: Work[Any]) -> None:
-        """Take other work from now on, within the same step."""
-        self.work = work
-
-    def take(self) -> Any:
-        """Go on until the step is over, and return None; StopIteration at the end of the work.
-
-        Anything else that the work yields is returned, and the step goes on with the next call.
-        """
-        work, now, items = self.work, self._now, self.items
-        began = self._began = now()
-        items_max = self._items_before + SLICE
-        until = began + STEP_SECONDS - (self._seconds - self._seconds_before)
+    def _iteration(self) -> None:
         try:
-            while type(yielded := next(work)) is int:
-                self.items = items = items + yielded
-                if items >= items_max or now() >= until:
-                    yielded = None
-                    break
+            self._spend_budget()
         finally:
-            self._seconds += now() - began
-            self._began = None
-        if yielded is None:
-            self._items_before, self._seconds_before = items, self._seconds
-        return yielded
+            self._is_due = False
+            if any(queue.waiting for queue in self.queues):
+                self.wake()
+
+    def _spend_budget(self) -> None:
+        """Take one step of each job that waits now. A step is never cut short, so the last may exceed the budget."""
+        items_max, until = self.items + SLICE, self.now() + STEP_SECONDS
+        for queue, count in [(queue, len(queue.waiting)) for queue in self.queues if queue.waiting]:
+            self.queues.remove(queue)
+            self.queues.append(queue)
+            for _ in range(count):
+                try:
+                    queue.waiting.popleft()()
+                except Exception as error:  # noqa: BLE001 - a door: the other jobs go on
+                    self.broken(queue.name, error)
+                self.items += 1
+                if self.items >= items_max or self.now() >= until:
+                    return
+
+
+class Queue:
+    """The paused jobs of one kind, in the order of their pauses."""
+
+    __slots__ = ("name", "scheduler", "seconds", "waiting")
+
+    def __init__(self, name: str, scheduler: Scheduler) -> None:
+        self.name = name
+        self.scheduler = scheduler
+        self.seconds = 0.0  # of all steps of its jobs, also of those that began at once
+        self.waiting: deque[Callable[[], None]] = deque()
+
+    def add(self, steps: Steps[None]) -> None:
+        """Start a job that nobody cancels or asks for its outcome. Its error goes to the scheduler's `broken`."""
+        Job(steps, self, self._ended, expected=(Exception,)).start()
+
+    def add_last(self, steps: Steps[None]) -> None:
+        """Start a job as `add` does, but behind the jobs that wait."""
+        if self.waiting:
+            self.later(partial(self.add, steps))
+        else:
+            self.add(steps)
+
+    def later(self, step: Callable[[], None]) -> None:
+        """Call `step` behind the jobs that wait, in a later iteration of the loop."""
+        self.waiting.append(step)
+        self.scheduler.wake()
+
+    def _ended(self, error: BaseException | None) -> None:
+        if error is not None:
+            self.scheduler.broken(self.name, error)
+
+
+def _ignore(error: BaseException | None) -> None:
+    """The `done` of a job whose end nobody waits for."""
+
+
+class Job(Generic[T]):
+    """Runs one generator. The first step is taken at once, and a step goes on at once when a wait ends.
+
+    A step is over after SLICE items or STEP_SECONDS of its own; the next one waits in the queue.
+    `done` gets None at the end, or the error that ended the steps. An error of their own that is not `expected` is a
+    bug: it is also raised to whoever resumed the job. A BaseException that is not expected is only raised.
+    """
+
+    __slots__ = (
+        "_done",
+        "_expected",
+        "_items_before",
+        "_on_ready",
+        "_outcome",
+        "_queue",
+        "_seconds_before",
+        "_stepping",
+        "_steps",
+        "ended",
+        "items",
+        "result",
+        "seconds",
+    )
+
+    result: T  # once the steps have returned
+
+    def __init__(
+        self,
+        steps: Steps[T],
+        queue: Queue,
+        done: Done = _ignore,
+        *,
+        expected: tuple[type[BaseException], ...] = (OSError,),
+    ) -> None:
+        self._steps = steps
+        self._queue = queue
+        self._done = done
+        self._expected = expected
+        self._on_ready: Callable[[], None] | None = None
+        self.ended = self._stepping = False  # ended: or cancelled
+        self.items = self._items_before = 0  # of all steps, and of those before this one
+        self.seconds = self._seconds_before = 0.0
+        self._outcome: tuple[Any, BaseException | None] | None = (None, None)  # None: a wait is under way
+
+    def report_to(self, done: Done, on_ready: Callable[[], None] | None = None) -> None:
+        """Replace `done`. With `on_ready`, the end of a wait only calls that, and its owner calls `step` later."""
+        self._done, self._on_ready = done, on_ready
+
+    def cancel(self) -> None:
+        """Close the steps at their present `yield`, or at their next one if they are running. `done` is not called."""
+        self.ended, self._done, self._on_ready = True, _ignore, None
+        if not self._stepping:
+            self._steps.close()  # a compiled generator that is only dropped does not come to its `finally`
+
+    def step(self) -> None:
+        """Go on until the step is over, or up to a wait that does not end at once."""
+        scheduler, failure = self._queue.scheduler, None
+        began, charged = scheduler.now(), scheduler.seconds
+        self._stepping, has_returned, error = True, False, None
+        try:
+            # A wait that ends at once is taken by this loop, so that the stack does not grow.
+            while self._outcome is not None and not self.ended:
+                (result, error), self._outcome = self._outcome, None
+                yielded = self._steps.send(result) if error is None else self._steps.throw(error)
+                if not self._go_on(yielded, began):
+                    break
+        except StopIteration as end:
+            self.result, has_returned = end.value, True
+        except BaseException as raised:  # noqa: BLE001 - it is raised again below, unless it is expected
+            failure = raised
+        seconds = scheduler.now() - began
+        own_seconds = seconds - (scheduler.seconds - charged)  # without the jobs that it has started
+        self._queue.seconds += own_seconds
+        scheduler.seconds += own_seconds
+        self.seconds += seconds
+        self._stepping = False
+        if has_returned or failure is not None or self.ended:
+            self._end(failure, is_expected=failure is error or isinstance(failure, self._expected))
+
+    start = step  # call it once
+
+    def _go_on(self, yielded: int | Wait, began: float) -> bool:
+        """Count items until a wait, and begin it. False: the step is over before, and the next one is in the queue."""
+        steps, scheduler = self._steps, self._queue.scheduler
+        now, until = scheduler.now, began + STEP_SECONDS - (self.seconds - self._seconds_before)
+        yielded = PAUSE if yielded is None else yielded
+        while isinstance(yielded, int) and not self.ended:
+            if self.items + yielded >= self._items_before + SLICE or now() >= until:
+                self.items += yielded % PAUSE
+                self._items_before, self._seconds_before = self.items, self.seconds + now() - began
+                self._outcome = None, None
+                scheduler.items += SLICE
+                self._queue.later(self.step)
+                return False
+            self.items += yielded
+            scheduler.items += yielded
+            yielded = PAUSE if (found := next(steps)) is None else found
+        if not (isinstance(yielded, int) or self.ended):
+            try:
+                yielded(self._resume)
+            except self._expected as error:  # the steps may catch it, as if the wait had ended with it
+                self._outcome = None, error
+        return True
+
+    def _resume(self, result: Any, error: BaseException | None) -> None:
+        self._outcome = result, error
+        if not (self._stepping or self.ended):
+            (self._on_ready or self.step)()
+
+    def _end(self, error: BaseException | None, *, is_expected: bool) -> None:
+        done = self._done
+        self.cancel()
+        if error is None or is_expected or isinstance(error, Exception):
+            done(error)
+        if error is not None and not is_expected:
+            raise error
+
+
+class Places:
+    """A limit on the jobs that do something at a time. The others wait in the order of their arrival, outside the queue."""
+
+    __slots__ = ("__weakref__", "_free", "_waiting", "queue")
+
+    def __init__(self, count: int, queue: Queue) -> None:
+        self._free = count
+        self.queue = queue
+        self._waiting: OrderedDict[object, Resume] = OrderedDict()
+
+    def holding(self, steps: Steps[T]) -> Steps[T]:
+        """Take the steps in a place."""
+        yield from self.take()
+        try:
+            return (yield from steps)
+        finally:
+            self.leave()
+
+    def take(self) -> Steps[None]:
+        """Wait for a place."""
+        if self._free:
+            self._free -= 1
+            return
+        ticket = object()
+        try:
+            yield partial(self._waiting.__setitem__, ticket)
+        finally:
+            self._waiting.pop(ticket, None)  # the job may have been cancelled
+
+    def leave(self) -> None:
+        """Give a place back. It is free in a later iteration of the loop."""
+        self.queue.later(self._hand_on)
+
+    def _hand_on(self) -> None:
+        if self._waiting:
+            self._waiting.popitem(last=False)[1](None, None)
+        else:
+            self._free += 1
+
+
+class Threads(Protocol):
+    """Threads for blocking work."""
+
+    def run(self, work: Callable[[], Any], done: Resume) -> None: ...
+
+
+def in_thread(threads: Threads, work: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> Wait:
+    """Return a wait for `work`, which a thread does."""
+    return partial(threads.run, partial(work, *args, **kwargs))
+
+
+def wait(begin: Callable[[*Ts, Done], None], *args: *Ts) -> Wait:
+    """Return a wait for `begin(*args, done)`, which calls `done` with its error or None."""
+    return lambda resume: begin(*args, partial(resume, None))
+
+
+def sleep(clock: Clock, seconds: float) -> Wait:
+    """Return a wait for some time."""
+    return lambda resume: clock.call_at(clock.monotonic() + seconds, partial(resume, None, None))
+
+
+def fan_out(jobs: Iterator[Steps[None]], at_most: int, queue: Queue) -> Wait:
+    """Return a wait for all `jobs`, of which `at_most` run at a time. The next one is taken when one has ended.
+
+    After an error none is begun. The wait ends with the first error once those in progress have ended.
+    """
+    outcomes: list[BaseException | None] = []  # of the lanes that have ended
+
+    def lane() -> Steps[None]:
+        while not any(outcomes) and (steps := next(jobs, None)) is not None:
+            yield from steps
+
+    def lane_ended(resume: Resume, error: BaseException | None) -> None:
+        outcomes.append(error)
+        if len(outcomes) == at_most:
+            resume(None, next(filter(None, outcomes), None))
+
+    def begin(resume: Resume) -> None:
+        for _ in range(at_most):
+            Job(lane(), queue, partial(lane_ended, resume)).start()
+
+    return begin
+
+
+class _NextIteration:
+    """An awaitable that resumes in the next iteration of the event loop."""
+
+    def __await__(self) -> Generator[None, None, None]:
+        yield  # a bare yield in a task is asyncio's "again in the next iteration"
+
+
+def breathe() -> Awaitable[None]:
+    """Let the loop serve others, then go on."""
+    return _NextIteration()
 
 
 class Pace:
@@ -169,14 +450,6 @@ class Pace:
                 return result
             if self.over(worked):
                 yield
-
-
-class Clock(Protocol):
-    """The loop's time."""
-
-    def monotonic(self) -> float: ...
-
-    def call_at(self, when: float, call: Callable[[], None]) -> Any: ...
 
 
 class RoundRobin:
@@ -245,138 +518,3 @@ class RoundRobin:
         except Exception as error:  # noqa: BLE001 - a door: the others are worked on
             self._broken(error)
         return False
-
-
-class Places:
-    """A limit on the jobs that do something at a time. The others wait in the order of their arrival."""
-
-    __slots__ = ("__weakref__", "_free", "_turns", "_waiting")
-
-    def __init__(self, count: int, turns: RoundRobin) -> None:
-        self._free = count
-        self._turns = turns
-        self._waiting: deque[Resume] = deque()
-
-    def take(self, resume: Resume) -> None:
-        """A `Wait` for a place. The job must not be cancelled meanwhile."""
-        if self._free:
-            self._free -= 1
-            resume(None, None)
-        else:
-            self._waiting.append(resume)
-
-    def leave(self) -> None:
-        """Give a place to the next job, in a later iteration of the loop."""
-        if self._waiting:
-            self._turns.next_turn(self._waiting.popleft())
-        else:
-            self._free += 1
-
-
-class Threads(Protocol):
-    """Threads for blocking work."""
-
-    def run(self, work: Callable[[], Any], done: Resume) -> None: ...
-
-
-def in_thread(threads: Threads, work: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> Wait:
-    """Return a wait for `work`, which a thread does."""
-    return partial(threads.run, partial(work, *args, **kwargs))
-
-
-def wait(begin: Callable[[*Ts, Done], None], *args: *Ts) -> Wait:
-    """Return a wait for `begin(*args, done)`, which calls `done` with its error or None."""
-    return lambda resume: begin(*args, partial(resume, None))
-
-
-class Job:
-    """Steps that wait for threads and callbacks, written from top to bottom.
-
-    `done` gets None at the end, or the error that ended the steps. An error of their own that is not `expected` is a
-    bug: it is also raised to whoever resumed the job. A BaseException is only raised.
-    """
-
-    __slots__ = ("_done", "_expected", "_outcome", "_stepping", "_steps", "ended")
-
-    def __init__(
-        self,
-        steps: Steps[None],
-        done: Done = lambda error: None,
-        *,
-        expected: tuple[type[Exception], ...] = (OSError,),
-    ) -> None:
-        self._steps = steps
-        self._done = done
-        self._expected = expected
-        self._stepping = False
-        self._outcome: tuple[Any, BaseException | None] | None = None  # of a wait, for the next step
-        self.ended = False  # or cancelled
-
-    def start(self) -> None:
-        """Take the steps up to the first wait that does not end at once. Call it once."""
-        self._resume(None, None)
-
-    def cancel(self) -> None:
-        """Close the steps at their present wait, or at their next one if they are running. `done` is not called."""
-        self.ended = True
-        if not self._stepping:
-            self._steps.close()
-
-    def _resume(self, result: Any, error: BaseException | None) -> None:
-        self._outcome = result, error
-        if self._stepping or self.ended:
-            return  # the loop below takes a wait that ends at once, so that the stack does not grow
-        self._stepping = True
-        try:
-            while self._outcome is not None and not self.ended:
-                (result, error), self._outcome = self._outcome, None
-                begin = self._steps.send(result) if error is None else self._steps.throw(error)
-                if not self.ended:
-                    self._begin(begin)
-        except StopIteration:
-            self._end(None)
-        except BaseException as raised:
-            if raised is error or isinstance(raised, self._expected):
-                return self._end(raised)
-            if isinstance(raised, Exception):
-                self._end(raised)
-            self.ended = True
-            raise
-        finally:
-            self._stepping = False
-            if self.ended:
-                self._steps.close()
-
-    def _begin(self, begin: Wait) -> None:
-        try:
-            begin(self._resume)
-        except self._expected as error:  # the steps may catch it, as if the wait had ended with it
-            self._outcome = None, error
-
-    def _end(self, error: BaseException | None) -> None:
-        if not self.ended:
-            self.ended = True
-            self._done(error)
-
-
-def fan_out(jobs: Iterator[Steps[None]], at_most: int) -> Wait:
-    """Return a wait for all `jobs`, of which `at_most` run at a time. The next one is taken when one has ended.
-
-    After an error none is begun. The wait ends with the first error once those in progress have ended.
-    """
-    outcomes: list[BaseException | None] = []  # of the lanes that have ended
-
-    def lane() -> Steps[None]:
-        while not any(outcomes) and (steps := next(jobs, None)) is not None:
-            yield from steps
-
-    def lane_ended(resume: Resume, error: BaseException | None) -> None:
-        outcomes.append(error)
-        if len(outcomes) == at_most:
-            resume(None, next(filter(None, outcomes), None))
-
-    def begin(resume: Resume) -> None:
-        for _ in range(at_most):
-            Job(lane(), partial(lane_ended, resume)).start()
-
-    return begin

@@ -7,6 +7,7 @@ asked. The one sentence of these two names the cure. A broken promise of our own
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import IntEnum
 
 
@@ -229,3 +230,8 @@ class GaveWay(Expelled):
 
 class StartError(Exception):
     """The broker cannot start as asked. Its text is one sentence that names the cure."""
+
+
+def resume_with_code(resume: Callable[[None, KafkaError | None], None], error: ErrorCode) -> None:
+    """End a job's wait, with a KafkaError unless the code is NONE."""
+    resume(None, KafkaError(error) if error else None)

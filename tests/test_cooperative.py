@@ -1,4 +1,4 @@
-"""Cooperative work: pauses by the number of items, a round robin of several works, and jobs that wait."""
+"""Cooperative work: steps that end by items and by time, the scheduler's budget and queues, and jobs that wait."""
 
 from __future__ import annotations
 
@@ -6,10 +6,14 @@ import pytest
 
 from kbroker import cooperative
 from kbroker.cooperative import (
+    PAUSE,
     SLICE,
+    STEP_SECONDS,
     Job,
-    Pace,
-    RoundRobin,
+    Places,
+    Scheduler,
+    as_long_as,
+    begin_now,
     counted,
     fan_out,
     in_thread,
@@ -18,25 +22,37 @@ from kbroker.cooperative import (
     wait,
 )
 from tests.support.memory_disk import Crashed
-from tests.support.storage import ManualClock, ManualThreads
+from tests.support.storage import ManualClock, ManualThreads, scheduler_on
+
+STEP_MS = round(STEP_SECONDS * 1000)
+QUEUE = scheduler_on(ManualClock()).background  # for jobs that only wait
 
 
-class Stand(RoundRobin):
-    """A round robin on a clock of its own, and what its works did and raised."""
+class Stand(Scheduler):
+    """A scheduler on a clock of its own, and what its jobs did and raised."""
 
     def __init__(self) -> None:
         self.clock, self.done, self.raised = ManualClock(), [], []
-        super().__init__(self.clock, self.raised.append)
+        super().__init__(self.clock, lambda queue, error: self.raised.append((queue, error)))
 
-    def steps(self, name: str, count: int):
+    def steps(self, name: str, count: int, items: int = PAUSE, ms: int = 0):
         for number in range(count):
             self.done.append(f"{name}{number}")
+            self.clock.now_ms += ms
             if number < count - 1:
-                yield
+                yield items
 
-    def run(self) -> None:
+    def enqueue(self, queue, steps) -> None:
+        queue.later(lambda: queue.add(steps))
+
+    def iterations(self) -> list[list[str]]:
+        """Run the loop until it is idle. Return what was done in each iteration."""
+        found = []
         while self.clock.timers:
+            before = len(self.done)
             self.clock.advance(0)
+            found.append(self.done[before:])
+        return found
 
 
 @pytest.fixture
@@ -45,66 +61,157 @@ def work() -> Stand:
 
 
 def test_the_first_step_is_taken_at_once_and_the_others_in_turns(work):
-    work.add(work.steps("a", 3))
-    work.add(work.steps("b", 2))
+    work.requests.add(work.steps("a", 4))
+    work.requests.add(work.steps("b", 3))
+
     assert ["a0", "b0"] == work.done
-
-    seen = []
-    while work.clock.timers:
-        work.clock.advance(0)
-        seen.append(work.done[2:])
-    assert [["a1"], ["a1", "b1"], ["a1", "b1", "a2"]] == seen
+    assert [["a1"], ["b1"], ["a2"], ["b2", "a3"]] == work.iterations()
 
 
-def test_work_that_nobody_waits_for_begins_when_it_is_its_turn(work):
+def test_work_that_nobody_waits_for_begins_behind_the_jobs_that_wait(work):
     for name in "abc":
-        work.add_last(work.steps(name, 2))
-    assert ["a0"] == work.done
+        work.background.add_last(work.steps(name, 2))
 
-    work.run()
-    assert ["a0", "a1", "b0", "c0", "b1", "c1"] == work.done
+    assert (["a0"], [["a1", "b0"], ["c0"], ["b1", "c1"]]) == (work.done[:], work.iterations())
+
+
+def test_a_step_ends_after_a_slice_of_items_or_after_its_time(work):
+    work.requests.add(work.steps("a", 5, items=SLICE // 2))
+    assert (["a0", "a1"], [["a2", "a3"], ["a4"]]) == (work.done[:], work.iterations())
+
+    work.requests.add(work.steps("b", 4, items=0, ms=STEP_MS // 2 + 1))
+    assert [["b2", "b3"]] == work.iterations()
+
+
+def test_all_queues_share_one_budget_and_each_gets_every_fourth_iteration(work):
+    for number in range(10):
+        work.enqueue(work.requests, work.steps(f"request{number}-", 2))
+    for queue in (work.replication, work.coordinators, work.background):
+        work.enqueue(queue, work.steps(queue.name, 3))
+
+    assert [
+        *(["request0-0"], ["replication0"], ["coordinators0"], ["background0"]),
+        *(["request1-0"], ["replication1"], ["coordinators1"], ["background1"]),
+    ] == work.iterations()[:8]
+
+
+def test_short_steps_share_an_iteration_until_its_time_is_over(work):
+    for name in "abcde":
+        work.enqueue(work.background, work.steps(name, 1, ms=STEP_MS // 2 + 1))
+
+    assert [["a0", "b0"], ["c0", "d0"], ["e0"]] == work.iterations()
+
+
+def test_short_steps_share_an_iteration_until_its_items_are_done(work):
+    for name in "abc":
+        work.enqueue(work.background, work.steps(name, 2, items=SLICE // 2))
+
+    assert [["a0", "a1", "b0", "b1"], ["c0", "c1"]] == work.iterations()
 
 
 def test_work_that_raises_does_not_block_other_work(work):
     error = RuntimeError("broken")
 
     def broken():
-        yield
+        yield PAUSE
         raise error
 
-    work.add(broken())
-    work.add(work.steps("a", 3))
-    work.run()
+    work.coordinators.add(broken())
+    Job(broken(), work.background).start()
+    work.coordinators.add(work.steps("a", 3))
+    work.iterations()
 
-    assert (["a0", "a1", "a2"], [error]) == (work.done, work.raised)
+    assert (["a0", "a1", "a2"], [("coordinators", error), ("background", error)]) == (work.done, work.raised)
 
 
-def test_a_taken_turn_blocks_other_work_until_end_turn(work):
-    work.take_turn(lambda: work.done.append("taken"))
-    work.add(work.steps("a", 2))
-    work.run()
-    assert ["taken", "a0"] == work.done
+def test_a_queue_counts_the_seconds_of_its_steps_without_those_of_jobs_that_they_start(work):
+    def request():
+        work.clock.now_ms += 1000
+        work.coordinators.add(work.steps("a", 2, ms=3000))
+        yield PAUSE
+        work.clock.now_ms += 1000
 
-    work.end_turn()
-    assert ["taken", "a0"] == work.done  # in the next iteration of the loop
-    work.run()
-    assert ["taken", "a0", "a1"] == work.done
+    work.requests.add(request())
+    work.clock.now_ms += 60_000
+    work.iterations()
+
+    seconds = {queue.name: queue.seconds for queue in work.queues}
+    assert {"requests": 2, "replication": 0, "coordinators": 6, "background": 0} == seconds
+
+
+def test_a_pause_is_no_item(work):
+    job = Job((count for count in (3, PAUSE, 4)), work.requests)
+    job.start()
+    work.iterations()
+
+    assert (True, 7) == (job.ended, job.items)
+
+
+def test_a_job_that_is_cancelled_in_the_queue_takes_no_further_step(work):
+    job = Job(work.steps("a", 3), work.requests)
+    job.start()
+    job.cancel()
+    work.iterations()
+
+    assert ["a0"] == work.done
+
+
+def test_a_place_goes_to_the_next_job_that_is_not_cancelled(work):
+    places = Places(1, work.coordinators)
+    jobs = [Job(places.holding(work.steps(name, 2)), work.coordinators) for name in "abcd"]
+    for job in jobs:
+        job.start()
+    assert (["a0"], 1) == (work.done, len(work.coordinators.waiting))
+
+    jobs[1].cancel()
+    jobs[0].cancel()
+    work.iterations()
+
+    assert ["a0", "c0", "c1", "d0", "d1"] == work.done
 
 
 def test_work_that_is_run_now_does_not_pause():
     def steps():
         yield 3
-        yield None
+        yield PAUSE
         return "result"
 
     assert "result" == run_now(steps())
 
 
-def test_a_step_ends_after_a_slice_of_items(monkeypatch):
-    monkeypatch.setattr(cooperative, "SLICE", 3)
-    pace = Pace()
+def test_work_that_is_begun_now_goes_on_where_it_was_left():
+    def steps():
+        yield from [PAUSE, SLICE // 2, SLICE // 2, 7]
+        return "result"
 
-    assert [False, False, True, False, True] == [pace.over(worked) for worked in (1, 1, 1, 2, 5)]
+    left = steps()
+
+    assert ("result", None, [7]) == (begin_now(steps(), 3), begin_now(left, 2), list(left))
+
+
+def test_steps_are_closed_once_their_condition_is_false():
+    threads, seen = ManualThreads(), []
+
+    def steps():
+        try:
+            seen.append((yield in_thread(threads, int, "1")))
+            with pytest.raises(ValueError, match="two"):
+                yield in_thread(threads, int, "two")
+            seen.append("caught")
+            yield in_thread(threads, int, "three")
+        finally:
+            seen.append("closed")
+
+    job, ended = started(as_long_as(lambda: "caught" not in seen, steps()))
+    while threads.step():
+        pass
+
+    assert ([1, "caught", "closed"], [None], None) == (seen, ended, job.result)
+
+
+def test_a_list_is_cut_into_slices_of_one_step(monkeypatch):
+    monkeypatch.setattr(cooperative, "SLICE", 3)
+
     assert [[1, 2, 3], [4]] == list(slices([1, 2, 3, 4]))
 
 
@@ -118,7 +225,7 @@ def fail(error):
 def started(steps):
     """Start a job. Return it, and the list of the calls of its `done`."""
     ended = []
-    job = Job(steps, ended.append)
+    job = Job(steps, QUEUE, ended.append)
     job.start()
     return job, ended
 
@@ -172,7 +279,7 @@ def test_a_bug_or_a_crash_ends_a_job_and_is_raised_to_the_caller(error, told, in
         finally:
             closed.append(True)
 
-    job = Job(steps(), ended.append)
+    job = Job(steps(), QUEUE, ended.append)
     with pytest.raises(type(error)):
         job.start()
 
@@ -210,31 +317,17 @@ def test_a_job_that_is_cancelled_by_its_own_step_begins_no_further_wait(waits):
         for _ in range(waits):
             yield in_thread(threads, int)
 
-    job = Job(steps(), ended.append)
+    job = Job(steps(), QUEUE, ended.append)
     job.start()
 
     assert ([], []) == (threads.waiting, ended)
-
-
-def test_jobs_take_turns_in_later_iterations_of_the_loop(work):
-    def steps(name):
-        for number in range(2):
-            yield work.next_turn
-            work.done.append(f"{name}{number}")
-
-    for name in "ab":
-        started(steps(name))
-    assert [] == work.done
-
-    work.run()
-    assert ["a0", "b0", "a1", "b1"] == work.done
 
 
 def fanned_out(threads, works, at_most):
     def one(each):
         yield in_thread(threads, each)
 
-    return started(each for each in [fan_out(map(one, works), at_most)])[1]
+    return started(each for each in [fan_out(map(one, works), at_most, QUEUE)])[1]
 
 
 @pytest.mark.parametrize("count", [0, 2, 7])
@@ -268,7 +361,7 @@ def test_a_bug_in_one_job_of_a_fan_out_ends_the_job_that_waits():
         yield in_thread(threads, int)
         raise error
 
-    _, ended = started(each for each in [fan_out(iter([broken()]), 2)])
+    _, ended = started(each for each in [fan_out(iter([broken()]), 2, QUEUE)])
     with pytest.raises(AssertionError):
         threads.step()
 

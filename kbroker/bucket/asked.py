@@ -8,10 +8,10 @@ from functools import partial
 from kbroker.bucket.methods import AWAIT_COMMITS, AwaitCommits
 from kbroker.bucket.store import BucketError, BucketUnavailable
 from kbroker.bucket.term import EXPECTED, Term
-from kbroker.bucket.waits import answers, pause
+from kbroker.bucket.waits import answers
 from kbroker.cluster import features
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Job, Steps
+from kbroker.cooperative import Job, Steps, sleep
 from kbroker.coordination.calls import Calls
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId
@@ -41,7 +41,7 @@ class AskedPoint:
         self._clock = clock
         self._problem = ""  # of the last try
         self._retry_seconds = RETRY_SECONDS
-        self._job = Job(self._make(), self._ended, expected=EXPECTED)
+        self._job = Job(self._make(), term.queue, self._ended, expected=EXPECTED)
         self._timer = clock.call_at(clock.monotonic() + seconds, self._time_out)
 
     def start(self) -> None:
@@ -86,7 +86,7 @@ class AskedPoint:
         if self._term.is_over:
             raise KafkaError(ErrorCode.NOT_CONTROLLER)
         self._problem = problem
-        yield pause(self._clock, self._retry_seconds)
+        yield sleep(self._clock, self._retry_seconds)
         self._retry_seconds = min(2 * self._retry_seconds, RETRY_SECONDS_MAX)
 
     def _time_out(self) -> None:

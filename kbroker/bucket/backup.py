@@ -58,6 +58,7 @@ class Backup:
         self._cluster = cluster
         self._calls = calls
         self._clock = clock
+        self._queue = partitions.directory.queue
         self._threads = threads.pool("bucket-points", 2, low_priority=True)  # a round's and a sweep's
         self._random = random
         self._started_at = 0.0
@@ -111,6 +112,7 @@ class Backup:
                 calls=self._calls,
                 clock=self._clock,
                 threads=self._threads,
+                queue=self._queue,
                 random=self._random,
             )
             self._stops = Stops(self._term, settings=self._settings, cluster=self._cluster, clock=self._clock)

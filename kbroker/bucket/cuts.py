@@ -11,10 +11,10 @@ from dataclasses import dataclass, field
 from kbroker.bucket.layout import Key
 from kbroker.bucket.leader import STAGES, is_left_out
 from kbroker.bucket.methods import RELEASE, TAKE_MARKS, Mark, Marks, Release, Released, Stage, TakeMarks
-from kbroker.bucket.waits import answers, pause
+from kbroker.bucket.waits import answers
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
-from kbroker.cooperative import Pace, Steps
+from kbroker.cooperative import Steps, sleep
 from kbroker.coordination.calls import Calls
 from kbroker.model import NO_BROKER, BrokerId
 from kbroker.seams import Clock, Random
@@ -75,7 +75,7 @@ class Cutter:
             cut = yield from self._try(look)
             if tries == TRIES_MAX or (not cut.flaw and cut.lacks.keys() <= look.lacks.keys()):
                 break
-            yield pause(self._clock, RETRY_SECONDS * tries)
+            yield sleep(self._clock, RETRY_SECONDS * tries)
             look = yield from self.look()
         return cut
 
@@ -125,7 +125,7 @@ class Cutter:
 
     def _judge(self, cut: Cut) -> Steps[None]:
         """Keep the marks of the leaders in the present state, and note what the other partitions lack."""
-        state, marks, pace = self._state, cut.marks, Pace()
+        state, marks = self._state, cut.marks
         cut.marks, cut.state = {}, self._state_bytes()
         views = [
             (topic, [(each.leader, each.leader_epoch) for each in topic.partitions])
@@ -148,8 +148,7 @@ class Cutter:
                     cut.lacks[key] = (
                         f"broker {leader} {cut.refusals.get(leader, 'cannot tell what is committed')}"
                     )
-                if pace.over():
-                    yield pause(self._clock, 0)
+                yield 1
 
     def _state_bytes(self) -> bytes:
         index = self._cluster.status.index

@@ -30,11 +30,10 @@ from kbroker.bucket.sender import Requests, Sender
 from kbroker.bucket.store import Bucket
 from kbroker.bucket.unsaved import UnsavedRecords
 from kbroker.bucket.uploads import Unfinished, Uploading
-from kbroker.bucket.waits import pause
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config import Settings
-from kbroker.cooperative import Job, Pace, Steps
+from kbroker.cooperative import Job, Steps
 from kbroker.coordination.calls import Calls
 from kbroker.errors import KafkaError
 from kbroker.replication.partition import Partition
@@ -71,7 +70,7 @@ class _Cut:
         self.marked = MarkedLogs(clock)
         self.held: list[Partition] = []
         self.hold: Timer | None = None  # while the hold lasts
-        self.upload: Job | None = None
+        self.upload: Job[None] | None = None
         self.sender: Sender | None = None
         self.uploaded: Uploaded | None = None
         self.asked: tuple[Timer, Callable[[Uploaded], None]] | None = None
@@ -122,6 +121,7 @@ class Leader:
         self._settings = settings
         self._state = state
         self._partitions = partitions
+        self._queue = partitions.directory.queue
         self._clock = clock
         self._readers = threads.pool("bucket-read", 1, low_priority=True)
         self._requests = Requests(bucket, threads)
@@ -222,18 +222,18 @@ class Leader:
         marks: list[Mark] = []
         Job(
             self._mark_all(request.stage, cut, marks),
+            self._queue,
             lambda error: answer(Marks(f"has failed: {error!r}" if error else "", marks)),
         ).start()
 
     def _mark_all(self, stage: Stage, cut: _Cut | None, marks: list[Mark]) -> Steps[None]:
-        pace, node_id = Pace(), self._settings.node_id
+        node_id = self._settings.node_id
         for topic in list(self._state.topics.values()):
             if stage not in (Stage.LOOK, STAGES.get(topic.name, Stage.RECORDS)):
                 continue
             left_out = is_left_out(topic, self._state, self._settings)
             for index, view in enumerate(topic.partitions):
-                if pace.over():
-                    yield pause(self._clock, 0)
+                yield 1
                 if not self._is_serving or (cut is not None and cut is not self._cut):
                     return
                 if view.leader == node_id and (mark := self._mark(topic, index, cut, left_out=left_out)):
@@ -285,7 +285,7 @@ class Leader:
         cut.asked = self._clock.call_at(self._clock.monotonic() + ANSWER_SECONDS, cut.answer), answer
         if cut.upload is None:
             cut.upload = Job(
-                self._upload_rows(cut, request, request.rows or []), partial(self._uploaded, cut)
+                self._upload_rows(cut, request, request.rows or []), self._queue, partial(self._uploaded, cut)
             )
             cut.upload.start()
         elif cut.uploaded is not None:
@@ -293,7 +293,7 @@ class Leader:
 
     def _upload_rows(self, cut: _Cut, request: Upload, before: list[Row]) -> Steps[None]:
         cut.marked.keep_only({row.key for row in before})
-        sender = cut.sender = Sender(self._requests, request.number, self._random)
+        sender = cut.sender = Sender(self._requests, request.number, self._random, self._queue)
         uploading = Uploading(
             cut.marked,
             sender,

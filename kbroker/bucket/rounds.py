@@ -13,10 +13,10 @@ from kbroker.bucket.layout import Key, Point, Row, Summary
 from kbroker.bucket.methods import UPLOAD, Upload, Uploaded
 from kbroker.bucket.points import OwnPoints
 from kbroker.bucket.store import Bucket, BucketError, ObjectMissing
-from kbroker.bucket.waits import answers, pause
+from kbroker.bucket.waits import answers
 from kbroker.cluster.commands import BeginPoint
 from kbroker.cluster.log import ReplicatedLog
-from kbroker.cooperative import Steps, fan_out, in_thread
+from kbroker.cooperative import Queue, Steps, fan_out, in_thread, sleep
 from kbroker.coordination.calls import Calls
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId
@@ -46,6 +46,7 @@ class Rounds:
         calls: Calls,
         clock: Clock,
         threads: Threads,
+        queue: Queue,
     ) -> None:
         self._bucket = bucket
         self._points = points
@@ -55,6 +56,7 @@ class Rounds:
         self._calls = calls
         self._clock = clock
         self._threads = threads
+        self._queue = queue
         # The rows of a round whose point was not stored, with its command: their objects need no second upload.
         self._unfinished: tuple[BeginPoint | None, list[Row]] = None, []
         self.stored_bytes: dict[BrokerId, int] = {}  # in the present round, by the brokers that still upload
@@ -92,7 +94,7 @@ class Rounds:
             self._upload(broker, Upload(cut.id, begun.number, tidies, work[broker]), after)
             for broker in cut.brokers
         )
-        yield fan_out(uploads, max(len(cut.brokers), 1))
+        yield fan_out(uploads, max(len(cut.brokers), 1), self._queue)
         self._check_controller()
         point = self._point(
             begun, cut, [row for key in cut.names if (row := after.get(key, Row(*key))) != Row(*key)]
@@ -124,7 +126,7 @@ class Rounds:
             answer: Uploaded | None = (yield answers(self._calls, UPLOAD, {broker: request}))[broker]
             if answer is None:
                 unanswered += 1
-                yield pause(self._clock, RETRY_SECONDS)
+                yield sleep(self._clock, RETRY_SECONDS)
             elif answer.refusal or answer.rows is not None:
                 return answer
             else:

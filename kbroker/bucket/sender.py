@@ -9,7 +9,7 @@ from kbroker.bucket import layout, rows
 from kbroker.bucket.layout import Extent, Index
 from kbroker.bucket.pieces import Piece
 from kbroker.bucket.store import Bucket
-from kbroker.cooperative import Done, Resume, Steps, Wait, fan_out, in_thread
+from kbroker.cooperative import Done, Queue, Resume, Steps, Wait, fan_out, in_thread
 from kbroker.protocol.crc import crc32c
 from kbroker.seams import Buffer, Random, Threads
 
@@ -57,10 +57,11 @@ class Requests:
 class Sender:
     """Names each object at once, and stores it later. After a failed request the methods raise its error."""
 
-    def __init__(self, requests: Requests, number: int, random: Random) -> None:
+    def __init__(self, requests: Requests, number: int, random: Random, queue: Queue) -> None:
         self._requests = requests
         self._number = number
         self._random = random
+        self._queue = queue
         self._sending = 0  # requests
         self._error: BaseException | None = None
         self._pack: tuple[str, mmap] | None = None
@@ -103,7 +104,7 @@ class Sender:
         def read(extent: Extent) -> Steps[None]:
             parts[extent] = yield self._requests.get(extent)
 
-        yield fan_out(map(read, extents), REQUESTS_MAX)
+        yield fan_out(map(read, extents), REQUESTS_MAX, self._queue)
         data = b"".join(parts[each] for each in extents)
         return Piece(memoryview(data), crc32c(data), extents[0].base, extents[-1].end, True)
 

@@ -14,12 +14,11 @@ from msgspec.structs import replace
 from kbroker.bucket.methods import Advice, Phase, Report, Step
 from kbroker.bucket.store import BucketError, BucketUnavailable
 from kbroker.bucket.term import Term
-from kbroker.bucket.waits import pause
 from kbroker.cluster import features
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
-from kbroker.cooperative import Job, Steps
+from kbroker.cooperative import Job, Steps, sleep
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.seams import Clock
 
@@ -72,8 +71,8 @@ class Stops:
         self._clock = clock
         self._members: dict[int, _Member] = {}
         self._needed: tuple[object, set[int]] = None, set()  # with what it was computed from
-        self._last_point: Job | None = None
-        self._first_round: Job | None = None
+        self._last_point: Job[None] | None = None
+        self._first_round: Job[None] | None = None
         self._drops_clients = False
         self._problem = ""  # of the latest round
 
@@ -95,7 +94,7 @@ class Stops:
         if member.farewell is not None:
             return self._take_leave(report.broker, member, member.farewell)
         if self._last_point is None or self._last_point.ended:
-            self._last_point = Job(self._make_last_point())
+            self._last_point = Job(self._make_last_point(), self._term.queue)
             self._last_point.start()
         return Advice(
             self._problem or self._term.progress, Step.DROP_CLIENTS if self._drops_clients else Step.WAIT
@@ -173,12 +172,12 @@ class Stops:
     def _await_other_stops(self) -> Steps[None]:
         """Upload the backlog while clients are served, and give the other brokers time to stop too."""
         if not self._are_all_stopping():
-            first = self._first_round = Job(self._save(1))
+            first = self._first_round = Job(self._save(1), self._term.queue)
             first.start()
             while (
                 self._staying() and not self._are_all_stopping() and not (first.ended and self._has_waited())
             ):
-                yield pause(self._clock, POLL_SECONDS)
+                yield sleep(self._clock, POLL_SECONDS)
             first.cancel()
 
     def _are_all_stopping(self) -> bool:
@@ -200,7 +199,7 @@ class Stops:
         while self._clock.monotonic() < until and any(
             each.phase is Phase.STOPPING for each in self._registered().values()
         ):
-            yield pause(self._clock, POLL_SECONDS)
+            yield sleep(self._clock, POLL_SECONDS)
 
     def _save(self, tries: int) -> Steps[None]:
         """Have a point made, and note its problem. A bucket that is down is asked for as long as a broker waits."""
@@ -214,7 +213,7 @@ class Stops:
                     return
             if not self._problem or not tries:
                 return
-            yield pause(self._clock, RETRY_SECONDS)
+            yield sleep(self._clock, RETRY_SECONDS)
 
 
 def _may_pass(error: BucketError | KafkaError) -> bool:

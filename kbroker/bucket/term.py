@@ -12,7 +12,7 @@ from kbroker.bucket.sweep import Sweep
 from kbroker.cluster import features
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
-from kbroker.cooperative import Job, Resume, Steps
+from kbroker.cooperative import Job, Queue, Resume, Steps
 from kbroker.coordination.calls import Calls
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
@@ -65,6 +65,7 @@ class Term:
         calls: Calls,
         clock: Clock,
         threads: Threads,
+        queue: Queue,
         random: Random,
     ) -> None:
         self._bucket = bucket
@@ -72,6 +73,7 @@ class Term:
         self._cluster = cluster
         self._clock = clock
         self._threads = threads
+        self.queue = queue
         self._points = OwnPoints(bucket, cluster, threads=threads, random=random)
         self._cutter = Cutter(
             bucket.url, settings=settings, cluster=cluster, calls=calls, clock=clock, random=random
@@ -85,9 +87,10 @@ class Term:
             calls=calls,
             clock=clock,
             threads=threads,
+            queue=queue,
         )
-        self._work: Job | None = None  # a look, and perhaps a round
-        self._sweep: Job | None = None
+        self._work: Job[None] | None = None  # a look, and perhaps a round
+        self._sweep: Job[None] | None = None
         self._wishes: list[_Wish] = []  # for the next work
         self._served: list[_Wish] = []  # by the present work
         self.is_over = False
@@ -172,7 +175,7 @@ class Term:
         if self._wishes or (is_look_due and (is_round_due or not self._has_changes)):
             self._looked_at, self._served, self._wishes = now, self._wishes, []
             steps = self._look(may_write=is_round_due or bool(self._served))
-            self._work = Job(steps, self._work_ended, expected=EXPECTED)
+            self._work = Job(steps, self.queue, self._work_ended, expected=EXPECTED)
             self._work.start()
 
     @property
@@ -275,7 +278,7 @@ class Term:
                 upload_anew=self._rounds.upload_anew,
             )
             steps = sweep.run(self._clock.wall_ms(), self._settings.kbroker_bucket_keep_ms)
-            self._sweep = Job(steps, self._sweep_ended, expected=EXPECTED)
+            self._sweep = Job(steps, self.queue, self._sweep_ended, expected=EXPECTED)
             self._sweep.start()
 
     def _sweep_ended(self, error: BaseException | None) -> None:

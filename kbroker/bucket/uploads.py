@@ -13,8 +13,7 @@ from kbroker.bucket.methods import Mark
 from kbroker.bucket.pieces import Deleted, LogReader, Piece, Unreadable
 from kbroker.bucket.sender import Sender
 from kbroker.bucket.store import BucketError, ObjectDamaged, ObjectMissing
-from kbroker.bucket.waits import pause
-from kbroker.cooperative import Pace, Steps
+from kbroker.cooperative import Steps, sleep
 from kbroker.seams import Clock, Threads
 
 # The pause between two looks at a log into which a compacted segment is being put.
@@ -51,13 +50,12 @@ class Uploading:
 
     def run(self, before: list[Row]) -> Steps[list[Row]]:
         """Return the new rows, in the same order."""
-        pace, failure = Pace(), ""
+        failure = ""
         try:
             for row in sorted(before, key=self._is_left_alone):
                 yield from self._partition(row)
                 self._marked.release(row.key)
-                if pace.over(PARTITION_WEIGHT):
-                    yield pause(self._clock, 0)
+                yield PARTITION_WEIGHT
             yield from self._sender.finish()
         except BucketError as error:
             failure = str(error)
@@ -76,7 +74,7 @@ class Uploading:
             reader = self._readers[key] = LogReader(self._marked, key, self._threads)
             partition, mark = reader.partition, reader.mark
             while partition.log.installation is not None and partition.gone is None:
-                yield pause(self._clock, INSTALLATION_SECONDS)
+                yield sleep(self._clock, INSTALLATION_SECONDS)
             lack, row = "", None
             while True:
                 try:

@@ -1,4 +1,4 @@
-"""The waits that the jobs of a backup yield: for time, and for other brokers."""
+"""The waits that the jobs of a backup yield for other brokers."""
 
 from __future__ import annotations
 
@@ -9,16 +9,6 @@ from typing import Any
 from kbroker.cooperative import Resume, Wait
 from kbroker.coordination.calls import Calls, Method
 from kbroker.model import BrokerId
-from kbroker.seams import Clock
-
-
-def pause(clock: Clock, seconds: float) -> Wait:
-    """Return a wait for some time; with 0, for the next iteration of the loop."""
-
-    def begin(resume: Resume) -> None:
-        clock.call_at(clock.monotonic() + seconds, partial(resume, None, None))
-
-    return begin
 
 
 def answers(calls: Calls, method: Method[Any, Any], requests: Mapping[BrokerId, Any]) -> Wait:

@@ -22,6 +22,7 @@ from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Change
 from kbroker.config import Settings
+from kbroker.cooperative import Scheduler
 from kbroker.errors import Expelled, GaveWay, KafkaError, StartError
 from kbroker.model import NO_BROKER, Endpoint
 from kbroker.node import lone_founder, startup, waiting
@@ -75,6 +76,7 @@ class Membership:
         *,
         net: Net,
         turn: Turn,
+        scheduler: Scheduler,
         clock: Clock,
         threads: Threads,
         disk: Disk,
@@ -89,6 +91,7 @@ class Membership:
         self._restoring = restoring
         self._endpoints = startup.advertised(settings, listeners.bound)
         self._turn = turn
+        self._scheduler = scheduler
         self._clock = clock
         self._threads = threads
         self._disk = disk
@@ -236,6 +239,7 @@ class Membership:
             self.links,
             settings=self._settings,
             turn=self._turn,
+            queue=self._scheduler.replication,
             clock=self._clock,
             leased=self.leased,
         )

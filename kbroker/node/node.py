@@ -16,6 +16,7 @@ from kbroker.cluster import features
 from kbroker.cluster.commands import Command
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
+from kbroker.cooperative import Scheduler
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.errors import DiskFailed, ErrorCode, Expelled, GaveWay, KafkaError, StartError
@@ -30,6 +31,7 @@ from kbroker.node.restore.restoring import Restoring
 from kbroker.node.standalone import Standalone
 from kbroker.node.startup import Storage
 from kbroker.node.takeover import metadata
+from kbroker.observe import logs
 from kbroker.observe.health import Health
 from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import LogMaintenance
@@ -61,6 +63,8 @@ if TYPE_CHECKING:
     from kbroker.node.membership import Membership
     from kbroker.server.authentication.authenticator import Authenticator
     from kbroker.server.authorization.authorizer import Authorizer
+
+logger = logs.get_logger("node")
 
 # Time that connections get to receive responses under way when the broker stops.
 GOODBYE_SECONDS = 0.2
@@ -132,13 +136,17 @@ class Node:
         self._on_failure = on_failure
         # why it can take no more writes: it is to be stopped, and a new one started on the same data
         self.failure: DiskFailed | None = None
-        self._driver = Driver(self._clock, self._turn)
+        self._scheduler = Scheduler(
+            clock, lambda queue, error: logger.exception("job broke", error, queue=queue)
+        )
+        self._driver = Driver(self._scheduler.requests, turn)
         self._listeners = Listeners(settings, net=net, clock=clock)
         self.directory = LogDirectory(
             settings.log_dir,
             disk=disk,
             clock=clock,
             turn=turn,
+            queue=self._scheduler.background,
             threads=threads,
             random=random,
             fsync=settings.kbroker_fsync_before_ack,
@@ -315,6 +323,7 @@ class Node:
             self._restoring,
             net=self._net,
             turn=self._turn,
+            scheduler=self._scheduler,
             clock=self._clock,
             threads=self._threads,
             disk=self._disk,
@@ -332,6 +341,7 @@ class Node:
             directory=self.directory,
             turn=self._turn,
             clock=clock,
+            scheduler=self._scheduler,
         )
         calls = Calls(settings.node_id, self.membership.calls)
         coordinators = self._build_coordinators(storage.cluster, partitions, calls)
@@ -385,6 +395,7 @@ class Node:
             calls=calls,
             create_topic=self._create_topic,
             turn=self._turn,
+            scheduler=self._scheduler,
             clock=clock,
             random=self._random,
             threads=self._threads,

@@ -16,7 +16,7 @@ from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import ClusterState
 from kbroker.cluster.unclean import is_before_gap
 from kbroker.config import Settings
-from kbroker.cooperative import breathe
+from kbroker.cooperative import ITEM_BYTES, breathe
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import NO_BROKER, NO_EPOCH, Endpoint, TopicPartition
 from kbroker.node import waiting
@@ -267,7 +267,7 @@ class Progress:
 
     async def at(self, done: int, size: int = 0) -> None:
         """Note that `done` partitions are open, and `size` bytes were read since the last call."""
-        self._bytes += size
+        self._bytes += size * ITEM_BYTES
         now = self._clock.monotonic()
         if now >= self._line_at:
             self._line_at = now + LINE_SECONDS

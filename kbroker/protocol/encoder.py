@@ -10,6 +10,7 @@ from struct import Struct as Layout
 from struct import pack
 from typing import Any
 
+from kbroker.cooperative import PAUSE
 from kbroker.protocol.decoder import has_records
 from kbroker.protocol.layout import (
     Source,
@@ -133,7 +134,7 @@ class _Encoder:
         if _shares(self.cls):
             source.add("known = {}")
         if self.slice_elements:
-            source.add(f"k = {self.slice_elements}", "if not k:", " yield")
+            source.add(f"k = {self.slice_elements}", "if not k:", f" yield {PAUSE}")
             if not self.parts:
                 source.add("done = []")
         self.write_struct(self.cls, "m")
@@ -341,7 +342,7 @@ class _Encoder:
         if self.slice_elements:
             done = "parts" if self.parts else "done"
             source.add("k -= 1", "if not k:", f" {done}.append(b''.join(o))", " o.clear()")
-            source.add(f" k = {self.slice_elements}", " yield")
+            source.add(f" k = {self.slice_elements}", f" yield {PAUSE}")
         if isinstance(of, type):
             self.write_struct(of, item)
         else:

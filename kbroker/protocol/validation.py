@@ -10,10 +10,10 @@ if the topic is compacted (keys) or a timestamp may exceed a limit.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
 from struct import Struct
 from typing import Final, Protocol
 
+from kbroker.cooperative import PAUSE, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.crc import crc32c
@@ -184,6 +184,7 @@ def check_records(
     walk: bool = True,
 ) -> None:
     """Check the batch's records without a pause."""
+    # As `run_now`, but compiled: every produced batch with a codec or a key to check comes here.
     for _ in check_slices(batch, config, now_ms, topic_partition, decompressed_max, walk):
         pass
 
@@ -207,7 +208,7 @@ def check_slices(
     topic_partition: object = "",
     decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX,
     walk: bool = True,
-) -> Iterator[None]:
+) -> Work[None]:
     """Check the batch's records, with a pause at each `yield`. The view must not change meanwhile.
 
     Closing the generator releases its memory.
@@ -228,7 +229,7 @@ def check_slices(
             yield from _check_lengths(plain, batch.count, record_max)
 
 
-def _check_lengths(data: memoryview, count: int, record_max: int) -> Iterator[None]:
+def _check_lengths(data: memoryview, count: int, record_max: int) -> Work[None]:
     """Refuse a record whose fields take more than `record_max` bytes. The lengths must be known to add up."""
     position = 0
     for index in range(count):
@@ -242,7 +243,7 @@ def _check_lengths(data: memoryview, count: int, record_max: int) -> Iterator[No
         if len(data) - position <= record_max:
             return
         if index % CAREFUL_SLICE_RECORDS == CAREFUL_SLICE_RECORDS - 1:
-            yield
+            yield PAUSE
 
 
 def _check_data(
@@ -253,7 +254,7 @@ def _check_data(
     topic_partition: object,
     *,
     careful: bool,
-) -> Iterator[None]:
+) -> Work[None]:
     if not careful:
         claimed = batch.max_timestamp - batch.base_timestamp
         newest = yield from _walk_slices(data, batch.count, claimed - 1)
@@ -264,7 +265,7 @@ def _check_data(
 
 def walk_slices(
     batch: RecordBatch, *, decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX
-) -> Iterator[None]:
+) -> Work[None]:
     """Check only lengths and count of the records, with pauses: for batches that a leader has accepted before."""
     if batch.codec == compression.NONE or batch.is_emptied:
         yield from _walk_slices(batch.records, batch.count, _TIMESTAMP_MAX)
@@ -273,7 +274,7 @@ def walk_slices(
             yield from _walk_slices(plain, batch.count, _TIMESTAMP_MAX)
 
 
-def _walk_slices(data: memoryview, count: int, newest: int) -> Generator[None, None, int]:
+def _walk_slices(data: memoryview, count: int, newest: int) -> Work[int]:
     """Step over all records, with pauses. Return the newest time, as `walk_records` does."""
     position, left = 0, count
     try:
@@ -283,7 +284,7 @@ def _walk_slices(data: memoryview, count: int, newest: int) -> Generator[None, N
             left -= number
             if left <= 0:
                 break
-            yield
+            yield PAUSE
     except IndexError:
         raise _cut_off(count) from None
     if position != len(data):
@@ -360,7 +361,7 @@ class _RecordChecks:
         self._failures = 0
         self._out_of_range = False  # some record's time is outside the bounds
 
-    def slices(self, data: memoryview) -> Iterator[None]:
+    def slices(self, data: memoryview) -> Work[None]:
         """Check all records, with pauses. Raise RecordsRejected, or correct the header's maximum timestamp."""
         position, first, count = 0, 0, self._batch.count
         while True:
@@ -372,7 +373,7 @@ class _RecordChecks:
                 position += walked
             if first == count:
                 break
-            yield
+            yield PAUSE
         if position != len(data):
             raise _does_not_add_up(position, len(data), count)
         self._finish()

@@ -7,7 +7,7 @@ topics never needs it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from heapq import nlargest
 from typing import TYPE_CHECKING, NamedTuple, Protocol
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from kbroker import cooperative
 from kbroker.config import Settings
 from kbroker.config.options import LONG_MAX
-from kbroker.cooperative import Resume, Steps, in_thread
+from kbroker.cooperative import Resume, Steps, Work, in_thread
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
@@ -107,7 +107,6 @@ class Cleaner:
         self._recheck_timer: Timer | None = None  # the check after a checkpoint
         self._waits_for_checkpoint = False
         self._wants_recheck = False  # a check has begun, and may ask for the one after a checkpoint
-        self._turns = cooperative.RoundRobin(clock, partial(logger.exception, "check for dirty logs broke"))
         self._choosing = self._choose_again = False
         self._rounds: dict[Partition, _Cleaning] = {}
         # the disk was full, or nothing could be removed
@@ -170,9 +169,9 @@ class Cleaner:
         self._choose_again = True
         if not self._choosing:
             self._choosing = True
-            self._turns.add(self._choose())
+            self._directory.queue.add(self._choose())
 
-    def _choose(self) -> Iterator[None]:
+    def _choose(self) -> Work[None]:
         try:
             while self._choose_again:
                 self._choose_again = False
@@ -191,16 +190,15 @@ class Cleaner:
             return 0
         return self._settings.log_cleaner_threads - len(self._rounds)
 
-    def _start_dirtiest(self) -> Iterator[None]:
-        now_ms, pace = self._clock.wall_ms(), cooperative.Pace()
+    def _start_dirtiest(self) -> Work[None]:
+        now_ms = self._clock.wall_ms()
         ratios: dict[Partition, float] = {}
         for partition in self._partitions:
             if (found := self._due_part(partition, now_ms)) is not None:
                 ratios[partition] = found.ratio
-            if pace.over(2 if partition.config.compacted else 1):
-                yield
-                if self._free_threads() <= 0:
-                    return
+            yield 2 if partition.config.compacted else 1
+            if self._free_threads() <= 0:
+                return
         for partition in nlargest(self._free_threads(), ratios, key=ratios.__getitem__):
             # The log may have changed in a pause.
             if (found := self._due_part(partition, now_ms)) is not None:
@@ -330,7 +328,7 @@ class _Cleaning:
 
     def start(self) -> None:
         """Begin the round."""
-        cooperative.Job(self._compact(), self._ended).start()
+        cooperative.Job(self._compact(), self.partition.log.context.queue, self._ended).start()
 
     @property
     def wanted(self) -> bool:

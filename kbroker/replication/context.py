@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from kbroker.cluster.state import ClusterState
     from kbroker.config import Settings
-    from kbroker.cooperative import RoundRobin
+    from kbroker.cooperative import Places, Queue
     from kbroker.model import BrokerId
     from kbroker.replication.log_checks import LogChecks
     from kbroker.replication.replicas import Replicas
@@ -28,10 +28,11 @@ class ReplicationContext:
     settings: Settings
     turn: Turn
     clock: Clock
+    queue: Queue
     counters: ReplicationCounters
     leader_throttle: Throttle
     follower_throttle: Throttle
     repair_throttle: Throttle
     move_throttle: Throttle
-    truncations: RoundRobin
+    cuts: Places  # of truncations
     checks: LogChecks

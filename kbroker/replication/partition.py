@@ -7,13 +7,14 @@ and objects. high_watermark <= log.flushed <= log.written <= log.end.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 from uuid import UUID
 
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config import TopicConfig
+from kbroker.cooperative import Steps, Threads, in_thread
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, NO_EPOCH, BrokerId, TopicPartition
 from kbroker.observe import logs
@@ -23,7 +24,6 @@ from kbroker.protocol.records import TRANSACTIONAL, RecordBatch
 from kbroker.protocol.validation import check_header, check_produced, check_slices, is_big
 from kbroker.replication.recompression import (
     RECOMPRESSED_ON_LOOP_BYTES_MAX,
-    Recompression,
     check_stored_size,
     recompressed,
 )
@@ -335,20 +335,15 @@ class Partition:
             log.context.write_threads.when_room(partial(waiter, ErrorCode.NONE))
 
     def append_in_slices(
-        self, records: memoryview, acks: int, permit: Permit | None = None
-    ) -> Generator[Recompression | None, None, Appended]:
-        """Append a batch as `append` does, but let the loop serve others at each `yield`.
-
-        A yielded value that is not None is to be called in a thread before the next step.
-        """
+        self, records: memoryview, acks: int, threads: Threads, permit: Permit | None = None
+    ) -> Steps[Appended]:
+        """Append a batch as `append` does, with pauses. One of `threads` gives a large batch the topic's codec."""
         config, limits = self._check_may_append(acks), self._limits
         now_ms = self._wall_ms()
         batch = check_header(records, config)
         yield from check_slices(batch, config, now_ms, self.tp, limits.decompressed_max, limits.walk)
         if config.compression_type != "producer" and len(records) > RECOMPRESSED_ON_LOOP_BYTES_MAX:
-            again = Recompression(batch, config, limits.decompressed_max)
-            yield again
-            batch = again.batch()
+            batch = yield in_thread(threads, recompressed, batch, config, limits.decompressed_max)
         return self._append_checked(batch, self._check_may_append(acks), now_ms, permit)
 
     def append_own(self, batch: RecordBatch, permit: Permit | None = None) -> Appended:

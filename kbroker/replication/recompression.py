@@ -51,27 +51,3 @@ def check_stored_size(batch: RecordBatch, config: TopicConfig) -> None:
             ErrorCode.RECORD_LIST_TOO_LARGE,
             f"batch of {size} bytes; segment.bytes of the topic is {config.segment_bytes}",
         )
-
-
-class Recompression:
-    """A callable that recompresses a batch in a thread. The original batch must not change until the thread has ended."""
-
-    __slots__ = ("_batch", "_config", "_decompressed_max", "_error")
-
-    def __init__(self, batch: RecordBatch, config: TopicConfig, decompressed_max: int) -> None:
-        self._batch = batch
-        self._config = config
-        self._decompressed_max = decompressed_max
-        self._error: KafkaError | None = None
-
-    def __call__(self) -> None:
-        try:
-            self._batch = recompressed(self._batch, self._config, self._decompressed_max)
-        except KafkaError as error:  # raised by `batch`, not in the thread
-            self._error = error
-
-    def batch(self) -> RecordBatch:
-        """Return the recompressed batch, or raise the KafkaError that the thread met."""
-        if self._error is not None:
-            raise self._error
-        return self._batch

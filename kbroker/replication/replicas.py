@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
-from functools import partial
 from operator import countOf
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
@@ -19,7 +18,7 @@ from uuid import UUID
 from kbroker.cluster.state import Change, ClusterState, PartitionState, Topic
 from kbroker.config import Settings
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import RoundRobin, Work, items_per_step, run_now, slices
+from kbroker.cooperative import PAUSE, Scheduler, Work, items_per_step, run_now, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId, TopicPartition
 from kbroker.observe import logs
@@ -94,6 +93,7 @@ class Replicas:
         directory: LogDirectory,
         turn: Turn,
         clock: Clock,
+        scheduler: Scheduler,
     ) -> None:
         self._node_id = node_id
         self._state = state
@@ -109,14 +109,16 @@ class Replicas:
         self._logged_as_broken: set[TopicPartition] = set()  # told that they cannot be opened
         self._due: dict[Partition, _Due] = {}  # put off by a large change
         self._roles_left = 0  # that the present change may still give at once
-        self._steps = RoundRobin(clock, partial(logger.exception, "following a change of partitions broke"))
+        self._queue = scheduler.replication
         self._catches_up = False
         self._with_deadlines: dict[Partition, None] = {}
         self._deadline_timer: Timer | None = None
         self.traffic: dict[str, TopicTraffic] = {}  # of the topics that have an open partition
         self.first_batches = RefusedFirstBatches(clock)
         self.searches = TimeSearches(
-            clock, directory.threads, decompressed_max=settings.kbroker_batch_decompressed_bytes_max
+            scheduler.requests,
+            directory.threads,
+            decompressed_max=settings.kbroker_batch_decompressed_bytes_max,
         )
         self.replicator: Replicating | None = None  # None: the broker runs alone
 
@@ -282,13 +284,13 @@ class Replicas:
     def _catch_up_soon(self) -> None:
         if self._due and not self._catches_up:
             self._catches_up = True
-            self._steps.add(self._catch_up_all())
+            self._queue.add(self._catch_up_all())
 
     def _catch_up_all(self) -> Work[None]:
         try:
             while self._due:
                 for some in slices(list(self._due), ROLE_WEIGHT):
-                    yield
+                    yield PAUSE
                     for partition in some:
                         self._caught_up(partition)
         finally:

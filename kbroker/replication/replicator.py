@@ -7,14 +7,13 @@ A broker that runs alone does not import this module.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import partial
 
 from kbroker.cluster import features
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.peers import PeerConnections
 from kbroker.cluster.state import Change, PartitionState, Topic
 from kbroker.config import Settings
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Places, Queue
 from kbroker.model import NO_BROKER, BrokerId
 from kbroker.observe import logs
 from kbroker.replication.context import ReplicationContext
@@ -49,6 +48,7 @@ class Replicator:
         *,
         settings: Settings,
         turn: Turn,
+        queue: Queue,
         clock: Clock,
         leased: Callable[[], bool],
     ) -> None:
@@ -63,13 +63,14 @@ class Replicator:
             settings=settings,
             turn=turn,
             clock=clock,
+            queue=queue,
             counters=self.counters,
             leader_throttle=Throttle(lambda: settings.leader_replication_throttled_rate),
             follower_throttle=Throttle(lambda: settings.follower_replication_throttled_rate),
             repair_throttle=repair_throttle,
             move_throttle=Throttle(lambda: settings.kbroker_move_bytes_per_second),
             checks=LogChecks(repair_throttle, clock),
-            truncations=RoundRobin(clock, partial(logger.exception, "truncation broke")),
+            cuts=Places(1, queue),
         )
         self._connections = connections
         self._followers = Followers(self._context, log)

@@ -15,13 +15,13 @@ from kbroker.security.acls import Resource
 from kbroker.server.needs import NOTHING, Needs, on_cluster, on_each, on_group
 
 if TYPE_CHECKING:
-    from kbroker.cooperative import Work
+    from kbroker.cooperative import Steps
     from kbroker.server.call import Call
     from kbroker.server.large_requests import Answer
     from kbroker.server.produce_fast_path import ProduceFastPath
     from kbroker.server.services import Services
 
-    Handler = Callable[[Services, Call, Any], Answer | Work[Answer]]
+    Handler = Callable[[Services, Call, Any], Answer | Steps[Answer]]
     FastPathOf = Callable[[Services, int, Any, memoryview, int, int], ProduceFastPath | None]
 
 T = TypeVar("T")

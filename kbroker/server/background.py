@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
+from kbroker.cooperative import Resume
 from kbroker.seams import Threads
-from kbroker.server.large_requests import Awaited
 
 
 class BackgroundWorker:
@@ -23,15 +24,13 @@ class BackgroundWorker:
 
     def __init__(self, threads: Threads) -> None:
         self._threads = threads
-        self._waiting: deque[tuple[Callable[[], None], Awaited[None]]] = deque()
+        self._waiting: deque[tuple[Callable[[], Any], Resume]] = deque()
         self._busy = False
 
-    def do(self, work: Callable[[], None]) -> Awaited[None]:
-        """Run `work` in a thread. The wait ends with it, and raises what it raises."""
-        done: Awaited[None] = Awaited()
+    def run(self, work: Callable[[], Any], done: Resume) -> None:
+        """Run `work` in a thread, and give `done` its result or its error."""
         self._waiting.append((work, done))
         self._start_next()
-        return done
 
     def _start_next(self) -> None:
         if self._waiting and not self._busy:
@@ -39,7 +38,7 @@ class BackgroundWorker:
             self._busy = True
             self._threads.run(work, partial(self._ended, done))
 
-    def _ended(self, done: Awaited[None], _: None, error: BaseException | None) -> None:
+    def _ended(self, done: Resume, result: Any, error: BaseException | None) -> None:
         self._busy = False
-        done.resume(None, error)
+        done(result, error)
         self._start_next()

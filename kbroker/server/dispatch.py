@@ -11,7 +11,6 @@ from functools import partial
 from struct import Struct as Layout
 from typing import TYPE_CHECKING, Any, Protocol
 
-from kbroker.cooperative import Pace
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.net.connection import Connection
 from kbroker.net.responses import Slot
@@ -329,7 +328,7 @@ class Dispatcher:
         self._quotas.throttled.forget(connection)
         sessions = self._services.share_sessions
         for session in sessions.of_connection(connection):
-            self._driver.turns.add(Pace().all_of(sessions.closing(session)))
+            self._driver.queue.add(sessions.closing(session))
         if self._tracer is not None:
             self._tracer.connection_closed(connection)
         peer: Peer = connection.context

@@ -1,6 +1,6 @@
 """`Driver`: runs the handlers that are generators, so that the event loop serves others between their steps. Knows no API.
 
-Such a handler yields how many items it has done, None for a pause, or an `Awaited`. It returns what any handler returns.
+Such a handler is a `Job` of the queue `requests`, and returns what any handler returns.
 Its first step runs at once. If it does not end there, its connection is not read from until it has ended: no later
 request overtakes it, and its decoded request counts as memory in use.
 """
@@ -9,19 +9,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Generator, Iterable
-from contextlib import closing
+from functools import partial
 from typing import Any, Generic, TypeVar
 
-from kbroker.cooperative import RoundRobin, TimedSteps, Work, is_large
+from kbroker.cooperative import Job, Queue, Resume, Steps, Work, as_long_as, is_large
 from kbroker.net.responses import Slot
-from kbroker.observe import logs
 from kbroker.protocol.frames import encode_response_in_slices
 from kbroker.protocol.wire import Message
-from kbroker.seams import Clock
 from kbroker.server.call import NO_RESPONSE, Call, NoResponse
 from kbroker.turn import Turn
-
-logger = logs.get_logger("server")
 
 T = TypeVar("T")
 P = TypeVar("P")
@@ -71,10 +67,13 @@ class Awaited(Generic[T]):
             raise self.error
         return self.value
 
-    def __iter__(self) -> Work[T]:
+    def __iter__(self) -> Steps[T]:
         if not self.ended:
-            yield self
+            yield self._wait
         return self.result()
+
+    def _wait(self, resume: Resume) -> None:
+        self.then(partial(resume, None, None))
 
     def __await__(self) -> Generator[Any, None, T]:
         ended = asyncio.Event()
@@ -106,7 +105,7 @@ def is_work(returned: object) -> bool:
     return hasattr(returned, "__next__")
 
 
-def response_of(returned: Any) -> Work[Any]:
+def response_of(returned: Any) -> Steps[Any]:
     """Wait for the response in whatever a handler has returned."""
     if is_work(returned):
         returned = yield from returned
@@ -120,20 +119,19 @@ def response_of(returned: Any) -> Work[Any]:
 
 
 class Driver:
-    """The requests whose handlers wait or pause. Of all that pause, one takes a step in each iteration of the loop."""
+    """The requests whose handlers wait or pause."""
 
-    __slots__ = ("_now", "running", "turn", "turns")
+    __slots__ = ("queue", "running", "turn")
 
-    def __init__(self, clock: Clock, turn: Turn) -> None:
-        self._now = clock.monotonic
+    def __init__(self, queue: Queue, turn: Turn) -> None:
+        self.queue = queue
         self.turn = turn
-        self.turns = RoundRobin(clock, lambda error: logger.exception("request failed", error))
         self.running: dict[_Running, None] = {}
 
     def start(
         self,
         call: Call,
-        work: Work[Answer],
+        work: Steps[Answer],
         failed: Callable[[BaseException], None] | None = None,
         spent: Callable[[float], None] | None = None,
     ) -> Answer:
@@ -142,20 +140,18 @@ class Driver:
         An error of the first step is raised, a later one goes to `failed`, or else to the slot.
         `spent` gets the seconds of the later steps.
         """
-        steps = TimedSteps(work, self._now)
+        job = Job(work, self.queue, _raise, expected=(Exception,))
         try:
-            awaited = steps.take()
-        except StopIteration as end:
-            call.resume()
-            answer: Answer = end.value
-            return answer
+            job.start()
         except BaseException:
             call.resume()
             raise
+        if job.ended:
+            call.resume()
+            return job.result
         call.pause()
-        running = _Running(self, call, steps, failed, spent)
+        running = _Running(self, call, job, failed, spent)
         self.running[running] = None
-        running.go_on_after(awaited)
         return running.slot
 
     async def respond(self, call: Call, returned: Any) -> Any:
@@ -175,64 +171,42 @@ class Driver:
             running.end()
 
 
+def _raise(error: BaseException | None) -> None:
+    if error is not None:
+        raise error
+
+
 class _Running:
     """One handler from the end of its first step until it has answered."""
 
-    __slots__ = (
-        "_call",
-        "_driver",
-        "_failed",
-        "_followed",
-        "_handler",
-        "_is_lost",
-        "_spent",
-        "_steps",
-        "slot",
-    )
+    __slots__ = ("_call", "_driver", "_failed", "_followed", "_is_lost", "_job", "_spent", "slot")
 
     def __init__(
         self,
         driver: Driver,
         call: Call,
-        steps: TimedSteps,
+        handler: Job[Answer],
         failed: Callable[[BaseException], None] | None,
         spent: Callable[[float], None] | None,
     ) -> None:
         self._driver = driver
         self._call = call
-        self._steps = steps
         self._failed = failed
         self._spent = spent
-        self._handler = steps.work
         # the slot that the handler has returned, and the receiver of its response
         self._followed: tuple[Slot, Callable[[Any], None]] | None = None
         self._is_lost = False
         self.slot = Slot(self._lost)
-        steps.go_on_with(self._answering(steps.seconds))
-
-    def go_on_after(self, awaited: Awaited[Any] | None) -> None:
-        """Take the next step after a pause, or at the end of the turn in which `awaited` is called.
-
-        Never within the callback: its caller may be in the middle of a change.
-        """
-        if awaited is None:
-            self._driver.turns.next_turn(lambda *_: self.settle())
-        else:
-            awaited.then(lambda: self._driver.turn.settle(self))
+        self._job: Job[Any] = handler  # and then the job that gives its answer
+        # After a wait it goes on at the end of the turn: the caller of the callback may be in the middle of a change.
+        handler.report_to(partial(self._handled, handler.seconds), partial(driver.turn.settle, self))
 
     def settle(self) -> None:
-        """Take a step."""
-        if self not in self._driver.running:
-            return
-        try:
-            self.go_on_after(self._steps.take())
-        except StopIteration:
-            self.end()
-        except Exception as error:  # noqa: BLE001 - a door: one request's failure ends its connection, nothing else
-            self.failed(error)
+        """Go on after a wait."""
+        self._job.step()
 
     def failed(self, error: BaseException) -> None:
-        """Report the error that has ended the handler."""
+        """Report the error that has ended the handler. It ends the connection, and nothing else."""
         (self._failed or self.slot.fail)(error)
         self.end()
 
@@ -240,18 +214,26 @@ class _Running:
         """Close the handler, and read from its connection again."""
         self._driver.running.pop(self, None)
         try:
-            # Closed, not dropped: a compiled generator that is dropped does not come to its `finally`.
-            self._steps.work.close()
-            self._handler.close()
+            self._job.cancel()
         finally:
             self._call.resume()
 
-    def _answering(self, first_seconds: float) -> Work[None]:
-        """Finish the handler. The response to many items is waited for and encoded before the next request is read."""
-        answer = yield from self._handler
+    def _handled(self, first_seconds: float, error: BaseException | None) -> None:
+        if error is not None:
+            return self.failed(error)
+        handler, driver = self._job, self._driver
         if self._spent is not None:
-            self._spent(self._steps.seconds - first_seconds)
-        many = is_large(self._steps.items)
+            self._spent(handler.seconds - first_seconds)
+        answering = self._answering(handler.result, many=is_large(handler.items))
+        self._job = Job(answering, driver.queue, expected=(Exception,))
+        self._job.report_to(self._answered, partial(driver.turn.settle, self))
+        return self._job.start()
+
+    def _answered(self, error: BaseException | None) -> None:
+        return self.end() if error is None else self.failed(error)
+
+    def _answering(self, answer: Any, *, many: bool) -> Steps[None]:
+        """Give the answer. The response to many items is waited for and encoded before the next request is read."""
         if isinstance(answer, Slot):
             if not many:
                 return self._follow(answer, self._give)
@@ -297,10 +279,6 @@ class _Running:
             queue.stamp(response)
         if slot.meter is not None:
             slot.meter.count_errors(response)
-        with closing(encode_response_in_slices(response, slot.version, slot.correlation_id)) as steps:
-            while queue.open:
-                try:
-                    next(steps)
-                except StopIteration as end:
-                    return slot.fill_encoded(end.value)
-                yield None
+        encoding = encode_response_in_slices(response, slot.version, slot.correlation_id)
+        frame = yield from as_long_as(lambda: queue.open, encoding)
+        return None if frame is None else slot.fill_encoded(frame)

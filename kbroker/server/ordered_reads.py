@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.net.buffers import SHARED_SIZE
 from kbroker.net.responses import ResponseQueue
 from kbroker.seams import Clock
@@ -23,7 +23,7 @@ REQUEST_BYTES_MAX = SHARED_SIZE
 WAIT_SECONDS_MAX = 60.0
 
 
-def after_earlier(responses: ResponseQueue, clock: Clock, handle: Callable[[], Any]) -> Work[Any]:
+def after_earlier(responses: ResponseQueue, clock: Clock, handle: Callable[[], Any]) -> Steps[Any]:
     """Call a handler once the responses before its own are sent, and return its answer."""
     is_first: Awaited[None] = Awaited()
     responses.when_first(is_first)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kbroker.cluster.commands import AllocateProducerIds
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.model import BrokerId
 from kbroker.server.large_requests import Awaited
 
@@ -38,7 +38,7 @@ class ProducerIds:
         self._next += 1
         return taken
 
-    def take_from_new_block(self, propose: Propose) -> Work[int]:
+    def take_from_new_block(self, propose: Propose) -> Steps[int]:
         """Return the next id, from a new block. KafkaError if the cluster assigns none."""
         while (taken := self.take()) is None:
             yield from self.refill(propose)

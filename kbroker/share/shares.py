@@ -15,7 +15,7 @@ from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
-from kbroker.cooperative import Pace, RoundRobin, Work
+from kbroker.cooperative import Pace, RoundRobin, Scheduler, Work
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.shards import Shards, coordinator_of
@@ -67,6 +67,7 @@ class Shares:
         calls: Calls,
         create_topic: CreateTopic,
         turn: Turn,
+        scheduler: Scheduler,
         clock: Clock,
         random: Random,
         threads: Threads,
@@ -79,6 +80,7 @@ class Shares:
         self._calls = calls
         self._create_topic = create_topic
         self._turn = turn
+        self._scheduler = scheduler
         self._clock = clock
         self._random = random
         self._threads = threads
@@ -122,7 +124,9 @@ class Shares:
         """Follow a change of the cluster state. `Replicas` and the groups must have applied it before."""
         self.shards.load_led(change)
         if change.topics_deleted:
-            self._loaders.add(self._drop_states({topic.id.bytes for topic in change.topics_deleted}))
+            self._scheduler.coordinators.add(
+                self._drop_states({topic.id.bytes for topic in change.topics_deleted})
+            )
         if change.configs_changed:
             for group_id, led in list(self._led.items()):
                 config = self._groups.config_of(group_id)
@@ -138,9 +142,8 @@ class Shares:
                         share.retry_letters()
 
     def _drop_states(self, topic_ids: set[bytes]) -> Work[None]:
-        pace = Pace()
         for shard in list(self.shards):
-            yield from shard.topics_deleted(topic_ids, pace)
+            yield from shard.topics_deleted(topic_ids, Pace())
 
     # -- share partitions
 
@@ -250,7 +253,7 @@ class Shares:
         from kbroker.share.dead_letters.topics import LetterTopics
 
         threads = read_threads(self._threads)
-        turns = RoundRobin(self._clock, partial(logger.exception, "writing dead letters broke"))
+        queue = self._scheduler.background
         topics = LetterTopics(
             cluster=self._cluster,
             settings=self._settings,
@@ -258,9 +261,9 @@ class Shares:
             calls=self._calls,
             create_topic=self._create_topic,
             threads=threads,
-            pause=turns.next_turn,
+            queue=queue,
         )
-        return Copiers(topics, self._settings, clock=self._clock, threads=threads, turns=turns)
+        return Copiers(topics, self._settings, clock=self._clock, threads=threads, queue=queue)
 
     @cached_property
     def _reminders(self) -> Reminders:

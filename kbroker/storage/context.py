@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from kbroker.cooperative import Queue
 from kbroker.storage.flushing.context import FlushContext
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ class LogContext(FlushContext):
     """The disk, the clock and the services of one log directory."""
 
     threads: Threads
+    queue: Queue
     random: Random
     flusher: Flusher
     indexes: IndexCache

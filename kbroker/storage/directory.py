@@ -11,7 +11,7 @@ from threading import Lock as Mutex
 from typing import TYPE_CHECKING, NamedTuple
 from uuid import UUID
 
-from kbroker.cooperative import Work, run_now
+from kbroker.cooperative import Queue, Work, run_now
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition, new_uuid
 from kbroker.observe import logs
@@ -82,6 +82,7 @@ class LogDirectory:
         disk: Disk,
         clock: Clock,
         turn: Turn,
+        queue: Queue,  # of the jobs that work on the logs
         threads: Threads,
         random: Random,
         fsync: bool,
@@ -93,6 +94,7 @@ class LogDirectory:
         self.disk = disk
         self.clock = clock
         self.turn = turn
+        self.queue = queue
         self.threads = threads
         self.random = random
         self.fsync = fsync
@@ -104,6 +106,7 @@ class LogDirectory:
             path,
             disk=disk,
             threads=threads,
+            queue=queue,
             random=random,
             health=self.health,
             size_bytes=journal_bytes,
@@ -117,6 +120,7 @@ class LogDirectory:
             disk=disk,
             clock=clock,
             threads=threads,
+            queue=queue,
             health=self.health,
             fsync=fsync,
             checksums=not alone,
@@ -127,6 +131,7 @@ class LogDirectory:
             self.journal,
             disk=disk,
             threads=threads,
+            queue=queue,
             health=self.health,
             fsync=fsync,
         )
@@ -137,6 +142,7 @@ class LogDirectory:
             clock=clock,
             turn=turn,
             threads=threads,
+            queue=queue,
             random=random,
             fsync=fsync,
             flusher=self.flusher,

@@ -929,11 +929,11 @@ class PartitionLog:
 
     def find_time(self, timestamp_ms: int, *, up_to: int) -> tuple[int, int, int] | None:
         """Find the first record at or after a time, without pauses: (offset, timestamp, leader epoch)."""
-        return lookup.at_once(lookup.find(self, timestamp_ms, up_to))
+        return lookup.find_now(self, timestamp_ms, up_to)
 
     def max_timestamp(self, up_to: int) -> tuple[int, int, int] | None:
         """Find the first record with the largest timestamp, without pauses: (offset, timestamp, leader epoch)."""
-        return lookup.at_once(lookup.find(self, None, up_to))
+        return lookup.find_now(self, None, up_to)
 
     def unreadable(self, error: OSError) -> KafkaError:
         """Report a read that failed. Returns the error for the client."""

@@ -7,10 +7,9 @@ The next flush syncs the cut.
 
 from __future__ import annotations
 
-from contextlib import closing
 from functools import partial
 
-from kbroker.cooperative import Done, Job, Resume, RoundRobin, Steps, wait
+from kbroker.cooperative import PAUSE, Done, Job, Places, Resume, Steps, as_long_as, wait
 from kbroker.errors import KafkaError
 from kbroker.seams import NotOpened
 from kbroker.storage.derived.producers import ProducerStates
@@ -24,14 +23,13 @@ class Truncation:
     Nothing is appended to the log until `done` or `cancel` is called.
     """
 
-    def __init__(
-        self, log: PartitionLog, offset: int, *, restart: bool, steps: RoundRobin, done: Done
-    ) -> None:
+    def __init__(self, log: PartitionLog, offset: int, *, restart: bool, cuts: Places, done: Done) -> None:
         self._log = log
         self._offset = offset
-        self._turns = steps
+        self._cuts = cuts
         self._job = Job(
             self._cut(restart=restart or offset < log.start),
+            cuts.queue,
             done,
             expected=(KafkaError, OSError, scan.Damaged),
         )
@@ -57,7 +55,9 @@ class Truncation:
             if context.fsync:
                 yield self._sync_folder
                 log.derived.snapshots().removals_synced()
-        yield self._turns.next_turn  # behind the cuts of other logs, one in each turn of the loop
+        yield from self._cuts.take()  # one cut in each iteration of the loop; the others do not fill the queue
+        self._cuts.leave()
+        yield PAUSE
         if restart:
             log.restart_at(offset)
         else:
@@ -84,12 +84,5 @@ class Truncation:
         if log.written < self._offset:
             return None
         segments = list(log.segments)
-        with closing(log.derived.snapshots().load(log.segments, self._offset)) as loading:
-            while segments == log.segments:
-                try:
-                    next(loading)
-                except StopIteration as end:
-                    loaded: ProducerStates = end.value
-                    return loaded
-                yield self._turns.next_turn
-        return None
+        loading = log.derived.snapshots().load(log.segments, self._offset)
+        return (yield from as_long_as(lambda: segments == log.segments, loading))

@@ -7,11 +7,11 @@ import random
 
 import pytest
 
+from kbroker.cooperative import Job
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
 from kbroker.replication.partition import COMMITTED, WRITTEN, Appended, Partition
-from kbroker.replication.recompression import Recompression
 from kbroker.replication.roles import RESIGNED
 from tests.support.batches import with_fields, writable
 from tests.support.partitions import NODE, Bell, Stand
@@ -616,15 +616,17 @@ def test_a_batch_must_fit_a_segment_as_it_is_stored(stand):
 
 
 def in_slices(stand: Stand, records: memoryview, between=lambda: None) -> Appended:
-    steps = stand.partition.append_in_slices(records, COMMITTED)
-    try:
-        while True:
-            work = next(steps)
-            if work is not None:
-                work()
-            between()
-    except StopIteration as end:
-        return end.value
+    ended, broker = [], stand.broker
+    steps = stand.partition.append_in_slices(records, COMMITTED, broker.threads)
+    job = Job(steps, broker.scheduler.requests, ended.append, expected=(KafkaError,))
+    job.start()
+    while not ended:
+        between()
+        assert broker.threads.step() or broker.scheduler.requests.waiting
+        broker.clock.advance(0)
+    if ended != [None]:
+        raise ended[0]
+    return job.result
 
 
 def test_a_batch_validated_in_slices_is_stored_like_any_other(stand):
@@ -659,17 +661,17 @@ def test_a_batch_is_slow_by_its_size_and_where_it_gets_another_codec(stand, size
     assert slow == stand.partition.is_slow(stand.batch(b"x" * size))
 
 
-def test_a_large_batch_is_recompressed_where_the_caller_says(stand):
+def test_a_large_batch_is_recompressed_in_a_thread(stand):
     stand.partition.config = stand.log.config = config(compression_type="zstd", max_message_bytes=4 << 20)
-    steps = stand.partition.append_in_slices(stand.batch(b"x" * 200_000), COMMITTED)
+    seen = []
 
-    work = next(steps)
-    assert isinstance(work, Recompression)
-    assert 0 == stand.log.end
-    work()
-    with pytest.raises(StopIteration):
-        next(steps)
+    in_slices(
+        stand,
+        stand.batch(b"x" * 200_000),
+        lambda: seen.append((len(stand.broker.threads.waiting), stand.log.end)),
+    )
 
+    assert [(1, 0)] == seen
     stand.settle()
     assert [b"x" * 200_000] == stand.values()
     assert stand.log.size < 1000
@@ -677,12 +679,8 @@ def test_a_large_batch_is_recompressed_where_the_caller_says(stand):
 
 def test_a_partition_dropped_during_recompression_stores_nothing(stand):
     stand.partition.config = config(compression_type="zstd", max_message_bytes=4 << 20)
-    steps = stand.partition.append_in_slices(stand.batch(b"x" * 200_000), COMMITTED)
-    work = next(steps)
-    work()
-    stand.partition.drop(GONE)
 
-    assert GONE == refused(next, steps)
+    assert GONE == refused(in_slices, stand, stand.batch(b"x" * 200_000), lambda: stand.partition.drop(GONE))
     assert 0 == stand.log.end
 
 

@@ -5,13 +5,19 @@ from __future__ import annotations
 import pytest
 
 from kbroker.server.background import BackgroundWorker
+from kbroker.server.large_requests import Awaited
 from tests.support.storage import ManualThreads
+
+
+def do(background, work):
+    background.run(work, (ended := Awaited()).resume)
+    return ended
 
 
 def test_background_work_runs_one_piece_at_a_time_in_order():
     threads, done = ManualThreads(), []
     background = BackgroundWorker(threads)
-    waits = [background.do(lambda number=number: done.append(number)) for number in range(3)]
+    waits = [do(background, lambda number=number: done.append(number)) for number in range(3)]
 
     assert 1 == len(threads.waiting)
     for number in range(3):
@@ -23,8 +29,8 @@ def test_background_work_runs_one_piece_at_a_time_in_order():
 def test_an_error_of_background_work_reaches_its_caller_alone():
     threads, done = ManualThreads(), []
     background = BackgroundWorker(threads)
-    failing = background.do(lambda: [][1])
-    following = background.do(lambda: done.append(1))
+    failing = do(background, lambda: [][1])
+    following = do(background, lambda: done.append(1))
     while threads.step():
         pass
 

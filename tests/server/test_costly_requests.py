@@ -22,6 +22,7 @@ from kbroker.server.large_requests import Driver
 from tests.server.test_large_requests import fetch, stored, told
 from tests.support.served import Served
 from tests.support.services import House
+from tests.support.storage import scheduler_on
 
 pytestmark = pytest.mark.slow
 
@@ -57,7 +58,7 @@ def house(tmp_path) -> House:
 
 def timed(house: House, *, appending: bool = False) -> OpeningClock:
     clock = OpeningClock(house, appending=appending)
-    house.loop.driver = Driver(clock, house.loop.turn)
+    house.loop.driver = Driver(scheduler_on(clock).requests, house.loop.turn)
     house.services = dataclasses.replace(house.services, clock=clock, driver=house.loop.driver)
     return clock
 

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from kbroker.cluster.state import ClusterState
+from kbroker.cooperative import PAUSE
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.net.responses import Slot
 from kbroker.protocol.frames import decode_response, encode_request
@@ -265,7 +266,7 @@ def test_a_handler_that_pauses_may_return_anything_a_plain_one_may(kind):
     slot = Slot()
 
     def later() -> Any:
-        yield
+        yield PAUSE
         if kind == "filled slot":
             slot.fill(MetadataResponse(cluster_id="async"))
         return {"message": MetadataResponse(cluster_id="async"), "nothing": NO_RESPONSE}.get(kind, slot)
@@ -296,7 +297,7 @@ def raising(error: Exception) -> Any:
 
 def raising_later(error: Exception) -> Any:
     def later() -> Any:
-        yield
+        yield PAUSE
         raise error
 
     return lambda call, request: later()
@@ -389,7 +390,7 @@ def test_the_slot_of_a_handler_that_paused_is_told_that_its_connection_closed():
     lost: list[str] = []
 
     def later() -> Any:
-        yield
+        yield PAUSE
         return Slot(lambda: lost.append("told"))
 
     house = House(lambda call, request: later())
@@ -405,7 +406,7 @@ def test_a_slot_returned_after_its_connection_closed_is_told_so():
     lost: list[str] = []
 
     def later() -> Any:
-        yield
+        yield PAUSE
         return Slot(lambda: lost.append("told"))
 
     house = House(lambda call, request: later())

@@ -7,7 +7,7 @@ import weakref
 
 import pytest
 
-from kbroker.cooperative import SLICE, STEP_SECONDS
+from kbroker.cooperative import PAUSE, SLICE, STEP_SECONDS
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.codec import ELEMENTS_PER_SLICE
@@ -90,9 +90,8 @@ def test_waits_that_end_within_the_turn_do_not_lengthen_the_step(loop):
 
     def work():
         for _ in range(10):
-            waits.append(ended := Awaited())
-            ended(None)
-            yield ended
+            waits.append(None)
+            yield lambda resume: resume(None, None)
             yield SLICE // 2
         return MetadataResponse()
 
@@ -142,7 +141,7 @@ def test_a_handler_that_fails_lets_its_connection_be_read_again(loop, pauses):
 
     def work():
         call.pause()
-        yield from [None] * pauses
+        yield from [PAUSE] * pauses
         raise RuntimeError("broken")
 
     try:
@@ -192,7 +191,7 @@ def test_the_response_to_many_items_is_encoded_in_steps_before_the_next_request_
 
 def test_a_slot_for_few_items_lets_the_next_request_be_read():
     def work():
-        yield None
+        yield PAUSE
         return Slot()
 
     house = sent(work())
@@ -234,7 +233,7 @@ def test_the_slot_of_a_large_request_is_not_waited_for_once_its_connection_has_e
 
 def test_the_steps_of_a_handler_count_for_its_quota_and_its_pauses_do_not():
     def work():
-        yield None
+        yield PAUSE
         house.loop.clock.now_ms += 10_500  # of the 10 s that the windows allow at once
         return MetadataResponse()
 
@@ -251,7 +250,7 @@ def test_the_steps_of_a_handler_count_for_its_quota_and_its_pauses_do_not():
 
 def test_an_answered_request_leaves_no_cycle_for_the_garbage_collector(loop):
     def work():
-        yield None
+        yield PAUSE
         return inner[0]
 
     inner, connection = [Slot()], FakeConnection()

@@ -15,7 +15,7 @@ from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
 from kbroker.storage.files.text_files import read_offsets
 from kbroker.storage.health import DirectoryHealth
 from tests.support.memory_disk import MemoryDisk
-from tests.support.storage import ManualClock, ManualThreads
+from tests.support.storage import ManualClock, ManualThreads, scheduler_on
 
 NAME = "recovery-point-offset-checkpoint"
 PATH = f"/data/{NAME}"
@@ -30,7 +30,13 @@ class Opened:
         self.threads = ManualThreads()
         self.health = DirectoryHealth("/data", disk=disk, clock=ManualClock())
         self.file = CheckpointFile(
-            "/data", NAME, disk=disk, threads=self.threads, health=self.health, fsync=fsync
+            "/data",
+            NAME,
+            disk=disk,
+            threads=self.threads,
+            queue=scheduler_on(ManualClock()).background,
+            health=self.health,
+            fsync=fsync,
         )
         self.ends: list[BaseException | None] = []
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from contextlib import suppress
 
 import pytest
 
@@ -29,6 +30,13 @@ def log_of(broker, batches, *, value=b"x", codec=compression.NONE, **values):
         log.append(RecordBatch(memoryview(bytearray(built))), 0)
     broker.settle()
     return log
+
+
+def handed_out(work):
+    """Let the test do a search's blocking work."""
+    results = []
+    yield lambda: results.append(work())
+    return results[0]
 
 
 def count_between_yields(search, calls):
@@ -74,7 +82,7 @@ def test_a_step_passes_only_some_records_of_a_large_batch(broker, monkeypatch, t
     note_calls(monkeypatch, lookup, "walk_records", records, lambda _, at, count, newest: count)
     note_calls(monkeypatch, lookup, "length_at", records)
 
-    found, most = count_between_yields(lookup.find(log, timestamp, log.end), records)
+    found, most = count_between_yields(lookup.find(log, timestamp, log.end, handed_out), records)
 
     assert (9_999, 9_999, 0) == found
     assert 0 < most <= 2 * lookup.RECORDS_PER_STEP
@@ -84,7 +92,7 @@ def test_a_step_reads_only_some_headers_of_a_long_run_of_older_batches(broker, m
     log, headers = log_of(broker, [[5], *[[1]] * 1000, [9]]), []
     note_calls(monkeypatch, scan, "_check_header", headers)
 
-    found, most = count_between_yields(lookup.find(log, 6, log.end), headers)
+    found, most = count_between_yields(lookup.find(log, 6, log.end, handed_out), headers)
 
     assert (1001, 9, 0) == found
     assert 0 < most <= lookup.HEADERS_PER_STEP
@@ -96,7 +104,7 @@ def test_the_loop_neither_reads_nor_decompresses_a_huge_batch(broker, monkeypatc
     note_calls(monkeypatch, compression, "decompress", sizes, lambda codec, data, bytes_max: bytes_max)
     note_calls(monkeypatch, lookup, "RecordBatch", sizes, len)
 
-    found, most = count_between_yields(lookup.find(log, 7, log.end), sizes)
+    found, most = count_between_yields(lookup.find(log, 7, log.end, handed_out), sizes)
 
     assert (7, 7, 0) == found
     assert most < 2 * lookup.LOOP_BYTES_MAX
@@ -139,7 +147,9 @@ def test_a_search_leaves_cold_indexes_headers_and_batches_to_a_thread(broker, di
     reads, cached = disk_reads
     log = cold_log(broker, cached)
 
-    assert ((offset, offset, 0), 0) == count_between_yields(lookup.find(log, timestamp, log.end), reads)
+    assert ((offset, offset, 0), 0) == count_between_yields(
+        lookup.find(log, timestamp, log.end, handed_out), reads
+    )
     assert any(path.endswith(".timeindex") for path in cached)
 
 
@@ -162,7 +172,7 @@ def test_a_search_begins_again_if_retention_deletes_the_batch_that_a_thread_is_t
     now_ms = broker.clock.wall_ms()
     options = {"segment_bytes": 400_000, "retention_ms": 1000, "file_delete_delay_ms": 0}
     log = log_of(broker, [[1], [now_ms]], value=bytes(300_000), **options)
-    search = lookup.find(log, 0, log.end)
+    search = lookup.find(log, 0, log.end, handed_out)
     while not callable(read := next(search)):
         pass
 
@@ -170,9 +180,10 @@ def test_a_search_begins_again_if_retention_deletes_the_batch_that_a_thread_is_t
     broker.settle()
     broker.clock.advance(1)
     broker.settle()
-    read()
+    with suppress(OSError):
+        read()
 
-    assert (1, now_ms, 0) == lookup.at_once(search)
+    assert (1, now_ms, 0) == count_between_yields(search, [])[0]
     assert not broker.directory.health.is_damaged(TP)
 
 

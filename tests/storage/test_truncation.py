@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Places
 from kbroker.model import TopicPartition
 from kbroker.storage.checkpoints.offset_checkpoints import RECOVERY_FILE
 from kbroker.storage.truncation import Truncation
@@ -31,11 +31,11 @@ class Follower:
         self.stand = Stand(before.disk, topic=topic, epoch=1)
         self.disk, self.log = self.stand.disk, self.stand.log
         self.ended: list[BaseException | None] = []
-        self._steps = RoundRobin(self.stand.clock, self.ended.append)
+        self._cuts = Places(1, self.stand.broker.scheduler.replication)
 
     def truncate(self, offset: int, log=None, *, restart: bool = False) -> Truncation:
         truncation = Truncation(
-            log or self.log, offset, restart=restart, steps=self._steps, done=self.ended.append
+            log or self.log, offset, restart=restart, cuts=self._cuts, done=self.ended.append
         )
         truncation.begin()
         return truncation

@@ -80,6 +80,7 @@ class GroupHouse:
             directory=self.broker.directory,
             turn=self.broker.turn,
             clock=self.clock,
+            scheduler=self.broker.scheduler,
         )
         self.groups = GroupCoordinator(
             settings=self.settings,

@@ -41,6 +41,7 @@ class HostedReplicas:
             directory=self.broker.directory,
             turn=self.broker.turn,
             clock=self.broker.clock,
+            scheduler=self.broker.scheduler,
         )
         self.ids = 0
         self.answers: list[tuple[str, ErrorCode]] = []

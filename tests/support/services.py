@@ -41,7 +41,7 @@ from kbroker.server.unsupported_clients import UnsupportedClients
 from kbroker.storage.files.disk import RealDisk
 from kbroker.turn import Turn
 from tests.support.memory_disk import MemoryDisk
-from tests.support.storage import Broker, ManualClock, batch
+from tests.support.storage import Broker, ManualClock, batch, scheduler_on
 
 NODE = BrokerId(1)
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
@@ -81,7 +81,7 @@ class Loop:
 
     def __init__(self) -> None:
         self.clock, self.turn = ManualClock(), Turn()
-        self.driver = Driver(self.clock, self.turn)
+        self.driver = Driver(scheduler_on(self.clock).requests, self.turn)
 
     def step(self) -> None:
         self.clock.advance(0)
@@ -226,6 +226,7 @@ class House:
             directory=broker.directory,
             turn=broker.turn,
             clock=broker.clock,
+            scheduler=broker.scheduler,
         )
         self.log.on_change(self.partitions.apply)
         self.services = self.services_with(

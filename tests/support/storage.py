@@ -8,6 +8,7 @@ from typing import Any
 from uuid import UUID
 
 from kbroker.config import TopicConfig
+from kbroker.cooperative import Scheduler
 from kbroker.model import TopicPartition
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.seams import Disk
@@ -56,6 +57,15 @@ class _Timer:
             self._clock.timers.remove(self._entry)
 
 
+def scheduler_on(clock: Any) -> Scheduler:
+    """Return a scheduler that raises the errors of its jobs."""
+
+    def broken(queue: str, error: BaseException) -> None:
+        raise error
+
+    return Scheduler(clock, broken)
+
+
 class ManualThreads:
     """Work waits until the test lets it run; `done` follows at once, or later."""
 
@@ -98,11 +108,13 @@ class Broker:
         self.turn = Turn()
         self.clock = clock or ManualClock()
         self.threads = ManualThreads()
+        self.scheduler = scheduler_on(self.clock)
         self.directory = LogDirectory(
             path,
             disk=disk,
             clock=self.clock,
             turn=self.turn,
+            queue=self.scheduler.background,
             threads=self.threads,
             random=random.Random(1),
             fsync=fsync,

@@ -15,6 +15,7 @@ from kbroker.cli.dumps.common import (
     size_of,
     time_text,
 )
+from kbroker.cooperative import run_now
 from kbroker.errors import KafkaError
 from kbroker.protocol.compression import CODEC_NAMES
 from kbroker.protocol.crc import crc32c
@@ -108,8 +109,7 @@ def _check_batch(batch: RecordBatch, next_offset: int, depth: Depth) -> Iterator
             for record in decode_records(batch, decompressed_max=BATCH_BYTES_MAX):
                 yield "  " + _describe_record(record, batch, depth)
         elif depth.verify:
-            for _ in walk_slices(batch, decompressed_max=BATCH_BYTES_MAX):
-                pass
+            run_now(walk_slices(batch, decompressed_max=BATCH_BYTES_MAX))
     except KafkaError as error:
         yield Damage(error.message or str(error))
 

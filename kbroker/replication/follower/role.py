@@ -250,7 +250,7 @@ class Following:
                 high_watermark=partition.high_watermark,
             )
         self._truncation = Truncation(
-            log, offset, restart=restart, steps=self._context.truncations, done=self._was_cut
+            log, offset, restart=restart, cuts=self._context.cuts, done=self._was_cut
         )
         if lost_from < committed:
             salvage(log, lost_from, partial(self._salvaged, lost_from, committed))

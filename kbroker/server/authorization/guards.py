@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.protocol.error_places import refusal_of
 from kbroker.protocol.wire import Message
 from kbroker.security.acls import CLUSTER_NAME, Resource
@@ -58,7 +58,7 @@ def _audited(handler: Handler) -> Handler:
     return handle
 
 
-def _audit(call: Call, request: Message, answer: Any) -> Work[Any]:
+def _audit(call: Call, request: Message, answer: Any) -> Steps[Any]:
     """Write the audit lines of a request before its response is sent."""
     response = yield from response_of(answer)
     for change in CHANGES[request.API_KEY](request, response):

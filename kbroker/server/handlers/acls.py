@@ -11,7 +11,7 @@ from enum import IntEnum
 
 from kbroker.cluster.commands import AlterAcls
 from kbroker.cluster.features import NETWORK_ACLS
-from kbroker.cooperative import Work, slices
+from kbroker.cooperative import Steps, Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.security import (
     AclCreationResult,
@@ -83,7 +83,7 @@ def handle_describe_acls(
 
 def handle_create_acls(
     services: Services, call: Call, request: CreateAclsRequest
-) -> Work[CreateAclsResponse]:
+) -> Steps[CreateAclsResponse]:
     """CreateAcls: v1-3.
 
     The valid ACLs take effect together. One that exists is no error. A host may be a network (KIP-1276): the whole
@@ -109,7 +109,7 @@ def handle_create_acls(
     return response
 
 
-def _allow_networks(services: Services, acls: list[Acl]) -> Work[KafkaError | None]:
+def _allow_networks(services: Services, acls: list[Acl]) -> Steps[KafkaError | None]:
     """Keep older brokers out before an ACL names a network. Return the error for all of `acls` if that fails.
 
     The others are refused too: a permission must not be stored without the denial that narrows it.
@@ -125,7 +125,7 @@ def _allow_networks(services: Services, acls: list[Acl]) -> Work[KafkaError | No
 
 def handle_delete_acls(
     services: Services, call: Call, request: DeleteAclsRequest
-) -> Work[DeleteAclsResponse]:
+) -> Steps[DeleteAclsResponse]:
     """DeleteAcls: v1-3.
 
     The ACLs of all filters are removed together. Each filter lists all that it matched, as in Kafka.

@@ -15,7 +15,7 @@ from kbroker.cluster.names import check_topic_name
 from kbroker.config.alter import SET, ConfigOp, altered
 from kbroker.config.checks import check_alter
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import Work, counted
+from kbroker.cooperative import Steps, Work, counted
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.protocol.messages.configs import (
     AlterConfigsRequest,
@@ -271,7 +271,7 @@ def _named(services: Services, kind: int) -> list[str]:
 
 def handle_incremental_alter_configs(
     services: Services, call: Call, request: IncrementalAlterConfigsRequest
-) -> Work[IncrementalAlterConfigsResponse]:
+) -> Steps[IncrementalAlterConfigsResponse]:
     """IncrementalAlterConfigs: v0-1.
 
     Set, delete, append to or subtract from a list; all of one resource's changes or none. The next produce or fetch
@@ -284,7 +284,7 @@ def handle_incremental_alter_configs(
 
 def handle_alter_configs(
     services: Services, call: Call, request: AlterConfigsRequest
-) -> Work[AlterConfigsResponse]:
+) -> Steps[AlterConfigsResponse]:
     """AlterConfigs: v0-2.
 
     What is given replaces all the resource had before: an option that is left out goes back to its default. Broker
@@ -306,7 +306,7 @@ def _altering(
     request: IncrementalAlterConfigsRequest | AlterConfigsRequest,
     change_of: Callable[[Services, Any], ConfigChange | LevelChange],
     response: Altered,
-) -> Work[Altered]:
+) -> Steps[Altered]:
     """Check the changes of all resources, propose the valid ones, and fill `response`."""
     named = yield from _count(request.resources)
     # levels of loggers are not in the cluster's state, and are needed most while there is no majority

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from kbroker.cluster import features
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer import assignors, patterns
 from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult, Partitions
@@ -45,7 +45,7 @@ _LOGGED = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REGULAR_EXPRESSION, 
 
 def handle_consumer_group_heartbeat(
     services: Services, call: Call, request: ConsumerGroupHeartbeatRequest
-) -> ConsumerGroupHeartbeatResponse | Slot | Work[ConsumerGroupHeartbeatResponse]:
+) -> ConsumerGroupHeartbeatResponse | Slot | Steps[ConsumerGroupHeartbeatResponse]:
     """ConsumerGroupHeartbeat: v0-1.
 
     Answered once the group's changes so far are on disk. UNSUPPORTED_VERSION while an older broker is registered, or
@@ -67,7 +67,7 @@ def handle_consumer_group_heartbeat(
 
 def _subscribe(
     services: Services, call: Call, request: ConsumerGroupHeartbeatRequest, *, may_create: bool
-) -> Work[ConsumerGroupHeartbeatResponse]:
+) -> Steps[ConsumerGroupHeartbeatResponse]:
     """Handle a heartbeat that names topics, or may create a group."""
     names = request.subscribed_topic_names or ()
     try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kbroker.cluster import features
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.coordination.shards import coordinator_of, hashing_items
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER, BrokerId
@@ -25,7 +25,7 @@ _LEVELS = {GROUP: features.CLASSIC_GROUPS, TRANSACTION: features.TRANSACTIONS}
 
 def handle_find_coordinator(
     services: Services, call: Call, request: FindCoordinatorRequest
-) -> Work[FindCoordinatorResponse]:
+) -> Steps[FindCoordinatorResponse]:
     """FindCoordinator: v0-6.
 
     A key's coordinator is the broker that leads its partition of `__consumer_offsets` or `__transaction_state`. The first

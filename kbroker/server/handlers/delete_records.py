@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.names import INTERNAL_TOPICS
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.topics import (
     DeleteRecordsPartition,
@@ -25,7 +25,7 @@ from kbroker.server.services import Services
 
 def handle_delete_records(
     services: Services, call: Call, request: DeleteRecordsRequest
-) -> Work[DeleteRecordsResponse]:
+) -> Steps[DeleteRecordsResponse]:
     """DeleteRecords: v0-2.
 
     Records before an offset go (-1: all below the high watermark); the low watermark is the log's start afterwards.

@@ -8,7 +8,7 @@ from functools import partial
 from kbroker.cluster.commands import ElectLeaders
 from kbroker.cluster.state import Topic
 from kbroker.cluster.unclean import unclean_election
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
 from kbroker.observe import logs
@@ -30,7 +30,7 @@ PREFERRED, UNCLEAN = range(2)  # types of election
 
 def handle_elect_leaders(
     services: Services, call: Call, request: ElectLeadersRequest
-) -> Work[ElectLeadersResponse]:
+) -> Steps[ElectLeadersResponse]:
     """ElectLeaders: v0-2.
 
     A partition that is led as it should be answers ELECTION_NOT_NEEDED; where all are asked for (null) only others are
@@ -101,7 +101,7 @@ def _obstacle(services: Services, name: str, index: int, kind: int) -> KafkaErro
 
 def _elect(
     services: Services, call: Call, needed: list[tuple[Topic, PartitionResult]], *, unclean: bool
-) -> Work[None]:
+) -> Steps[None]:
     partitions = [(topic.id, result.partition_id) for topic, result in needed]
     command = partial(unclean_election, services.cluster.state, automatic=False) if unclean else ElectLeaders
     errors = yield from proposed_in_slices(services, command, partitions)

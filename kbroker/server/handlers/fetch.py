@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import STEP_SECONDS, Work, is_large, slices
+from kbroker.cooperative import STEP_SECONDS, Steps, Work, is_large, slices
 from kbroker.errors import KafkaError
 from kbroker.net.responses import Slot
 from kbroker.observe import logs
@@ -48,7 +48,7 @@ Begun = tuple[ReadResult, list[SessionPartition]]  # what is found, and the part
 
 def handle_fetch(
     services: Services, call: Call, request: FetchRequest
-) -> FetchResponse | Slot | Work[FetchResponse]:
+) -> FetchResponse | Slot | Steps[FetchResponse]:
     """Fetch: v4-18.
 
     Whole batches below the high watermark, at once if there are `min_bytes` or an error, else when they arrive or
@@ -340,7 +340,7 @@ class _Fetch:
 
     # -- of very many partitions: with pauses, between which nobody else has the session
 
-    def in_slices(self, request: FetchRequest | None, begun: Begun | None = None) -> Work[FetchResponse]:
+    def in_slices(self, request: FetchRequest | None, begun: Begun | None = None) -> Steps[FetchResponse]:
         """Do all of a request, or the rest of one that has begun to read.
 
         A request that comes with the same session meanwhile finds none, and begins anew.
@@ -379,7 +379,7 @@ class _Fetch:
             yield 1
         self.admit()
 
-    def _read_many(self, waiter: _SessionWaiter, begun: Begun | None = None) -> Work[ReadResult]:
+    def _read_many(self, waiter: _SessionWaiter, begun: Begun | None = None) -> Steps[ReadResult]:
         found, unread = begun or (ReadResult(), list(self._session.ready))
         step = waiter.step
         for ready in list(slices(unread)) or [unread]:
@@ -404,7 +404,7 @@ class _Fetch:
             entries, found, partitions, self._max_bytes, incremental=self._incremental, wait=wait
         )
 
-    def _wait_for_many(self, waiter: _SessionWaiter) -> Work[ReadResult]:
+    def _wait_for_many(self, waiter: _SessionWaiter) -> Steps[ReadResult]:
         session, step = self._session, waiter.step
         step.wait_for_records()
         session.set_waiting(waiter)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from kbroker.cooperative import Work, slices
+from kbroker.cooperative import Steps, Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.events import Listed
 from kbroker.groups.kinds import SHARE
@@ -125,7 +125,7 @@ def _described(services: Services, call: Call, group_id: str, operations: bool) 
 
 def handle_delete_groups(
     services: Services, call: Call, request: DeleteGroupsRequest
-) -> Work[DeleteGroupsResponse]:
+) -> Steps[DeleteGroupsResponse]:
     """DeleteGroups: v0-3.
 
     Groups with members are refused, each by itself. Answers when the deletion is durable; a name that comes twice is
@@ -150,7 +150,7 @@ def _is_share_group(services: Services, group_id: str) -> bool:
     return group is not None and group.kind == SHARE
 
 
-def _delete_some(services: Services, call: Call, names: list[str]) -> Work[dict[str, ErrorCode]]:
+def _delete_some(services: Services, call: Call, names: list[str]) -> Steps[dict[str, ErrorCode]]:
     """Delete groups. A share group takes no member from the deletion of its states until its own."""
     errors: dict[str, ErrorCode] = {}
     with ExitStack() as changing:

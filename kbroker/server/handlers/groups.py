@@ -6,7 +6,7 @@ The group decides when a member is answered. `group_views` lists, describes and 
 
 from __future__ import annotations
 
-from kbroker.cooperative import Work, slices
+from kbroker.cooperative import Steps, slices
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import (
     Heartbeat,
@@ -163,7 +163,7 @@ def _heartbeat_response(beaten: HeartbeatResult, version: int) -> HeartbeatRespo
 
 def handle_leave_group(
     services: Services, call: Call, request: LeaveGroupRequest
-) -> Work[LeaveGroupResponse]:
+) -> Steps[LeaveGroupResponse]:
     """LeaveGroup: v0-5.
 
     Members are answered one by one, in the order named; before v3 there is one, and its error is the answer's. Many
@@ -191,7 +191,7 @@ def handle_leave_group(
     return response
 
 
-def _leave(services: Services, group_id: str, members: list[MemberIdentity]) -> Work[LeaveResult]:
+def _leave(services: Services, group_id: str, members: list[MemberIdentity]) -> Steps[LeaveResult]:
     leaving = [LeavingMember(each.member_id, each.group_instance_id, each.reason or "") for each in members]
     ended: Awaited[LeaveResult] = Awaited()
     services.groups.handle(group_id, Leave(ended, tuple(leaving)))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.errors import KafkaError
 from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
@@ -15,7 +15,7 @@ def required(services: Services, level: int) -> Awaited[KafkaError | None]:
     return ended
 
 
-def use_level(services: Services, level: int) -> Work[None]:
+def use_level(services: Services, level: int) -> Steps[None]:
     """Return once a feature is in use. KafkaError as `FeatureGate.require` gives it."""
     if not services.gate.is_in_use(level) and (error := (yield from required(services, level))):
         raise error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from kbroker.cooperative import Work, counted
+from kbroker.cooperative import Steps, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.list_offsets import (
     ListOffsetsPartition,
@@ -43,7 +43,7 @@ NOT_OF_THE_END = (EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLO
 
 def handle_list_offsets(
     services: Services, call: Call, request: ListOffsetsRequest
-) -> Work[ListOffsetsResponse]:
+) -> Steps[ListOffsetsResponse]:
     """ListOffsets: v1-11.
 
     latest is the high watermark; a time gives the first offset with that timestamp or a later one, or -1. For
@@ -94,7 +94,7 @@ def _if_behind(services: Services, topic: str, asked: ListOffsetsPartition) -> P
 
 def _answer(
     services: Services, call: Call, topic: str, asked: ListOffsetsPartition, *, decided: bool, double: bool
-) -> Work[ListOffsetsPartitionResponse]:
+) -> Steps[ListOffsetsPartitionResponse]:
     answer = ListOffsetsPartitionResponse(partition_index=asked.partition_index)
     try:
         if not call.allows(Resource.TOPIC, topic):
@@ -118,7 +118,7 @@ def _answer(
 
 def _find(
     services: Services, partition: Partition, timestamp: int, version: int, *, decided: bool
-) -> Work[OffsetAtTime | None]:
+) -> Steps[OffsetAtTime | None]:
     """Return offset, timestamp and leader epoch for `timestamp`; None if there is no such record."""
     if timestamp < EARLIEST and version < FIRST_VERSION_WITH.get(timestamp, 1 << 15):
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)

@@ -11,7 +11,7 @@ from uuid import UUID
 from kbroker.cluster.features import CLASSIC_GROUPS
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS, check_topic_name
 from kbroker.cluster.state import Topic
-from kbroker.cooperative import Work, slices
+from kbroker.cooperative import Steps, Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, NO_BROKER
 from kbroker.protocol.messages.cluster import (
@@ -39,7 +39,7 @@ from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 
-def handle_metadata(services: Services, call: Call, request: MetadataRequest) -> Work[MetadataResponse]:
+def handle_metadata(services: Services, call: Call, request: MetadataRequest) -> Steps[MetadataResponse]:
     """Metadata: v0-13.
 
     Topics are answered in the order asked for, each once. A topic that is missing is created first where the broker
@@ -152,7 +152,7 @@ def _why_missing(name: str) -> ErrorCode:
     return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
-def _create(services: Services, call: Call, missing: list[str]) -> Work[dict[str, KafkaError]]:
+def _create(services: Services, call: Call, missing: list[str]) -> Steps[dict[str, KafkaError]]:
     if GROUPS_TOPIC in missing:
         yield from required(services, CLASSIC_GROUPS)  # with configs of its own
     return (yield from auto_create(services, call, [name for name in missing if name != GROUPS_TOPIC]))

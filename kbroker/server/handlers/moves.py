@@ -13,7 +13,7 @@ from kbroker.cluster.moves.outlook import Outlook, outlook_of
 from kbroker.cluster.moves.planner import Plan, plan
 from kbroker.cluster.unregistering import check_removal
 from kbroker.cluster.weak_topics import NAMES_MAX, some
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import (
     AlterMovesRequest,
@@ -39,7 +39,7 @@ BROKERS_MAX = 1000  # that one request may name
 
 def handle_describe_moves(
     services: Services, call: Call, request: DescribeMovesRequest
-) -> Work[DescribeMovesResponse]:
+) -> Steps[DescribeMovesResponse]:
     """DescribeMoves: v0.
 
     Plans anew for each request, and changes nothing. Removals that AlterMoves would refuse are refused alike.
@@ -113,7 +113,7 @@ def _moves(outlook: Outlook) -> Work[list[Move]]:
 
 def handle_alter_moves(
     services: Services, call: Call, request: AlterMovesRequest
-) -> Work[AlterMovesResponse]:
+) -> Steps[AlterMovesResponse]:
     """AlterMoves: v0.
 
     Answers when the intent is in the cluster's state; a repetition does no harm. INVALID_REQUEST for the removal of a
@@ -155,7 +155,7 @@ def _outdated(services: Services, remove: Sequence[int]) -> dict[int, int]:
     return {each.id: each.epoch for each in fenced if each.feature_level < features.VOTER_CHANGES}
 
 
-def _mover(services: Services, ignored: Collection[int]) -> Work[Mover | None]:
+def _mover(services: Services, ignored: Collection[int]) -> Steps[Mover | None]:
     """Catch up, and return the controller's mover; None on a single broker. KafkaError on any other broker.
 
     The feature levels of the `ignored` brokers do not count while they are down.
@@ -173,7 +173,7 @@ def _mover(services: Services, ignored: Collection[int]) -> Work[Mover | None]:
     return services.seat.active.mover
 
 
-def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Sequence[int]) -> Work[Plan]:
+def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Sequence[int]) -> Steps[Plan]:
     """Plan with these further aims. KafkaError if one of the removals could not end."""
     state, now = services.cluster.state, services.clock.monotonic()
     _check_registered(services, remove)

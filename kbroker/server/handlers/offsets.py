@@ -7,7 +7,7 @@ from functools import partial
 from uuid import UUID
 
 from kbroker.cluster.state import ClusterState, Topic
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps, Work
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.net.responses import Slot
@@ -146,7 +146,7 @@ def _commit_response(
 
 def handle_offset_delete(
     services: Services, call: Call, request: OffsetDeleteRequest
-) -> Work[OffsetDeleteResponse]:
+) -> Steps[OffsetDeleteResponse]:
     """OffsetDelete: v0.
 
     Offsets of topics that a live group subscribes to are refused; one that was never committed is forgotten too.

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from functools import partial
 from typing import Final
 
-from kbroker.cooperative import STEP_SECONDS, Work, is_large, slices
+from kbroker.cooperative import PAUSE, STEP_SECONDS, Steps, Work, is_large, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.produce import (
@@ -26,7 +25,6 @@ from kbroker.replication.partition import (
     Appended,
     Partition,
 )
-from kbroker.replication.recompression import Recompression
 from kbroker.security.acls import Resource
 from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Call, NoResponse
 from kbroker.server.handlers.leader_hints import LeaderHints
@@ -48,7 +46,7 @@ CONGESTED_MS_MIN: Final = 1000
 Response = ProduceResponse | Slot | NoResponse
 
 
-def handle_produce(services: Services, call: Call, request: ProduceRequest) -> Response | Work[Response]:
+def handle_produce(services: Services, call: Call, request: ProduceRequest) -> Response | Steps[Response]:
     """Produce: v3-13 (0-2 are advertised, as Kafka 4 does, and closed).
 
     Batches are appended in request order. acks=1 answers once they are in the leader's file, acks=-1 once every
@@ -124,7 +122,7 @@ _accepted: Final = compile_builder(
 )
 
 
-def _produce_slowly(call: Call, request: ProduceRequest, produce: _Produce, *, many: bool) -> Work[Response]:
+def _produce_slowly(call: Call, request: ProduceRequest, produce: _Produce, *, many: bool) -> Steps[Response]:
     """Append the batches that have no answer yet, with pauses."""
     pause = call.pause(DECODED_TIMES if many else 1)
     if not pause.keeps_frame:  # its buffer is reused after this step
@@ -139,7 +137,7 @@ def _produce_slowly(call: Call, request: ProduceRequest, produce: _Produce, *, m
     return (yield from produce.answer_in_steps())
 
 
-def _until_permitted(request: ProduceRequest, produce: _Produce, permits: ProducePermits) -> Work[None]:
+def _until_permitted(request: ProduceRequest, produce: _Produce, permits: ProducePermits) -> Steps[None]:
     """Wait for the coordinator of the transaction. Unless it has been asked, ask it about one slice after the other."""
     if permits.is_asked:
         return (yield from permits.answered)
@@ -153,7 +151,7 @@ def _until_permitted(request: ProduceRequest, produce: _Produce, permits: Produc
     return None
 
 
-def _append_rest(request: ProduceRequest, produce: _Produce) -> Work[None]:
+def _append_rest(request: ProduceRequest, produce: _Produce) -> Steps[None]:
     step_bytes = 0
     for position, topic in enumerate(request.topic_data):
         answers = produce.answers_of(position, topic)
@@ -161,16 +159,12 @@ def _append_rest(request: ProduceRequest, produce: _Produce) -> Work[None]:
         for data in topic.partition_data[len(answers) :]:
             if step_bytes >= STEP_BYTES:
                 step_bytes = 0
-                yield None
+                yield PAUSE
             step_bytes += len(_view(data)) + WRITE_BYTES
             partition = produce.find(topic, data)
             if _is_slow(partition, _view(data)):
                 yield from produce.until_room(topic, data)
-                for work in produce.append_in_slices(topic, data, answers):
-                    if work is None:
-                        yield None
-                    else:
-                        yield from produce.background.do(work)
+                yield from produce.append_in_slices(topic, data, answers)
             else:
                 produce.append(topic, data, partition, answers)
             data.records = None  # a view of the frame, which must be let go before it is given back
@@ -196,7 +190,6 @@ class _Produce:
         "_trace",
         "_waiting",
         "_with_ids",
-        "background",
         "permits",
         "refused",
     )
@@ -207,7 +200,6 @@ class _Produce:
         self._access = call.access
         self._partitions = services.partitions
         self._first_batches = services.partitions.first_batches
-        self.background = services.background
         self._timeout_ms = request.timeout_ms
         self._clock = services.clock
         self._deadline = 0.0  # of the waits for congested logs, from the first one on
@@ -284,8 +276,8 @@ class _Produce:
 
     def append_in_slices(
         self, topic: TopicProduceData, data: PartitionProduceData, answers: list[PartitionProduceResponse]
-    ) -> Generator[Recompression | None, None, None]:
-        """Append one partition's batch as `append` does, with pauses; what is yielded is for a thread."""
+    ) -> Steps[None]:
+        """Append one partition's batch as `append` does, with pauses."""
         partition = self.find(topic, data)
         if partition is None or not _is_slow(partition, _view(data)):
             return self.append(topic, data, partition, answers)
@@ -293,12 +285,14 @@ class _Produce:
             if self._trace is not None:
                 self._trace.append_begins()
             permit = None if self.permits is None else self.permits.of(partition, _view(data))
-            appended = yield from partition.append_in_slices(_view(data), self._acks, permit)
+            appended = yield from partition.append_in_slices(
+                _view(data), self._acks, self._services.background, permit
+            )
             answers.append(self._accept(data, partition, appended))
         except KafkaError as error:
             answers.append(self._refuse(topic, data, error))
 
-    def until_room(self, topic: TopicProduceData, data: PartitionProduceData) -> Work[None]:
+    def until_room(self, topic: TopicProduceData, data: PartitionProduceData) -> Steps[None]:
         """Wait while the batch's log is congested. When the request's time is over, the rest of it is refused."""
         partition = self.find(topic, data)
         if partition is None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from kbroker.cluster import features
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.producers import InitProducerIdRequest, InitProducerIdResponse
 from kbroker.security.acls import Operation, Resource
@@ -21,7 +21,7 @@ FENCED_FROM = 4  # PRODUCER_FENCED; before, INVALID_PRODUCER_EPOCH
 
 def handle_init_producer_id(
     services: Services, call: Call, request: InitProducerIdRequest
-) -> InitProducerIdResponse | Work[InitProducerIdResponse]:
+) -> InitProducerIdResponse | Steps[InitProducerIdResponse]:
     """InitProducerId: v0-5.
 
     Without a transactional id always a new id with epoch 0, from this broker's block. With one, the id's next epoch:
@@ -45,7 +45,7 @@ def handle_init_producer_id(
 
 def _init_transactions(
     services: Services, call: Call, name: str, request: InitProducerIdRequest
-) -> Work[InitProducerIdResponse]:
+) -> Steps[InitProducerIdResponse]:
     try:
         services.gate.check(features.TRANSACTIONS)
     except KafkaError as behind:
@@ -69,13 +69,13 @@ def _init_transactions(
     )
 
 
-def _ask_coordinator(services: Services, name: str, init: Init) -> Work[Answer]:
+def _ask_coordinator(services: Services, name: str, init: Init) -> Steps[Answer]:
     answered: Awaited[Answer] = Awaited()
     services.transactions.handle(name, init, answered)
     return (yield from answered)
 
 
-def _from_new_block(services: Services, ids: ProducerIds) -> Work[InitProducerIdResponse]:
+def _from_new_block(services: Services, ids: ProducerIds) -> Steps[InitProducerIdResponse]:
     try:
         return _id_response((yield from ids.take_from_new_block(services.propose)))
     except KafkaError as error:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
 
 from kbroker.cluster.commands import Command
-from kbroker.cooperative import Work, weighed_slices
+from kbroker.cooperative import Steps, weighed_slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
 from kbroker.security.acls import Resource
@@ -29,7 +29,7 @@ _NO_MAJORITY = (
 )
 
 
-def catch_up_if_allowed(services: Services, call: Call, *resources: Resource) -> Work[KafkaError | None]:
+def catch_up_if_allowed(services: Services, call: Call, *resources: Resource) -> Steps[KafkaError | None]:
     """Catch up, unless the client lacks the API's operation on all resources of these types.
 
     Catching up makes every voter write and sync, which a request that will be denied must not cause.
@@ -41,7 +41,7 @@ def catch_up_if_allowed(services: Services, call: Call, *resources: Resource) ->
     return (yield from catch_up(services))
 
 
-def catch_up(services: Services) -> Work[KafkaError | None]:
+def catch_up(services: Services) -> Steps[KafkaError | None]:
     """Wait until this broker's state has every change that any broker has acknowledged. Return the error if it cannot.
 
     A request that is checked against older state could be refused for a topic that exists, or delete the wrong one.
@@ -54,7 +54,7 @@ def catch_up(services: Services) -> Work[KafkaError | None]:
     return None if ended.value is None else KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)
 
 
-def outcome_of(services: Services, command: object) -> Work[Any]:
+def outcome_of(services: Services, command: object) -> Steps[Any]:
     """Propose a command. Return its result, or the KafkaError that ended the wait."""
     try:
         return (yield from services.propose(command))
@@ -64,7 +64,7 @@ def outcome_of(services: Services, command: object) -> Work[Any]:
         return error
 
 
-def proposed(services: Services, command: object, count: int) -> Work[Sequence[Any]]:
+def proposed(services: Services, command: object, count: int) -> Steps[Sequence[Any]]:
     """Propose a command about `count` things, and return its result for each. If it fails, each has the error."""
     results: Sequence[Any] | KafkaError = yield from outcome_of(services, command)
     return [results] * count if isinstance(results, KafkaError) else results
@@ -75,8 +75,8 @@ def proposed_in_slices(
     command_of: Callable[[list[T]], Command],
     items: Iterable[T],
     weight_of: Callable[[T], int] = lambda item: 1,
-    propose: Callable[[Services, Command, int], Work[Sequence[Any]]] = proposed,
-) -> Work[list[Any]]:
+    propose: Callable[[Services, Command, int], Steps[Sequence[Any]]] = proposed,
+) -> Steps[list[Any]]:
     """Propose independent changes as one command after the other, and return the result for each change.
 
     Every broker applies a command without a pause. After a command that the cluster has not decided, no more is proposed:
@@ -92,7 +92,7 @@ def proposed_in_slices(
     return results
 
 
-def proposed_briefly(services: Services, command: Command, count: int) -> Work[Sequence[Any]]:
+def proposed_briefly(services: Services, command: Command, count: int) -> Steps[Sequence[Any]]:
     """Propose as `proposed` does, but do not wait for an election or for a majority that is missing."""
     if services.settings.cluster is None:
         return (yield from proposed(services, command, count))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kbroker.cluster import unregistering
 from kbroker.cluster.commands import UnregisterBroker
 from kbroker.cluster.log import MemberStatus
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, NO_BROKER
 from kbroker.protocol.messages.cluster import (
@@ -125,7 +125,7 @@ def _replica(services: Services, member: MemberStatus, version: int) -> ReplicaS
 
 def handle_unregister_broker(
     services: Services, call: Call, request: UnregisterBrokerRequest
-) -> Work[UnregisterBrokerResponse]:
+) -> Steps[UnregisterBrokerResponse]:
     """UnregisterBroker: v0.
 
     Forgets a broker that has stopped. Its replicas stay assigned to its id. For a voter it answers once the vote has
@@ -145,7 +145,7 @@ def handle_unregister_broker(
     return UnregisterBrokerResponse(error_message=None)
 
 
-def _await_vote(services: Services, broker: int, count: int, until: float) -> Work[KafkaError | None]:
+def _await_vote(services: Services, broker: int, count: int, until: float) -> Steps[KafkaError | None]:
     """Wait until the vote of an unregistered broker, one of `count`, has moved, or the broker has registered again."""
     state = services.cluster.state
     if not (

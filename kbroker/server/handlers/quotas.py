@@ -7,7 +7,7 @@ from ipaddress import ip_address
 
 from kbroker.cluster.commands import AlterQuotas, QuotaChange, QuotaEntity
 from kbroker.config.options import INT_MAX, LONG_MAX
-from kbroker.cooperative import Work, counted, slices
+from kbroker.cooperative import Steps, Work, counted, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.quotas import (
     AlterClientQuotasEntryData,
@@ -117,7 +117,7 @@ def _entry(entity: QuotaEntity, values: dict[str, float]) -> EntryData:
 
 def handle_alter_client_quotas(
     services: Services, call: Call, request: AlterClientQuotasRequest
-) -> Work[AlterClientQuotasResponse]:
+) -> Steps[AlterClientQuotasResponse]:
     """AlterClientQuotas: v0-1.
 
     All of an entity's changes or none; an entity that comes twice is refused, and all where they are more than

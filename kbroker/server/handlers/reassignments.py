@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from kbroker.cluster.commands import NewReplicas, Reassign
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.cluster import (
     AlterPartitionReassignmentsRequest,
@@ -27,7 +27,7 @@ from kbroker.server.services import Services
 
 def handle_alter_partition_reassignments(
     services: Services, call: Call, request: AlterPartitionReassignmentsRequest
-) -> Work[AlterPartitionReassignmentsResponse]:
+) -> Steps[AlterPartitionReassignmentsResponse]:
     """AlterPartitionReassignments: v0-1.
 
     Answers when the moves have begun; each ends when its new replicas are in sync. Null replicas cancel a move.
@@ -100,7 +100,7 @@ def _refusal(
 
 def handle_list_partition_reassignments(
     services: Services, call: Call, request: ListPartitionReassignmentsRequest
-) -> Work[ListPartitionReassignmentsResponse]:
+) -> Steps[ListPartitionReassignmentsResponse]:
     """ListPartitionReassignments: v0.
 
     The moves under way, of the partitions named or of all (null). What does not exist is left out, as in Kafka. The

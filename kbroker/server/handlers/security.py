@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from kbroker.cluster.commands import AlterScramUsers, ScramChange
-from kbroker.cooperative import Work, counted
+from kbroker.cooperative import Steps, Work, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
@@ -76,7 +76,7 @@ def _described(
 
 def handle_alter_user_scram_credentials(
     services: Services, call: Call, request: AlterUserScramCredentialsRequest
-) -> Work[AlterUserScramCredentialsResponse]:
+) -> Steps[AlterUserScramCredentialsResponse]:
     """AlterUserScramCredentials: v0.
 
     The changes of one user take effect together or not at all. A user of the broker's configuration answers

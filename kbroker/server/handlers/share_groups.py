@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kbroker.cluster import features
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.share import assignor
@@ -39,7 +39,7 @@ _LOGGED = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.GROUP_ID_NOT_FOUND, ErrorCod
 
 def handle_share_group_heartbeat(
     services: Services, call: Call, request: ShareGroupHeartbeatRequest
-) -> ShareGroupHeartbeatResponse | Slot | Work[ShareGroupHeartbeatResponse]:
+) -> ShareGroupHeartbeatResponse | Slot | Steps[ShareGroupHeartbeatResponse]:
     """ShareGroupHeartbeat: v1.
 
     The first heartbeat of a cluster creates `__share_group_state`. A member that waits for a new assignment is given a
@@ -86,7 +86,7 @@ def _heartbeat_of(call: Call, request: ShareGroupHeartbeatRequest) -> ShareHeart
 
 def _subscribe(
     services: Services, call: Call, request: ShareGroupHeartbeatRequest, beat: ShareHeartbeat
-) -> Work[ShareGroupHeartbeatResponse]:
+) -> Steps[ShareGroupHeartbeatResponse]:
     """Handle a heartbeat that names topics, or may create a group. Log why it is refused: librdkafka does not."""
     group_id = request.group_id
     try:

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from kbroker.cluster import features
-from kbroker.cooperative import Work, slices
+from kbroker.cooperative import Steps, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.share.events import ChangePartitions, PartitionsChanged
@@ -36,7 +36,7 @@ _Described = m.DescribeShareGroupOffsetsResponsePartition
 
 def handle_describe_share_group_offsets(
     services: Services, call: Call, request: m.DescribeShareGroupOffsetsRequest
-) -> Work[m.DescribeShareGroupOffsetsResponse]:
+) -> Steps[m.DescribeShareGroupOffsetsResponse]:
     """DescribeShareGroupOffsets: v0-1.
 
     A partition without a start offset has -1, as has the lag of one whose leader does not answer. A group that does
@@ -62,7 +62,7 @@ def handle_describe_share_group_offsets(
 
 def _describe(
     services: Services, call: Call, asked: m.DescribeShareGroupOffsetsRequestGroup
-) -> Work[list[m.DescribeShareGroupOffsetsResponseTopic]]:
+) -> Steps[list[m.DescribeShareGroupOffsetsResponseTopic]]:
     listing, catalog = _listing(services, asked.group_id), services.groups.env.topics
     if asked.topics is None:
         named = {}
@@ -108,7 +108,7 @@ def _listing(services: Services, group_id: str) -> Listing:
         return Listing()
 
 
-def _fill(services: Services, stored: list[tuple[ShareKey, _Described]]) -> Work[None]:
+def _fill(services: Services, stored: list[tuple[ShareKey, _Described]]) -> Steps[None]:
     keys = [key for key, _ in stored]
     states = yield from _ask_all(services, [StateRequest(Action.READ, key) for key in keys])
     ends: Awaited[dict[ShareKey, int]] = Awaited()
@@ -125,7 +125,7 @@ def _fill(services: Services, stored: list[tuple[ShareKey, _Described]]) -> Work
 
 def handle_alter_share_group_offsets(
     services: Services, call: Call, request: m.AlterShareGroupOffsetsRequest
-) -> Work[m.AlterShareGroupOffsetsResponse]:
+) -> Steps[m.AlterShareGroupOffsetsResponse]:
     """AlterShareGroupOffsets: v0.
 
     Only for a group without members; one that does not exist is created. The records from the new start offset on are
@@ -170,7 +170,7 @@ def handle_alter_share_group_offsets(
 
 def handle_delete_share_group_offsets(
     services: Services, call: Call, request: m.DeleteShareGroupOffsetsRequest
-) -> Work[m.DeleteShareGroupOffsetsResponse]:
+) -> Steps[m.DeleteShareGroupOffsetsResponse]:
     """DeleteShareGroupOffsets: v0.
 
     Only for a group without members. Its next consumer of the topic begins where `share.auto.offset.reset` says.
@@ -202,7 +202,7 @@ def handle_delete_share_group_offsets(
     return response
 
 
-def delete_all_states(services: Services, call: Call, group_id: str) -> Work[ErrorCode]:
+def delete_all_states(services: Services, call: Call, group_id: str) -> Steps[ErrorCode]:
     """Delete the stored states of a share group that is to be deleted. Return the error that prevents it, or NONE."""
     try:
         errors = yield from _delete_states(services, call, group_id, None)
@@ -213,7 +213,7 @@ def delete_all_states(services: Services, call: Call, group_id: str) -> Work[Err
 
 def _delete_states(
     services: Services, call: Call, group_id: str, topic_ids: Iterable[bytes] | None
-) -> Work[dict[bytes, ErrorCode]]:
+) -> Steps[dict[bytes, ErrorCode]]:
     """Delete the states of these topics (None: of all). Return the outcome for each that the group lists."""
     listed = yield from _change(services, call, group_id, ChangePartitions(None))
     errors = {id: ErrorCode.NONE for id in (listed if topic_ids is None else topic_ids) if id in listed}
@@ -226,7 +226,7 @@ def _delete_states(
     return errors
 
 
-def _change(services: Services, call: Call, group_id: str, change: ChangePartitions) -> Work[Assignment]:
+def _change(services: Services, call: Call, group_id: str, change: ChangePartitions) -> Steps[Assignment]:
     """Change the partitions that a group lists, and return them. KafkaError unless the group is empty."""
     if not change.creates:
         share_group(services, group_id)  # without a group, no topic need be created
@@ -239,7 +239,7 @@ def _change(services: Services, call: Call, group_id: str, change: ChangePartiti
     return changed.value.partitions
 
 
-def _ask_all(services: Services, requests: list[StateRequest]) -> Work[dict[ShareKey, StateAnswer]]:
+def _ask_all(services: Services, requests: list[StateRequest]) -> Steps[dict[ShareKey, StateAnswer]]:
     """Send requests to the share coordinators, one slice after the other."""
     answers: dict[ShareKey, StateAnswer] = {}
     for some in slices(requests, REQUEST_ITEMS):

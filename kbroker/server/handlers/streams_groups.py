@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from kbroker.cluster import features
-from kbroker.cooperative import Work
+from kbroker.cooperative import PAUSE, Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH
 from kbroker.groups.kinds import STREAMS
@@ -43,7 +43,7 @@ _RETRIED = (
 
 def handle_streams_group_heartbeat(
     services: Services, call: Call, request: m.StreamsGroupHeartbeatRequest
-) -> Work[m.StreamsGroupHeartbeatResponse]:
+) -> Steps[m.StreamsGroupHeartbeatResponse]:
     """StreamsGroupHeartbeat: v0-1.
 
     Answered once the group's changes so far are on disk; its first write begins the use of the feature level.
@@ -70,7 +70,7 @@ def handle_streams_group_heartbeat(
         (yield from _create(services, call, request.group_id, result.to_create)) if result.to_create else ""
     )
     if result.assignment is not None or result.hosts:
-        yield  # one write releases the answers of all members
+        yield PAUSE  # one write releases the answers of all members
     config = services.groups.config_of(request.group_id)
     response = m.StreamsGroupHeartbeatResponse(
         member_id=result.member_id,
@@ -99,18 +99,18 @@ def handle_streams_group_heartbeat(
 
 def _heartbeat(
     services: Services, call: Call, request: m.StreamsGroupHeartbeatRequest
-) -> Work[StreamsHeartbeatResult]:
+) -> Steps[StreamsHeartbeatResult]:
     if why := _why_invalid(request):
         raise KafkaError(ErrorCode.INVALID_REQUEST, why)
     topology = None
     if request.member_epoch == JOIN_EPOCH or not services.gate.is_in_use(features.STREAMS_GROUPS):
         _check_enabled(services)
     if request.member_epoch == JOIN_EPOCH and request.topology is not None:
-        yield  # all members may join at once
+        yield PAUSE  # all members may join at once
         topology = yield from topologies.checked(request.topology.epoch, request.topology.subtopologies)
         yield from check_topics(call, topology.topics)
         yield from services.groups.env.topics.look_up(topology.topics)
-    yield  # a step of a member with many tasks takes a millisecond, and all members may ask at once
+    yield PAUSE  # a step of a member with many tasks takes a millisecond, and all members may ask at once
     ended: Awaited[StreamsHeartbeatResult] = Awaited()
     services.groups.handle(request.group_id, _event(call, request, topology, ended), STREAMS)
     return (yield from ended)
@@ -191,7 +191,7 @@ def _offsets(listed: list[m.TaskOffset] | None) -> TaskOffsets | None:
     return None if listed is None else {(each.subtopology_id, each.partition): each.offset for each in listed}
 
 
-def _create(services: Services, call: Call, group_id: str, topics: Sequence[m.TopicInfo]) -> Work[str]:
+def _create(services: Services, call: Call, group_id: str, topics: Sequence[m.TopicInfo]) -> Steps[str]:
     """Create internal topics. Return a sentence about the first that is refused, or ""."""
     wanted = (
         CreatableTopic(

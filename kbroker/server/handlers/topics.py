@@ -15,7 +15,7 @@ from kbroker.cluster.names import check_topic_name
 from kbroker.cluster.placement import check_assignment, check_replication_factor, place_in
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config.checks import check_topic
-from kbroker.cooperative import Done, Work, counted
+from kbroker.cooperative import Done, Steps, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, new_uuid
 from kbroker.protocol.messages.topics import (
@@ -64,7 +64,7 @@ Replicas = tuple[int, ...]
 
 def handle_create_topics(
     services: Services, call: Call, request: CreateTopicsRequest
-) -> Work[CreateTopicsResponse]:
+) -> Steps[CreateTopicsResponse]:
     """CreateTopics: v2-7.
 
     Answers when the topics are durable in the cluster's state; clients can produce to them at once. A name that comes
@@ -103,7 +103,7 @@ def handle_create_topics(
     return response
 
 
-def auto_create(services: Services, call: Call, names: Sequence[str]) -> Work[dict[str, KafkaError]]:
+def auto_create(services: Services, call: Call, names: Sequence[str]) -> Steps[dict[str, KafkaError]]:
     """Create missing topics of a Metadata request with the broker's defaults. Returns the errors of refused ones."""
     limit = PARTITIONS_PER_REQUEST_MAX // services.settings.num_partitions
     quota = services.quotas.mutations(call, strict=False)
@@ -122,7 +122,7 @@ def auto_create(services: Services, call: Call, names: Sequence[str]) -> Work[di
 
 def create_for_member(
     services: Services, call: Call, topics: Iterable[CreatableTopic]
-) -> Work[dict[str, KafkaError]]:
+) -> Steps[dict[str, KafkaError]]:
     """Create internal topics of a streams group with the rights of a member, as many as one request may.
 
     Returns the errors of refused ones. One that exists by now, or whose outcome is open, is not among them.
@@ -150,7 +150,7 @@ def create_for_member(
 
 def _create_unasked(
     services: Services, call: Call, planned: Mapping[str, NewTopic | KafkaError]
-) -> Work[dict[str, KafkaError]]:
+) -> Steps[dict[str, KafkaError]]:
     """Propose the valid topics for a request of another API, and audit them. Returns the errors of refused ones."""
     failed = yield from _create(services, planned.values(), briefly=True)
     for name, plan in planned.items():
@@ -178,7 +178,7 @@ def _is_error(result: object) -> bool:
 
 def _create(
     services: Services, outcome: Iterable[NewTopic | KafkaError], *, briefly: bool = False
-) -> Work[dict[str, KafkaError]]:
+) -> Steps[dict[str, KafkaError]]:
     """Propose the valid topics. Returns the errors of those that were refused."""
     new = [planned for planned in outcome if isinstance(planned, NewTopic)]
     results = yield from proposed_in_slices(
@@ -394,7 +394,7 @@ class _TopicResults:
 
 def handle_delete_topics(
     services: Services, call: Call, request: DeleteTopicsRequest
-) -> Work[DeleteTopicsResponse]:
+) -> Steps[DeleteTopicsResponse]:
     """DeleteTopics: v1-6.
 
     Answers when the deletion is durable in the cluster's state; files go later. What is named twice is refused.
@@ -519,7 +519,7 @@ def _deleted(
 
 def handle_create_partitions(
     services: Services, call: Call, request: CreatePartitionsRequest
-) -> Work[CreatePartitionsResponse]:
+) -> Steps[CreatePartitionsResponse]:
     """CreatePartitions: v0-3.
 
     `count` is the number of partitions afterwards; assignments are those of the new ones.
@@ -586,7 +586,7 @@ def _grown(services: Services, asked: CreatePartitionsTopic, room: int) -> MoreP
 
 def _grow(
     services: Services, outcome: Mapping[str, MorePartitions | KafkaError]
-) -> Work[dict[str, KafkaError]]:
+) -> Steps[dict[str, KafkaError]]:
     more = {name: each for name, each in outcome.items() if isinstance(each, MorePartitions)}
     results = yield from proposed_in_slices(
         services, CreatePartitions, more.values(), lambda each: len(each.replicas)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps, Work
 from kbroker.coordination.shards import hashing_items
 from kbroker.errors import ErrorCode
 from kbroker.model import TopicPartition
@@ -51,7 +51,7 @@ def known_error(error: ErrorCode, version: int, fenced_from: int = FENCED_FROM) 
 
 def handle_add_partitions_to_txn(
     services: Services, call: Call, request: AddPartitionsToTxnRequest
-) -> Work[AddPartitionsToTxnResponse | Slot]:
+) -> Steps[AddPartitionsToTxnResponse | Slot]:
     """AddPartitionsToTxn: v0-5.
 
     All partitions are added or none: if one is denied or unknown, the others get OPERATION_NOT_ATTEMPTED.
@@ -86,7 +86,7 @@ def handle_add_partitions_to_txn(
 
 def _add_for_broker(
     services: Services, call: Call, request: AddPartitionsToTxnRequest
-) -> Work[AddPartitionsToTxnResponse]:
+) -> Steps[AddPartitionsToTxnResponse]:
     response = AddPartitionsToTxnResponse()
     for asked in request.transactions:
         plan = _AddPlan(services, call, asked)
@@ -109,7 +109,7 @@ class _AddPlan:
         self._valid: list[tuple[TopicPartition, AddPartitionsToTxnPartitionResult]] = []
         self._all_valid = True
 
-    def carry_out(self) -> Work[None]:
+    def carry_out(self) -> Steps[None]:
         """Check, submit and fill, with pauses."""
         yield from self.check()
         ended: Awaited[machine.Answer] = Awaited()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Work, slices
+from kbroker.cooperative import Steps, slices
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_EPOCH, TopicPartition
 from kbroker.protocol.messages.transactions import (
@@ -24,7 +24,7 @@ MARKER_ITEMS = 4  # of work, that a marker counts for: its file is written at th
 
 def handle_write_txn_markers(
     services: Services, call: Call, request: WriteTxnMarkersRequest
-) -> Work[WriteTxnMarkersResponse]:
+) -> Steps[WriteTxnMarkersResponse]:
     """WriteTxnMarkers: v1-2.
 
     Answered when the markers are committed. The coordinator is not told: a marker for a live transaction tears it.
@@ -51,7 +51,7 @@ def handle_write_txn_markers(
 
 def _write(
     services: Services, asked: WritableTxnMarker, partitions: list[TopicPartition]
-) -> Work[list[ErrorCode]]:
+) -> Steps[list[ErrorCode]]:
     if asked.producer_id < 0 or asked.producer_epoch < 0:
         return [ErrorCode.INVALID_REQUEST] * len(partitions)
     marker = EndMarker(

@@ -12,7 +12,7 @@ from uuid import UUID
 from kbroker.cluster import unregistering
 from kbroker.cluster.commands import WishVote
 from kbroker.config.broker import VOTERS_MAX
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.voters import (
     AddRaftVoterRequest,
@@ -32,7 +32,7 @@ POLL_SECONDS = 0.05
 
 def handle_add_raft_voter(
     services: Services, call: Call, request: AddRaftVoterRequest
-) -> Work[AddRaftVoterResponse]:
+) -> Steps[AddRaftVoterResponse]:
     """AddRaftVoter: v0-1.
 
     Answers when the broker votes. Another voter then gives up its vote, unless the policy is off. The listeners are
@@ -51,7 +51,7 @@ def handle_add_raft_voter(
 
 def handle_remove_raft_voter(
     services: Services, call: Call, request: RemoveRaftVoterRequest
-) -> Work[RemoveRaftVoterResponse]:
+) -> Steps[RemoveRaftVoterResponse]:
     """RemoveRaftVoter: v0.
 
     Answers when the broker does not vote any more. Another broker takes its place, unless the policy is off.
@@ -66,7 +66,7 @@ def handle_remove_raft_voter(
     return RemoveRaftVoterResponse(error_message=None)
 
 
-def _catch_up(services: Services, cluster_id: str | None) -> Work[None]:
+def _catch_up(services: Services, cluster_id: str | None) -> Steps[None]:
     own = services.cluster.state.cluster_id
     if cluster_id not in (None, own):
         raise KafkaError(ErrorCode.INCONSISTENT_CLUSTER_ID, f"The id of this cluster is {own}.")
@@ -115,7 +115,7 @@ def _check_voter(services: Services, id: int, directory: UUID) -> None:
     unregistering.check_majority(state, voters, [id], is_automatic=is_automatic)
 
 
-def _carry_out(services: Services, wish: WishVote, seconds: float) -> Work[None]:
+def _carry_out(services: Services, wish: WishVote, seconds: float) -> Steps[None]:
     """Store a wish, and wait until the committed voters agree with it."""
     until = services.clock.monotonic() + seconds
     if error := (yield from outcome_of(services, wish)):
@@ -128,7 +128,7 @@ def _carry_out(services: Services, wish: WishVote, seconds: float) -> Work[None]
 
 def await_voters(
     services: Services, are_right: Callable[[tuple[int, ...]], bool], until: float
-) -> Work[bool]:
+) -> Steps[bool]:
     """Wait until the committed voters `are_right`, or for the monotonic time `until`. Return whether they are."""
     seat, clock = services.seat, services.clock
     assert seat is not None  # a single broker has no candidate, and no voter to spare

@@ -14,14 +14,14 @@ from weakref import WeakValueDictionary
 from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
-from kbroker.cooperative import Job, Places, RoundRobin, Steps, Threads
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.cooperative import Job, Places, Queue, Steps, Threads
+from kbroker.errors import ErrorCode, KafkaError, resume_with_code
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Timer
 from kbroker.share.dead_letters.letters import Letters, Obstacle, Reason
 from kbroker.share.dead_letters.originals import KeyAndValue, Malformed, Originals
-from kbroker.share.dead_letters.topics import LetterTopics, resume_with_code
+from kbroker.share.dead_letters.topics import LetterTopics
 from kbroker.share.stored import ShareKey
 from kbroker.share.window import Discarded
 
@@ -75,14 +75,14 @@ class Copiers:
     """The services that the copiers of one broker use, and their account."""
 
     def __init__(
-        self, topics: LetterTopics, settings: Settings, *, clock: Clock, threads: Threads, turns: RoundRobin
+        self, topics: LetterTopics, settings: Settings, *, clock: Clock, threads: Threads, queue: Queue
     ) -> None:
         self.topics = topics
         self.settings = settings
         self.clock = clock
         self.threads = threads
-        self.turns = turns
-        self.reading = Places(READING_MAX, turns)
+        self.queue = queue
+        self.reading = Places(READING_MAX, queue)
         self._copying: WeakValueDictionary[str, Places] = WeakValueDictionary()
         self.written = 0  # letters, since the start
         self._blocked: Counter[tuple[str, Reason]] = Counter()  # share partitions, by group and reason
@@ -93,7 +93,7 @@ class Copiers:
 
     def copying_to(self, topic: str) -> Places:
         """Return the places of one topic: one that does not answer must not hold up the others."""
-        return self._copying.setdefault(topic, Places(COPYING_MAX, self.turns))
+        return self._copying.setdefault(topic, Places(COPYING_MAX, self.queue))
 
     def block(self, waiting: Waiting, reason: Reason) -> None:
         """Count a share partition that waits. The first of its group with this reason is logged."""
@@ -147,7 +147,7 @@ class Copier:
         """Copy the records that are ARCHIVING, unless that is under way or has just failed."""
         if not self._is_running and self._timer is None:
             self._is_running = True
-            Job(self._copy_all(), self._ended, expected=(Exception,)).start()
+            Job(self._copy_all(), self._copiers.queue, self._ended, expected=(Exception,)).start()
 
     def hurry(self) -> None:
         """End the pause after a failed attempt."""
@@ -199,15 +199,12 @@ class Copier:
                 del discarded[1:]
             yield from self._wait_until_stored()
             places = copiers.copying_to(source.config.dead_letter_topic)
-            yield places.take
             try:
-                yield from self._copy(discarded)
+                yield from places.holding(self._copy(discarded))
             except Obstacle as obstacle:
                 if obstacle.reason is Reason.REFUSED:
                     self._refused_to = max(self._refused_to, discarded[-1].offset)
                 raise
-            finally:
-                places.leave()
             self._backoff = BACKOFF_SECONDS_MIN
             self._report(None, is_over=True)
 
@@ -231,7 +228,7 @@ class Copier:
             bytes_max=copiers.topics.batch_bytes_max(topic),
         )
         if source.config.dead_letters_copy_record:
-            yield from self._add_with_records(letters, discarded)
+            yield from copiers.reading.holding(self._add_with_records(letters, discarded))
         else:
             for each in discarded:
                 if not letters.add(each):
@@ -247,18 +244,13 @@ class Copier:
         originals = Originals(
             self._source.partition,
             threads=copiers.threads,
-            pause=copiers.turns.next_turn,
             check=self._check_leading,
             decompressed_max=copiers.settings.kbroker_batch_decompressed_bytes_max,
         )
-        yield copiers.reading.take
-        try:
-            for each in discarded:
-                found = yield from self._read(originals, each.offset)
-                if not letters.add(each, *found or ()):
-                    break
-        finally:
-            copiers.reading.leave()
+        for each in discarded:
+            found = yield from self._read(originals, each.offset)
+            if not letters.add(each, *found or ()):
+                break
 
     def _check_leading(self) -> None:
         if self._source.ended:

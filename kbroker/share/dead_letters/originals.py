@@ -6,10 +6,10 @@ Threads read the disk and decompress. Damage is never taken for a deleted record
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 
-from kbroker.cooperative import Pace, Steps, Threads, Wait, in_thread
+from kbroker.cooperative import Steps, Threads, Work, in_thread
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, read_varint, split_batches
@@ -38,16 +38,13 @@ class Originals:
         partition: Partition,
         *,
         threads: Threads,
-        pause: Wait,
         check: Callable[[], None],
         decompressed_max: int,
     ) -> None:
         self._partition = partition
         self._threads = threads
-        self._pause = pause
         self._check = check
         self._decompressed_max = decompressed_max
-        self._pace = Pace()
         self._batches: deque[RecordBatch] = deque()  # that were read and not passed yet
         self._records: _Records | None = None  # of the first of them
 
@@ -70,9 +67,7 @@ class Originals:
             return None
         if self._records is None:
             self._records = _Records(batches[0], (yield from self._decompressed(batches[0])))
-        for _ in self._records.skip_to(offset):
-            if self._pace.over():
-                yield self._pause
+        yield from self._records.skip_to(offset)
         return self._records.at(offset)
 
     def _read_batches(self, offset: int) -> Steps[None]:
@@ -146,14 +141,14 @@ class _Records:
         self._data = data
         self._position = 0
 
-    def skip_to(self, offset: int) -> Iterator[None]:
-        """Step over the records below `offset`. Yields after each."""
+    def skip_to(self, offset: int) -> Work[None]:
+        """Step over the records below `offset`."""
         while self._position < len(self._data):
             found, _, end = self._next()
             if found >= offset:
                 return
             self._position = end
-            yield
+            yield 1
 
     def at(self, offset: int) -> KeyAndValue | None:
         """Return the next record if it has this offset."""

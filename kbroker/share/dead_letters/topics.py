@@ -8,9 +8,9 @@ from functools import partial
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config import Settings, TopicConfig
 from kbroker.config.options import INT_MAX
-from kbroker.cooperative import Done, Job, Resume, Steps, Threads, Wait, in_thread, wait
+from kbroker.cooperative import Done, Job, Queue, Steps, Threads, in_thread, wait
 from kbroker.coordination.calls import Calls
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, resume_with_code
 from kbroker.model import NO_BROKER
 from kbroker.protocol import compression
 from kbroker.protocol.records import Record, RecordBatch, build_batch, recompress
@@ -48,7 +48,7 @@ class LetterTopics:
         calls: Calls,
         create_topic: CreateTopic,
         threads: Threads,
-        pause: Wait,
+        queue: Queue,
     ) -> None:
         self._cluster = cluster
         self._settings = settings
@@ -56,7 +56,7 @@ class LetterTopics:
         self._calls = calls
         self._create_topic = create_topic
         self._threads = threads
-        self._pause = pause
+        self._queue = queue
         self._creating: dict[str, list[Done]] = {}  # by topic, the jobs that wait for it
 
     # -- at the leader of a share partition
@@ -126,22 +126,12 @@ class LetterTopics:
             else:
                 answer(AppendAnswer(ErrorCode.NONE if error is None else ErrorCode.UNKNOWN_SERVER_ERROR))
 
-        Job(self._append(request), ended, expected=(KafkaError,)).start()
+        Job(self._append(request), self._queue, ended, expected=(KafkaError,)).start()
 
     def _append(self, request: AppendRequest) -> Steps[None]:
         partition = self._partitions.hosted(request.topic_id, request.partition)
         if partition.internal:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
-        appending = partition.append_in_slices(memoryview(bytearray(request.batch)), COMMITTED)
-        try:
-            while True:
-                work = next(appending)
-                yield self._pause if work is None else in_thread(self._threads, work)
-        except StopIteration as end:
-            appended = end.value
+        batch = memoryview(bytearray(request.batch))
+        appended = yield from partition.append_in_slices(batch, COMMITTED, self._threads)
         yield lambda resume: partition.when(appended, COMMITTED, COMMIT_MS, partial(resume_with_code, resume))
-
-
-def resume_with_code(resume: Resume, error: ErrorCode) -> None:
-    """End a job's wait, with a KafkaError unless the code is NONE."""
-    resume(None, KafkaError(error) if error else None)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
-from kbroker.cooperative import Done, Job, Steps, in_thread
+from kbroker.cooperative import Done, Job, Queue, Steps, in_thread
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, NotOpened, Threads
 from kbroker.storage.files.text_files import (
@@ -70,6 +70,7 @@ class CheckpointFile:
         "_health",
         "_outdated",
         "_path",
+        "_queue",
         "_released",
         "_threads",
         "_waiters",
@@ -87,6 +88,7 @@ class CheckpointFile:
         *,
         disk: Disk,
         threads: Threads,
+        queue: Queue,
         health: DirectoryHealth,
         fsync: bool,
         checksum: bool = False,
@@ -98,11 +100,12 @@ class CheckpointFile:
         self._path = f"{folder}/{name}"
         self._disk = disk
         self._threads = threads
+        self._queue = queue
         self._health = health
         self._fsync = fsync
         self._checksum = checksum
         self.had_checksum = False  # when it was read
-        self._writing: Job | None = None  # in the background
+        self._writing: Job[None] | None = None  # in the background
         self._failed = False  # the last write has failed
         self._outdated = False  # `write_now` was called since the background write made its content
         self._waiters: list[Done] = []  # for the next write in the background
@@ -175,7 +178,7 @@ class CheckpointFile:
     def _write_next(self) -> None:
         if self._waiters and self._writing is None and not self._released:
             served: list[Done] = []
-            self._writing = Job(self._write(served), partial(self._written, served))
+            self._writing = Job(self._write(served), self._queue, partial(self._written, served))
             self._writing.start()
 
     def _write(self, served: list[Done]) -> Steps[None]:

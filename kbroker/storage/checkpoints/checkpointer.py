@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 from functools import partial
 from typing import Protocol
 
-from kbroker.cooperative import Job, Steps, Wait, fan_out, in_thread, wait
+from kbroker.cooperative import Job, Queue, Steps, Wait, fan_out, in_thread, wait
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, File, NotOpened, Threads
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
@@ -69,6 +69,7 @@ class Checkpointer:
         *,
         disk: Disk,
         threads: Threads,
+        queue: Queue,
         health: DirectoryHealth,
         fsync: bool,
     ) -> None:
@@ -77,9 +78,10 @@ class Checkpointer:
         self._journal = journal
         self._disk = disk
         self._threads = threads
+        self._queue = queue
         self._health = health
         self._fsync = fsync
-        self._round: Job | None = None
+        self._round: Job[None] | None = None
         self._folders: set[str] = set()  # their names are to be synced before the recovery points count
 
     @property
@@ -90,7 +92,7 @@ class Checkpointer:
     def begin(self) -> None:
         """Save what moved, sync it, then write the recovery points. Does nothing while a round is in progress."""
         if self.idle and self._health.failed is None:
-            self._round = Job(self._checkpoint())
+            self._round = Job(self._checkpoint(), self._queue)
             self._round.start()
 
     def save_for_stop(self, done: Callable[[], None]) -> None:
@@ -98,7 +100,7 @@ class Checkpointer:
 
         Nobody appends meanwhile, and no round is in progress.
         """
-        Job(self._close_all(), lambda error: done()).start()
+        Job(self._close_all(), self._queue, lambda error: done()).start()
 
     def _checkpoint(self) -> Steps[None]:
         yield wait(self._journal.checkpoint)
@@ -166,7 +168,7 @@ class Checkpointer:
             while left:
                 yield self._save_group(left, size, harmless)
 
-        return fan_out(groups(), threads_max)
+        return fan_out(groups(), threads_max, self._queue)
 
     def _save_group(
         self, left: deque[_Saving], size: int, harmless: tuple[type[OSError], ...]

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
-from kbroker.cooperative import Done
+from kbroker.cooperative import Done, Queue
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Threads
@@ -37,12 +37,20 @@ class OffsetCheckpoints:
         disk: Disk,
         clock: Clock,
         threads: Threads,
+        queue: Queue,
         health: DirectoryHealth,
         fsync: bool,
         checksums: bool = False,
     ) -> None:
         file = partial(
-            CheckpointFile, folder, disk=disk, threads=threads, health=health, fsync=fsync, checksum=checksums
+            CheckpointFile,
+            folder,
+            disk=disk,
+            threads=threads,
+            queue=queue,
+            health=health,
+            fsync=fsync,
+            checksum=checksums,
         )
         self._checksums = checksums  # in a cluster, where a wrong offset could reach other replicas
         self._fsync = fsync

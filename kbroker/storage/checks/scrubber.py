@@ -30,8 +30,8 @@ POSITION_FILE = "scrub-position"
 START_SECONDS = 60.0
 # Between two writes of the position. A restart repeats so much of a pass.
 SAVE_SECONDS = 30.0
-# A step reads what the rate allows in this time, so that a high rate does not keep the loop busy.
-STEP_SECONDS = 0.02
+# One read takes what the rate allows in this time, so that a high rate does not keep the loop busy.
+READ_SECONDS = 0.02
 
 T = TypeVar("T")
 
@@ -44,7 +44,7 @@ class Scrubber:
         self._settings = settings
         self._clock = directory.clock
         self._path = f"{directory.path}/{POSITION_FILE}"
-        self._job = Job(self._passes())
+        self._job = Job(self._passes(), directory.queue)
         self._paused: Resume | None = None  # the job, while it waits for its time
         self._timer: Timer | None = None
         self._in_pass = False
@@ -135,7 +135,7 @@ class Scrubber:
         place = resumed or Place(base, 0, base)
         check = LogCheck(log, place.base, hint=place)
         while (stretch := check.stretch) is not None:
-            size = 1 + int(self._settings.kbroker_scrub_bytes_per_second * STEP_SECONDS)
+            size = 1 + int(self._settings.kbroker_scrub_bytes_per_second * READ_SECONDS)
             found = yield from self._step(partial(verify, disk, stretch, size))
             self.bytes += found.position - stretch.position
             self._step_bytes = max(READ_BYTES, found.position - stretch.position)

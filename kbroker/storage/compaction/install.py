@@ -73,7 +73,7 @@ class Installation:
         self._cleaned = cleaned
         self._truncations = truncations  # the log's, when the segments were read
         self._done = done
-        self._job = Job(self._install())
+        self._job = Job(self._install(), folder.context.queue)
         self._fresh: Segment | None = None  # the new segment, once it is served
         self._old: list[Segment] = []  # those that it replaced...
         self._gone: list[str] = []  # ... and their files' last names

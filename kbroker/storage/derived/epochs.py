@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from typing import TYPE_CHECKING
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import ITEM_BYTES, Work
 from kbroker.observe import logs
 from kbroker.storage.files.text_files import (
     EPOCHS_FILE,
@@ -132,7 +132,7 @@ def load_epochs(disk: Disk, folder: str, segments: Sequence[Segment], below: int
                 if batch.base < below and batch.epoch > epochs.last:
                     epochs.assign(batch.epoch, batch.base)
                 if batch.position >= stop:
-                    yield SLICE_BYTES
+                    yield SLICE_BYTES // ITEM_BYTES
                     stop = batch.position + SLICE_BYTES
     epochs.truncate_to(below)
     return epochs

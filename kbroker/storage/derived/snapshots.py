@@ -10,7 +10,7 @@ from bisect import bisect_left
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import ITEM_BYTES, Work
 from kbroker.observe import logs
 from kbroker.protocol.markers import marker_in
 from kbroker.storage.derived.producers import SEQUENCES, ProducerBatch, ProducerStates, transactions_in
@@ -229,13 +229,13 @@ def _scan(
         try:
             for batch in scan.walk_produced_in_slices(segment.file, at, size, strict=True):
                 if batch is None:
-                    yield SLICE_BYTES
+                    yield SLICE_BYTES // ITEM_BYTES
                 elif offset <= batch.base < end:
                     took_header(states, batch, segment.file)
                     newest[batch.producer_id] = batch
             for batch in newest.values():
                 next(scan.check(segment.file, batch.position, batch.position + batch.size))
-                yield batch.size
+                yield batch.size // ITEM_BYTES
         except scan.Damaged as error:
             log.damaged(scan.Damaged(error.position, f"{segment.file.path}: {error.why}"))
 

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from struct import Struct, error
 from typing import TYPE_CHECKING
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import ITEM_BYTES, Work
 from kbroker.observe import logs
 from kbroker.protocol.markers import ABORT, marker_in
 from kbroker.protocol.records import CONTROL, TRANSACTIONAL
@@ -210,7 +210,7 @@ class TransactionFiles:
                 continue
             for batch in scan.walk_produced_in_slices(segment.file, 0, segment.file.size):
                 if batch is None:
-                    yield SLICE_BYTES
+                    yield SLICE_BYTES // ITEM_BYTES
                 elif batch.attributes & TRANSACTIONAL and at <= batch.base < end:
                     if batch.attributes & CONTROL:
                         marker = marker_in(scan.read_batch(segment.file, batch))

@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
+from kbroker.cooperative import Queue
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
 from kbroker.storage.files.failures import passes
@@ -100,6 +101,7 @@ class Journal:
         *,
         disk: Disk,
         threads: Threads,
+        queue: Queue,
         random: Random,
         health: DirectoryHealth,
         size_bytes: int,
@@ -108,6 +110,7 @@ class Journal:
         self._path = path
         self._disk = disk
         self._threads = threads
+        self._queue = queue
         self._random = random
         self._health = health
         self._mark = mark  # writes the journal's id into meta.properties, durably; 0: there is no journal
@@ -339,7 +342,9 @@ class Journal:
     def _sync_segments(self, old: _Generation) -> None:
         if old is self._retiring:
             self._stalled = False
-            sync_in_threads(old.segments, self._disk, self._threads, partial(self._segments_synced, old))
+            sync_in_threads(
+                old.segments, self._disk, self._threads, self._queue, partial(self._segments_synced, old)
+            )
 
     def _segments_synced(self, old: _Generation, error: BaseException | None) -> None:
         if error is not None or self._health.failed is not None:  # rule 8: the entries stay

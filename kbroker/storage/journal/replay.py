@@ -5,13 +5,13 @@ A replay creates and shortens no segment, and the journal stays as it is meanwhi
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from uuid import UUID
 
-from kbroker.cooperative import Work, run_now
+from kbroker.cooperative import ITEM_BYTES, Work, run_now
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
@@ -76,7 +76,7 @@ def replay(
     )
     for group in groups:
         _collect(group, runs)
-        yield len(group.entries)
+        yield len(group.entries) // ITEM_BYTES
     names = {(topic_id.bytes, tp.partition): tp for tp, topic_id in partitions.items()}
     same = f"{contents.journal_id:016x}{contents.next_sequence:016x}"  # for a replay that is repeated
     ends: dict[tuple[UUID, int], int] = {}
@@ -213,7 +213,7 @@ def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:
     )
 
 
-def _sync(disk: Disk, paths: list[str]) -> Iterator[int]:
+def _sync(disk: Disk, paths: list[str]) -> Work[None]:
     for path in paths:
         with closing(disk.open(path)) as file:
             file.sync()

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
-from kbroker.cooperative import Done, Steps, fan_out, in_thread
+from kbroker.cooperative import Done, Queue, Steps, fan_out, in_thread
 from kbroker.storage.segments.scan import check_written
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ _Missing = dict[int, FileNotFoundError]  # by the number of the file
 
 
 def sync_in_threads(
-    segments: Mapping[Segment, JournalledLog], disk: Disk, threads: Threads, done: Done
+    segments: Mapping[Segment, JournalledLog], disk: Disk, threads: Threads, queue: Queue, done: Done
 ) -> None:
     """Sync segments in threads, then call `done` with the first error, if there was one."""
     covered, pool = list(segments.items()), threads.pool("segment-sync", THREADS_MAX)
@@ -60,7 +60,7 @@ def sync_in_threads(
             raise
         _follow_up(some, missing)
 
-    syncs = fan_out(map(sync_some, range(len(covered), 0, -SEGMENTS_PER_STEP)), THREADS_MAX)
+    syncs = fan_out(map(sync_some, range(len(covered), 0, -SEGMENTS_PER_STEP)), THREADS_MAX, queue)
     syncs(lambda _, error: done(error))
 
 

@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from functools import partial
 from itertools import islice
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import ITEM_BYTES, Work
 from kbroker.observe import logs
 from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.seams import Disk
@@ -173,7 +173,7 @@ class TailCheck:
                 segment.note_batch(last, at, size, max_timestamp)
                 expected = last + 1
                 if at >= stop:
-                    yield SLICE_BYTES
+                    yield SLICE_BYTES // ITEM_BYTES
                     stop = at + SLICE_BYTES
         except Damaged as fault:
             return fault
@@ -231,7 +231,7 @@ class TailCheck:
                     write()
                 stray.sync()
                 segment.truncate(at, fsync=self._fsync)
-                yield len(piece)
+                yield len(piece) // ITEM_BYTES
 
     def _put_aside_from(self, number: int, why: str) -> None:
         """Put the segments from `number` on aside, the last one first."""
@@ -271,5 +271,5 @@ def _next_header(segment: Segment, position: int, offset: int) -> Work[int | Non
             base, length = (int.from_bytes(data[start + a : start + b], "big") for a, b in ((0, 8), (8, 12)))
             if base >= offset and 12 + length >= HEADER_SIZE:
                 return at + start
-        yield len(data)
+        yield len(data) // ITEM_BYTES
     return None

@@ -7,11 +7,12 @@ replaced segments after a pause, the search begins again.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar, cast
 
+from kbroker.cooperative import ITEM_BYTES, Steps, Work, as_long_as, run_now
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, read_varint
@@ -27,15 +28,11 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 OffsetAtTime = tuple[int, int, int]  # offset, timestamp, leader epoch
-# Yields how many items of about 5 µs it has done, or work for a thread, which has to end before the next step.
-_Steps = Generator[int | Callable[[], None], None, T]
-Search = _Steps[OffsetAtTime | None]
+Search = Steps[OffsetAtTime | None]
 
 # Headers, and records, between two yields.
 HEADERS_PER_STEP = 200
 RECORDS_PER_STEP = 500
-# Bytes of records or of indexes that count as one item.
-ITEM_BYTES = 1024
 # A thread reads and decompresses a batch that is larger than this, before or after decompression.
 LOOP_BYTES_MAX = 256 * 1024
 
@@ -63,22 +60,27 @@ class SearchedLog(Protocol):
     def unreadable(self, error: OSError) -> KafkaError: ...
 
 
-def at_once(search: Search) -> OffsetAtTime | None:
-    """Do a search without pauses and threads."""
-    while True:
-        try:
-            step = next(search)
-        except StopIteration as end:
-            found: OffsetAtTime | None = end.value
-            return found
-        if not isinstance(step, int):
-            step()
+class Blocking(Protocol):
+    """The way of a search's caller to do work that may wait for the disk."""
+
+    def __call__(self, work: Callable[[], T], /) -> Steps[T]: ...
+
+
+def find_now(log: SearchedLog, timestamp: int | None, up_to: int) -> OffsetAtTime | None:
+    """Search as `find` does, without pauses and threads."""
+
+    def on_loop(work: Callable[[], T]) -> Work[T]:
+        yield 0
+        return work()
+
+    return run_now(cast("Work[OffsetAtTime | None]", find(log, timestamp, up_to, on_loop)))
 
 
 def find(
     log: SearchedLog,
     timestamp: int | None,
     up_to: int,
+    blocking: Blocking,
     decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX,
 ) -> Search:
     """Find the first record below offset `up_to` that is at or after `timestamp`. KafkaError if the log cannot be read.
@@ -86,41 +88,44 @@ def find(
     Without a timestamp, find the first record with the largest one.
     """
     while True:
-        start, truncations, segments, count = log.start, log.truncations, log.segments[:], len(log.segments)
+        start, segments = log.start, log.segments[:]
+        is_unchanged = partial(_is_unchanged, log, start, log.truncations, segments)
         searched, below = segments[count_below(segments, start) :], min(up_to, log.written)
         if timestamp is None:
-            search = _newest(log, searched, below, decompressed_max)
+            search = _newest(log, searched, below, decompressed_max, blocking)
         else:
-            search = _first_since(log, searched, timestamp, below, decompressed_max)
+            search = _first_since(log, searched, timestamp, below, decompressed_max, blocking)
         try:
-            while start == log.start and truncations == log.truncations and segments == log.segments[:count]:
-                yield next(search)
-        except StopIteration as end:
-            found: OffsetAtTime | None = end.value
-            # the newest record may be a deleted one of a batch that is still there
-            return (start, *found[1:]) if found is not None and found[0] < start else found
+            found = yield from as_long_as(is_unchanged, search)
         except scan.Damaged as error:
             raise log.damaged(error) from error
         except OSError as error:
             raise log.unreadable(error) from error
+        if is_unchanged():
+            # the newest record may be a deleted one of a batch that is still there
+            return (start, *found[1:]) if found is not None and found[0] < start else found
+
+
+def _is_unchanged(log: SearchedLog, start: int, truncations: int, segments: list[Segment]) -> bool:
+    return start == log.start and truncations == log.truncations and segments == log.segments[: len(segments)]
 
 
 def _first_since(
-    log: SearchedLog, segments: list[Segment], timestamp: int, up_to: int, bytes_max: int
+    log: SearchedLog, segments: list[Segment], timestamp: int, up_to: int, bytes_max: int, blocking: Blocking
 ) -> Search:
     start = log.start
     for segment in segments:
         if segment.base >= up_to:
             break
         if not segment.timestamps_known:
-            yield from _load(log, segment)
+            yield from _load(log, segment, blocking)
         if segment.max_timestamp < timestamp:
             continue
-        index = yield from _load(log, segment)
+        index = yield from _load(log, segment, blocking)
         at = index.floor(max(segment.times.floor(timestamp), start - segment.base))
-        while batch := (yield from _next_batch(segment.file, at, up_to, timestamp)):
+        while batch := (yield from _next_batch(segment.file, at, up_to, timestamp, blocking)):
             if batch.last >= start and (
-                found := (yield from _record_in(segment.file, batch, timestamp, start, bytes_max))
+                found := (yield from _record_in(segment.file, batch, timestamp, start, bytes_max, blocking))
             ):
                 return found if found[0] < up_to else None
             at = batch.position + batch.size
@@ -128,45 +133,51 @@ def _first_since(
     return None
 
 
-def _newest(log: SearchedLog, segments: list[Segment], up_to: int, bytes_max: int) -> Search:
+def _newest(
+    log: SearchedLog, segments: list[Segment], up_to: int, bytes_max: int, blocking: Blocking
+) -> Search:
     newest, offset, where = -1, -1, None
     for number, segment in enumerate(segments):
         if segment.base >= up_to:
             break
         if number + 1 < len(segments) and segments[number + 1].base <= up_to:
             if not segment.timestamps_known:
-                yield from _load(log, segment)
+                yield from _load(log, segment, blocking)
             timestamp, last = segment.max_timestamp, segment.max_timestamp_offset
         else:
-            timestamp, last = yield from _newest_below(log, segment, up_to)
+            timestamp, last = yield from _newest_below(log, segment, up_to, blocking)
         if timestamp > newest:
             newest, offset, where = timestamp, last, segment
     if where is None:
         return None
-    at = (yield from _load(log, where)).floor(offset - where.base)
-    while batch := (yield from _next_batch(where.file, at, offset + 1, newest)):
+    at = (yield from _load(log, where, blocking)).floor(offset - where.base)
+    while batch := (yield from _next_batch(where.file, at, offset + 1, newest, blocking)):
         if batch.last == offset:
-            return (yield from _record_in(where.file, batch, newest, 0, bytes_max))
+            return (yield from _record_in(where.file, batch, newest, 0, bytes_max, blocking))
         at = batch.position + batch.size
         yield 1
     return None
 
 
-def _newest_below(log: SearchedLog, segment: Segment, up_to: int) -> _Steps[tuple[int, int]]:
+def _newest_below(
+    log: SearchedLog, segment: Segment, up_to: int, blocking: Blocking
+) -> Steps[tuple[int, int]]:
     """Return (largest timestamp, last offset of its batch) of the segment's batches below `up_to`."""
-    at, last_indexed = (yield from _load(log, segment)).below(up_to - segment.base)
+    at, last_indexed = (yield from _load(log, segment, blocking)).below(up_to - segment.base)
     timestamp, offset = segment.times.last_up_to(last_indexed, segment.base)
-    while (batch := (yield from _next_batch(segment.file, at, up_to, timestamp + 1))) and batch.last < up_to:
+    while (
+        batch := (yield from _next_batch(segment.file, at, up_to, timestamp + 1, blocking))
+    ) and batch.last < up_to:
         timestamp, offset, at = batch.max_timestamp, batch.last, batch.position + batch.size
         yield 1
     return timestamp, offset
 
 
-def _load(log: SearchedLog, segment: Segment) -> _Steps[OffsetIndex]:
+def _load(log: SearchedLog, segment: Segment, blocking: Blocking) -> Steps[OffsetIndex]:
     """Load the segment's indexes. They stay loaded until the next yield."""
     if segment.index is None:
         if (files := segment.uncached_indexes()) is not None:
-            yield partial(_quietly, files.load)
+            yield from blocking(partial(_quietly, files.load))
         yield segment.size // (segment.interval + 1) * (OFFSET_ENTRY_SIZE + TIME_ENTRY_SIZE) // ITEM_BYTES + 5
     if segment is log.segments[-1]:
         segment.load()
@@ -176,7 +187,9 @@ def _load(log: SearchedLog, segment: Segment) -> _Steps[OffsetIndex]:
     return segment.index
 
 
-def _next_batch(file: File, at: int, up_to: int, timestamp: int) -> _Steps[scan.BatchHeader | None]:
+def _next_batch(
+    file: File, at: int, up_to: int, timestamp: int, blocking: Blocking
+) -> Steps[scan.BatchHeader | None]:
     """Find the next batch from file position `at` on that begins below `up_to` and has a record since `timestamp`."""
     loaded_at = -1
     while at < file.size:
@@ -192,7 +205,7 @@ def _next_batch(file: File, at: int, up_to: int, timestamp: int) -> _Steps[scan.
                     break
         except scan.NotCached as headers:
             loaded_at = at  # the loop reads it next, cached or not, so that the log reports an error
-            yield partial(_quietly, headers.load)
+            yield from blocking(partial(_quietly, headers.load))
     return None
 
 
@@ -201,10 +214,12 @@ def _quietly(load: Callable[[], None]) -> None:
         load()
 
 
-def _record_in(file: File, header: scan.BatchHeader, timestamp: int, start: int, bytes_max: int) -> Search:
+def _record_in(
+    file: File, header: scan.BatchHeader, timestamp: int, start: int, bytes_max: int, blocking: Blocking
+) -> Search:
     """Find the first record in the batch, from offset `start` on, whose timestamp is at or after `timestamp`."""
     try:
-        batch, records = yield from _opened(file, header, bytes_max)
+        batch, records = yield from _opened(file, header, bytes_max, blocking)
         time_min = None if batch.is_log_append_time else timestamp - batch.base_timestamp
         found = yield from _first_record(records, batch.count, time_min, start - batch.base_offset)
     except (ProtocolError, KafkaError, IndexError, ValueError) as error:
@@ -215,7 +230,9 @@ def _record_in(file: File, header: scan.BatchHeader, timestamp: int, start: int,
     return batch.base_offset + found[0], time, header.epoch
 
 
-def _opened(file: File, header: scan.BatchHeader, bytes_max: int) -> _Steps[tuple[RecordBatch, memoryview]]:
+def _opened(
+    file: File, header: scan.BatchHeader, bytes_max: int, blocking: Blocking
+) -> Steps[tuple[RecordBatch, memoryview]]:
     """Return a batch and its decompressed records. A thread does that unless it is small and in the page cache."""
     if header.size <= LOOP_BYTES_MAX:
         try:
@@ -228,18 +245,7 @@ def _opened(file: File, header: scan.BatchHeader, bytes_max: int) -> _Steps[tupl
         else:
             yield len(opened[1]) // ITEM_BYTES
             return opened
-    outcomes: list[tuple[RecordBatch, memoryview] | Exception] = []
-
-    def open_in_thread() -> None:
-        try:
-            outcomes.append(_open(file, header, bytes_max, wait=True))
-        except Exception as error:  # noqa: BLE001 - a door: it is raised on the loop, unless the log has changed
-            outcomes.append(error)
-
-    yield open_in_thread
-    if isinstance(outcome := outcomes.pop(), Exception):
-        raise outcome
-    return outcome
+    return (yield from blocking(partial(_open, file, header, bytes_max, wait=True)))
 
 
 def _open(
@@ -255,7 +261,7 @@ def _open(
 
 def _first_record(
     records: memoryview, count: int, time_min: int | None, offset_min: int
-) -> _Steps[tuple[int, int] | None]:
+) -> Work[tuple[int, int] | None]:
     """Return the offset delta and the time delta of the first record that reaches both minima."""
     position = 0
     for done in range(0, count, RECORDS_PER_STEP):

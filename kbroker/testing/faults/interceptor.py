@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, cast
 from uuid import UUID
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps
 from kbroker.errors import ErrorCode
 from kbroker.net.connection import Connection
 from kbroker.net.responses import Slot
@@ -30,7 +30,7 @@ from kbroker.testing.faults.rules import LOGIN_APIS, Action, Filter
 from kbroker.testing.faults.script import Script
 
 Handler = Callable[[Services, Call, Any], Any]
-Answer = Slot | NoResponse | Work[Any]
+Answer = Slot | NoResponse | Steps[Any]
 # The requests of each connection that are not answered yet, in the order of their arrival.
 Unanswered = dict[Connection, list["_Exchange"]]
 
@@ -144,7 +144,7 @@ class _Exchange:
             return self._slot
         return self._follow_work(answer) if is_work(answer) else self._answer(answer)
 
-    def _follow_work(self, work: Work[Any]) -> Work[Answer]:
+    def _follow_work(self, work: Steps[Any]) -> Steps[Answer]:
         try:
             return self._follow((yield from work))
         except BaseException:  # the dispatcher closes the connection, or the broker ends
