@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from functools import partial
 
 from kbroker.config import Settings
-from kbroker.cooperative import STEP_SECONDS
+from kbroker.cooperative import Job, Steps
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
@@ -37,8 +38,7 @@ class LogMaintenance:
         self._settings = settings
         self._clock = clock
         self._timers: dict[str, Timer] = {}
-        self._round: Iterator[Partition] = iter(())
-        self._in_round = False
+        self._round: Job[None] | None = None  # of retention
         self._disk_full = False
 
     def start(self) -> None:
@@ -57,28 +57,27 @@ class LogMaintenance:
         for timer in self._timers.values():
             timer.cancel()
         self._timers.clear()
+        if self._round is not None:
+            self._round.cancel()
 
     def _schedule(self, what: str, seconds: float, call: Callable[[], None]) -> None:
         self._timers[what] = self._clock.call_at(self._clock.monotonic() + seconds, call)
 
     def _begin_retention(self) -> None:
-        self._round, self._in_round = iter(self._partitions), True
-        self._retain_some()
+        self._round = Job(self._retain_all(), self._directory.queue)
+        self._round.start()
 
-    def _retain_some(self) -> None:
-        now_ms, until = self._clock.wall_ms(), self._clock.monotonic() + STEP_SECONDS
-        for _ in range(PARTITIONS_PER_SLICE):
-            partition = next(self._round, None)
-            if partition is None:
-                self._in_round = False
-                return self._schedule(
-                    "retention", self._settings.log_retention_check_interval_ms * 0.001, self._begin_retention
-                )
+    def _retain_all(self) -> Steps[None]:
+        for number, partition in enumerate(self._partitions, 1):
             if partition.gone is None:
-                self._retain(partition, now_ms)
-            if self._clock.monotonic() >= until:
-                break
-        self._schedule("retention", SLICE_PAUSE_SECONDS, self._retain_some)
+                self._retain(partition, self._clock.wall_ms())
+            yield 1
+            if number % PARTITIONS_PER_SLICE == 0:
+                yield lambda go_on: self._schedule(
+                    "retention", SLICE_PAUSE_SECONDS, partial(go_on, None, None)
+                )
+        seconds = self._settings.log_retention_check_interval_ms * 0.001
+        self._schedule("retention", seconds, self._begin_retention)
 
     def _retain(self, partition: Partition, now_ms: int) -> None:
         try:
@@ -110,6 +109,6 @@ class LogMaintenance:
         if self._disk_full:
             self._schedule("space", FULL_DISK_SECONDS, self._check_space)
             directory.removals.hurry()
-            if not self._in_round:
+            if self._round is None or self._round.ended:
                 self._timers["retention"].cancel()
                 self._begin_retention()

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import Change, Topic
-from kbroker.cooperative import RoundRobin, Work, slices
+from kbroker.cooperative import Work
 from kbroker.errors import ProtocolError
 from kbroker.net.connection import Connection
 from kbroker.observe import logs
@@ -27,7 +25,6 @@ class Followers:
         self._context = context
         self._sessions: dict[int, FollowerSession] = {}  # by follower
         self._reviews = Reviews(context, log, self._sessions)
-        self._inviting = RoundRobin(context.clock, partial(logger.exception, "inviting a follower broke"))
         self._stopped = False
 
     def stop(self) -> None:
@@ -109,20 +106,18 @@ class Followers:
         session = self._sessions[connection.context] = FollowerSession(
             connection, broker_epoch, self._context
         )
-        self._inviting.add(self._invite_to_all(session))
+        self._context.queue.add(self._invite_to_all(session))
         self._reviews.add_all_incomplete()
         return session
 
     def _invite_to_all(self, session: FollowerSession) -> Work[None]:
-        for number, some in enumerate(slices(list(self._context.replicas))):
-            if number:
-                yield
+        for partition in self._context.replicas:
             if self._sessions.get(session.broker) is not session:
                 return
-            for partition in some:
-                leading = role_of(partition)
-                if leading and partition.log.written and session.broker in leading.in_sync.positions:
-                    session.invite(leading)
+            leading = role_of(partition)
+            if leading and partition.log.written and session.broker in leading.in_sync.positions:
+                session.invite(leading)
+            yield 1
 
     def on_close(self, connection: Connection, error: BaseException | None) -> None:
         """End the session of a connection."""

@@ -18,7 +18,7 @@ from kbroker.cluster.commands import AlterInSync, InSyncChange
 from kbroker.cluster.condition import SOUND
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import PartitionState, Topic
-from kbroker.cooperative import Pace, RoundRobin, Work, slices
+from kbroker.cooperative import PAUSE, Work, slices
 from kbroker.observe import logs
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.leader.in_sync import REVIEW_SECONDS, InSyncSet, InSyncView, Proposal, Review
@@ -62,7 +62,6 @@ class Reviews:
         self._bars: dict[int, _Bar] = {}  # the last one of each follower
         self._barred: list[int] = []
         self._timer: Timer | None = None  # set until its review has ended
-        self._steps = RoundRobin(context.clock, partial(logger.exception, "review of in-sync sets broke"))
         self._stopped = False
 
     def stop(self) -> None:
@@ -116,17 +115,16 @@ class Reviews:
 
     def add_all_incomplete(self) -> None:
         """Review all incomplete sets: a follower may join that could not before."""
-        self._steps.add(self._add_incomplete())
+        self._context.queue.add(self._add_incomplete())
 
     def _add_incomplete(self) -> Work[None]:
-        state, pace = self._context.state, Pace()
+        state = self._context.state
         for name in list(state.topics):
             index = 0
             while (topic := state.topics.get(name)) is not None and index < len(topic.partitions):
                 self.add_if_incomplete(topic, index)
                 index += 1
-                if pace.over():
-                    yield
+                yield 1
 
     def _schedule(self) -> None:
         if self._timer is None and not self._stopped:
@@ -136,7 +134,7 @@ class Reviews:
     # -- a review
 
     def _review(self) -> None:
-        self._steps.add(self._review_in_steps())
+        self._context.queue.add(self._review_in_steps())
 
     def _review_in_steps(self) -> Work[None]:
         try:
@@ -147,7 +145,7 @@ class Reviews:
             self._open, self._unopened = {}, {}
             for number, some in enumerate(slices(waiting, REVIEW_WEIGHT)):
                 if number:
-                    yield
+                    yield PAUSE
                 if self._stopped:
                     return
                 facts = self._facts(quiet)
