@@ -24,7 +24,7 @@ from kbroker.cluster.weak_topics import WeakTopics, some
 from kbroker.config import ConfigOp, Settings
 from kbroker.config.alter import DELETE
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import Pace, Work, run_now
+from kbroker.cooperative import Work, run_now
 from kbroker.model import NO_BROKER
 
 
@@ -79,7 +79,7 @@ class Upkeep:
 
     def due_elections(self) -> Work[list[tuple[UUID, int]]]:
         """Return the partitions that their preferred leaders could lead, and do not."""
-        state, found, pace = self._state, [], Pace()
+        state, found = self._state, []
         for topic in list(state.topics.values()):
             for index, each in enumerate(topic.partitions):
                 preferred = each.replicas[0]
@@ -90,8 +90,7 @@ class Upkeep:
                     and self._paths.can_lead(preferred, *self._copies(topic, each))
                 ):
                     found.append((topic.id, index))
-                if pace.over(1 if each.leader == preferred else 10):
-                    yield None
+                yield 1 if each.leader == preferred else 10
         return found
 
     def _preferred_leaders(self, now: float) -> Decision | None:

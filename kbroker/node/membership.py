@@ -212,7 +212,9 @@ class Membership:
             has_partitions=bool(opened.partitions),
             stop_serving=self._stop_serving,
         )
-        self.seat = Seat(self.log, self.links, settings=self._settings, clock=self._clock)
+        self.seat = Seat(
+            self.log, self.links, settings=self._settings, clock=self._clock, queue=self._scheduler.background
+        )
         self._heartbeats = Heartbeats(
             self.log,
             self.links,

@@ -15,6 +15,7 @@ from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Change
 from kbroker.cluster.upkeep import Upkeep
 from kbroker.config import Settings
+from kbroker.cooperative import Queue
 from kbroker.seams import Clock
 
 
@@ -29,6 +30,7 @@ class ActiveController:
         *,
         settings: Settings,
         clock: Clock,
+        queue: Queue,
         tick_seconds: float,
         ended: Callable[[], Mapping[int, int]],  # the epochs of brokers whose process is known to be gone
     ) -> None:
@@ -43,7 +45,9 @@ class ActiveController:
             now=now,
         )
         self._upkeep = Upkeep(state, settings, voters=peers.voters, now=now)
-        self.mover = Mover(log, peers, usage, Policy(state, settings, self._upkeep.due_elections), clock)
+        self.mover = Mover(
+            log, peers, usage, Policy(state, settings, self._upkeep.due_elections), clock, queue
+        )
         self._voters = VoterKeeper(log, peers, settings=settings, clock=clock)
         self._is_started = False
         self._is_stopped = False

@@ -12,7 +12,7 @@ from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Change
 from kbroker.cluster.witnesses import Witnesses
 from kbroker.config import Settings
-from kbroker.cooperative import RoundRobin, Work
+from kbroker.cooperative import Queue, Work
 from kbroker.model import BrokerId
 from kbroker.observe import logs
 from kbroker.seams import Clock
@@ -28,11 +28,12 @@ WITNESS_MS_MAX = 1000
 class Seat:
     """Every broker of a cluster has one. Build it before `Heartbeats`: a link's view precedes its first heartbeat."""
 
-    def __init__(self, log: RaftLog, peers: Peers, *, settings: Settings, clock: Clock) -> None:
+    def __init__(self, log: RaftLog, peers: Peers, *, settings: Settings, clock: Clock, queue: Queue) -> None:
         self._log = log
         self._peers = peers
         self._settings = settings
         self._clock = clock
+        self._queue = queue
         self.active: ActiveController | None = None
         self.witnesses = Witnesses(peers, self._fence)
         self.beat_seconds = (
@@ -46,7 +47,7 @@ class Seat:
         # Epochs by broker. The one that has ended may have been the controller, and its successor must know.
         self._ended: dict[int, int] = {}
         self._measure: Callable[[], Work[Usage | None]] | None = None  # from `start` on
-        self._usage = UsageExchange(peers, clock, RoundRobin(clock, _measuring_broke), self._own_usage)
+        self._usage = UsageExchange(peers, clock, queue, self._own_usage)
         log.on_term(self._begin_term, self.stop)
         log.on_change(self._changed)
         log.on_voters(self._voters_changed)
@@ -82,6 +83,7 @@ class Seat:
             self._usage,
             settings=self._settings,
             clock=self._clock,
+            queue=self._queue,
             tick_seconds=self.tick_seconds,
             ended=self._surely_ended,
         )
@@ -137,7 +139,3 @@ class Seat:
             suspects = [each for each in suspects if self.witnesses.see_running(each, awake)]
         spared = {each.id for each in suspects}
         return {id: epoch for id, epoch in self._ended.items() if id not in spared}
-
-
-def _measuring_broke(error: Exception) -> None:
-    logger.exception("measuring the disk for the controller broke", error)

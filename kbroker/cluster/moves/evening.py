@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
 from kbroker.cluster.moves.layout import Layout, Placed
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 
 
 class Load(Protocol):
@@ -39,8 +39,7 @@ def even_out(layout: Layout, load: Load, brokers: Sequence[int]) -> Work[None]:
             for placed, replicas in zip(layout.partitions, before, strict=True):
                 if placed.planned is not replicas:
                     layout.plan(placed, replicas)
-                    if evening.pace.over(4):
-                        yield None
+                    yield 4
             return
 
 
@@ -48,7 +47,6 @@ class _Evening:
     """One round over all topics."""
 
     def __init__(self, layout: Layout, load: Load, brokers: Sequence[int]) -> None:
-        self.pace = Pace()
         self._layout = layout
         self._load = load
         self._brokers = brokers
@@ -62,8 +60,7 @@ class _Evening:
         for partitions in self._layout.topics:
             if self._is_uneven(self._of_topics[partitions[0].topic.name]):
                 yield from self._level(partitions, self._load.may_shift)
-            if self.pace.over(len(self._brokers)):
-                yield None
+            yield len(self._brokers)
         for allows in (self._keeps_topic_even, self._copies_nothing, self._load.may_shift):
             if self._is_uneven(self._totals):
                 yield from self._level(self._layout.partitions, allows)
@@ -77,16 +74,14 @@ class _Evening:
                     if id in self._totals:
                         counts[id] += 1
                         self._totals[id] += 1
-                if self.pace.over(2):
-                    yield None
+                yield 2
 
     def _unevenness(self) -> Work[tuple[int, int]]:
         """Return the sums of the squared counts: in total, and within topics."""
         within_topics = 0
         for counts in self._of_topics.values():
             within_topics += sum([count * count for count in counts.values()])
-            if self.pace.over():
-                yield None
+            yield 1
         return sum(count * count for count in self._totals.values()), within_topics
 
     def _is_uneven(self, counts: dict[int, int]) -> bool:
@@ -108,11 +103,10 @@ class _Evening:
             for id in self._load.bearers(placed):
                 if id in borne:
                     borne[id][placed] = None
-            if self.pace.over():
-                yield None
+            yield 1
         shifted = True
         while shifted:  # a shift may open a way that the search has given up
-            shifted, search = False, _Search(borne, self._totals, allows, self.pace)
+            shifted, search = False, _Search(borne, self._totals, allows)
             while chain := (yield from search.next_chain()):
                 shifted = True
                 for shift in chain:
@@ -134,12 +128,10 @@ class _Search:
         borne: dict[int, dict[Placed, None]],
         totals: dict[int, int],
         allows: Callable[[Placed, int, int], bool],
-        pace: Pace,
     ) -> None:
         self._borne = borne
         self._totals = totals
         self._allows = allows
-        self._pace = pace
         self._untried: dict[tuple[int, int], list[Placed]] = {}  # by giver and taker
         self._exhausted: set[int] = set()  # givers for which no chain was found
 
@@ -147,8 +139,7 @@ class _Search:
         """Return shifts that together take one from a broker and give one to a broker that has two less; or none."""
         borne = self._borne
         rising = sorted(borne, key=lambda id: (len(borne[id]), self._totals[id]))
-        if self._pace.over(4 + len(rising)):
-            yield None
+        yield 4 + len(rising)
         for giver in reversed(rising):
             if len(borne[giver]) - len(borne[rising[0]]) < 2:
                 break
@@ -179,8 +170,7 @@ class _Search:
         if untried is None:
             untried = self._untried[giver, taker] = list(self._borne[giver])
         while True:
-            if self._pace.over(2):
-                yield None
+            yield 2
             if not untried:
                 return None
             if untried[-1] in self._borne[giver] and self._allows(untried[-1], giver, taker):

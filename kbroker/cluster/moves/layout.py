@@ -11,7 +11,7 @@ import msgspec
 from kbroker.cluster.entities import PartitionState, Topic
 from kbroker.cluster.moves.crowding import crowding, racks_of
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.model import NO_BROKER
 
 
@@ -82,13 +82,11 @@ class Layout:
 
     def read(self) -> Work[None]:
         """Copy the partitions of the state."""
-        pace = Pace()
         for topic in list(self.state.topics.values()):
             self.topics.append(of_topic := [])
             for index, view in enumerate(topic.partitions):
                 of_topic.append(self._placed(topic, index, view))
-                if pace.over(4):
-                    yield None
+                yield 4
             self.partitions += of_topic
 
     def _placed(self, topic: Topic, index: int, view: PartitionState) -> Placed:

@@ -14,7 +14,7 @@ from kbroker.cluster.moves.usage import Collected, UsageExchange
 from kbroker.cluster.peers import Peers
 from kbroker.cluster.state import Change
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import RoundRobin, Work
+from kbroker.cooperative import Job, Queue, Work
 from kbroker.observe import logs
 from kbroker.seams import Clock, Timer
 
@@ -30,7 +30,13 @@ class Mover:
     """Has no timer and sends nothing while all brokers serve and nothing is asked for."""
 
     def __init__(
-        self, log: ReplicatedLog, peers: Peers, usage: UsageExchange, policy: Policy, clock: Clock
+        self,
+        log: ReplicatedLog,
+        peers: Peers,
+        usage: UsageExchange,
+        policy: Policy,
+        clock: Clock,
+        queue: Queue,
     ) -> None:
         self._log = log
         self._peers = peers
@@ -38,7 +44,7 @@ class Mover:
         self.policy = policy
         self._clock = clock
         self._proposer = Proposer(log)
-        self._work = RoundRobin(clock, self._broken)
+        self._queue = queue
         self._is_running = False
         self._is_current = False  # no command of an earlier round or controller can still be applied
         self._is_active = False  # the last round found work
@@ -100,7 +106,10 @@ class Mover:
         self._timer, self._timer_at = None, inf
         if self._may_move:
             self._began_at, self._is_stale = self._clock.monotonic(), False
-            self._work.add_last(self._survey())
+            self._start(self._survey())
+
+    def _start(self, work: Work[None]) -> None:
+        Job(work, self._queue, self._work_ended, expected=(Exception,)).start()
 
     def _survey(self) -> Work[None]:
         policy, now = self.policy, self._clock.monotonic()
@@ -112,7 +121,7 @@ class Mover:
         elif not (self._is_active and self._is_running):
             self._end()
         elif self._is_current:
-            self.collect_usage(lambda usage: self._work.add_last(self._decide(usage)))
+            self.collect_usage(lambda usage: self._start(self._decide(usage)))
         else:
             self._log.barrier(self._caught_up)
 
@@ -136,9 +145,10 @@ class Mover:
         self._is_stale = True
         self._end()
 
-    def _broken(self, error: Exception) -> None:
-        logger.exception("planning of moves broke", error)
-        self._end()
+    def _work_ended(self, error: BaseException | None) -> None:
+        if error is not None:
+            logger.exception("planning of moves broke", error)
+            self._end()
 
     def _end(self) -> None:
         now = self._clock.monotonic()

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from kbroker.cluster.moves.layout import Layout, Placed
 from kbroker.cluster.moves.planner import Plan
 from kbroker.cluster.moves.steps import waits_for_replicas
-from kbroker.cooperative import Pace, Work, counted
+from kbroker.cooperative import Work, counted
 from kbroker.model import NO_BROKER
 
 # A move whose new replica has not changed its size for so long is reported as stuck. It goes on.
@@ -47,7 +47,7 @@ class Stalls:
 
     def observe(self, layout: Layout, now: float) -> Work[None]:
         """Compare the sizes of new replicas with those of the last layout."""
-        marks, pace = {}, Pace()
+        marks = {}
         for placed in layout.partitions:
             if placed.is_moving:
                 sizes = [
@@ -55,15 +55,14 @@ class Stalls:
                 ]
                 before = self._marks.get(placed.name)
                 marks[placed.name] = before if before is not None and before[0] == sizes else (sizes, now)
-            if pace.over(8 if placed.is_moving else 1):
-                yield None
+            yield 8 if placed.is_moving else 1
         self._marks = marks
         self.names = {name for name, (_, since) in marks.items() if now - since >= STALLED_SECONDS}
 
 
 def outlook_of(plan: Plan, stalled: Container[str]) -> Work[Outlook]:
     """Sum a plan up."""
-    layout, outlook, pace = plan.layout, Outlook(), Pace()
+    layout, outlook = plan.layout, Outlook()
     outlook.replicas_after = layout.counts
     outlook.obstacles.update((reason, []) for reason in _broker_obstacles(plan))
     if layout.aims.balance and not plan.awaited:
@@ -72,8 +71,7 @@ def outlook_of(plan: Plan, stalled: Container[str]) -> Work[Outlook]:
         names, name = outlook.obstacles[each.reason], each.placed.name
         if name not in names[-1:]:  # two replicas of one partition
             names.append(name)
-        if pace.over():
-            yield None
+        yield 1
     for placed in layout.partitions:
         move = placed.view.reassignment
         replicas = placed.held_by if move is None else move.original
@@ -86,8 +84,7 @@ def outlook_of(plan: Plan, stalled: Container[str]) -> Work[Outlook]:
             outlook.left.append(Left(placed, replicas, missing))
             if reason := _why_stuck(layout, placed, stalled):
                 outlook.obstacles[reason].append(placed.name)
-        if pace.over(8 if is_left else 2):
-            yield None
+        yield 8 if is_left else 2
     return outlook
 
 
@@ -112,16 +109,15 @@ def _rack_obstacles(layout: Layout) -> Work[list[str]]:
     racks, sizes = layout.racks, Counter(layout.racks[id] for id in layout.open)
     even = min((layout.counts[id] for id in layout.open), default=0) + 1
     full = [id for id in layout.open if layout.counts[id] > even and sizes[racks[id]] < max(sizes.values())]
-    pace, pinned = Pace(), Counter[int]()
-    placements = yield from pace.all_of(counted(each.planned for each in layout.partitions))
+    pinned = Counter[int]()
+    placements = yield from counted(each.planned for each in layout.partitions)
     for replicas, count in placements.items():
         for id in set(full).intersection(replicas):
             mates = layout.rack_mates(replicas, id, without=id)
             others = [other for other in layout.open if other not in replicas and racks[other] != racks[id]]
             if others and all(layout.rack_mates(replicas, other, without=id) > mates for other in others):
                 pinned[id] += count
-        if pace.over(4 * len(layout.open)):
-            yield None
+        yield 4 * len(layout.open)
     return [
         f"broker {id} keeps more replicas than others, since partitions stay spread over racks: add brokers to "
         f"{'those without a rack' if racks[id] is None else f'rack {racks[id]}'} until all racks have as many"

@@ -15,7 +15,7 @@ from kbroker.cluster.moves.crowding import could_spread
 from kbroker.cluster.moves.evening import even_out
 from kbroker.cluster.moves.layout import Aims, Layout, Placed, Usage
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Pace, Work, counted
+from kbroker.cooperative import Work, counted
 from kbroker.model import NO_BROKER
 
 
@@ -59,9 +59,9 @@ def plan(state: ClusterState, aims: Aims, usage: Mapping[int, Usage]) -> Work[Pl
 
 
 def _vacate(layout: Layout, brokers: frozenset[int]) -> Work[list[Blocked]]:
-    blocked, pace = [], Pace()
+    blocked = []
     for partitions in layout.topics:
-        of_topic = yield from pace.all_of(counted(id for placed in partitions for id in placed.planned))
+        of_topic = yield from counted(id for placed in partitions for id in placed.planned)
         for placed in partitions:
             for old in sorted(brokers.intersection(placed.planned)):
                 target = _obstacle(placed) or _target(layout, placed, old, of_topic)
@@ -70,10 +70,8 @@ def _vacate(layout: Layout, brokers: frozenset[int]) -> Work[list[Blocked]]:
                 else:
                     layout.replace(placed, old, target)
                     of_topic[target] += 1
-                if pace.over(4 + 2 * len(layout.open)):
-                    yield None
-            if pace.over():
-                yield None
+                yield 4 + 2 * len(layout.open)
+            yield 1
     return blocked
 
 
@@ -137,26 +135,23 @@ def _may_balance(layout: Layout, placed: Placed) -> bool:
 def _spread_over_racks(layout: Layout) -> Work[None]:
     if len({layout.racks[id] for id in layout.staying}) < 2:
         return
-    pace = Pace()
     for placed in layout.partitions:
         while _may_balance(layout, placed) and (better := _better_rack(layout, placed, layout.open)):
             layout.replace(placed, *better)
-        if pace.over(2 + 2 * len(layout.open)):
-            yield None
+        yield 2 + 2 * len(layout.open)
 
 
 def _spread_crowded(layout: Layout) -> Work[list[Blocked]]:
     """Spread the partitions whose replicas had to share a rack. Return those that only full disks keep from it."""
     takers = [id for id in layout.open if id in layout.aims.spread_to]
-    blocked, pace = [], Pace()
+    blocked = []
     for placed in layout.partitions:
         if is_due := (placed.view.is_crowded and _may_balance(layout, placed)):
             while better := _better_rack(layout, placed, takers):
                 layout.replace(placed, *better)
             if full := [id for id in takers if could_spread(layout.racks, placed.planned, [id])]:
                 blocked.append(Blocked(placed, NO_BROKER, _too_full(layout, full)))
-        if pace.over(4 + 4 * len(takers) if is_due else 1):
-            yield None
+        yield 4 + 4 * len(takers) if is_due else 1
     return blocked
 
 

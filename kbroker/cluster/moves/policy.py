@@ -17,7 +17,7 @@ from kbroker.cluster.moves.steps import MOVES_PER_COMMAND_MAX, next_steps
 from kbroker.cluster.state import ClusterState
 from kbroker.cluster.weak_topics import some
 from kbroker.config import Settings
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 
 # Returns the partitions that their preferred leaders could lead, and do not.
 Elections = Callable[[], Work[list[tuple[UUID, int]]]]
@@ -44,20 +44,18 @@ class Policy:
         holders: set[int] = set()
         crowded: set[tuple[int, ...]] = set()
         excluded = frozenset(self._settings.kbroker_balance_excluded_topics)
-        has_moves, pace = False, Pace()
+        has_moves = False
         for topic in list(self._state.topics.values()):
             for view in topic.partitions:
                 holders.update(view.replicas)
                 has_moves = has_moves or view.is_moved_by_plan
                 if view.is_crowded and topic.name not in excluded:
                     crowded.add(view.replicas)
-                if pace.over():
-                    yield None
+                yield 1
         racks, takers, can_spread = racks_of(self._state), takers_of(self._state), False
         for replicas in crowded:
             can_spread = can_spread or could_spread(racks, replicas, takers)
-            if pace.over(4 + len(takers)):
-                yield None
+            yield 4 + len(takers)
         self._holders, self._has_moves, self._can_spread = holders, has_moves, can_spread
         self.absences.update(holders, now)
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from kbroker.cluster.commands import PlannedMove
 from kbroker.cluster.moves.layout import Layout, Placed
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.model import NO_BROKER
 
 # Partitions in one command. Each broker changes its roles for all of them without a pause. The rest waits.
@@ -29,7 +29,7 @@ class Steps(NamedTuple):
 
 def next_steps(layout: Layout) -> Work[Steps]:
     """Return the next moves. Preferred leaders change last, when no replica is left to move."""
-    pace, incoming = Pace(), _Incoming()
+    incoming = _Incoming()
     queues: tuple[list[Placed], ...] = ([], [], [], [], [])
     misdirected, rebuilds, removals, others, reorders = queues
     under_way = False
@@ -44,8 +44,7 @@ def next_steps(layout: Layout) -> Work[Steps]:
             old = set(placed.start).difference(placed.planned)
             queue = rebuilds if old & layout.aims.gone else removals if old & layout.aims.leaving else others
             (queue if old else reorders).append(placed)
-        if pace.over(2):
-            yield None
+        yield 2
     copies = misdirected + rebuilds + removals + others
     moves: list[PlannedMove] = []
     crowded = []
@@ -58,8 +57,7 @@ def next_steps(layout: Layout) -> Work[Steps]:
                 crowded.append(placed)
         if len(moves) == MOVES_PER_COMMAND_MAX:
             break
-        if pace.over(10):
-            yield None
+        yield 10
     return Steps(moves, is_done=not (under_way or any(queues)), crowded=crowded)
 
 

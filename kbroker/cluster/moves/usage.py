@@ -8,7 +8,7 @@ import msgspec
 
 from kbroker.cluster.moves.layout import Usage
 from kbroker.cluster.peers import Channel, Peers
-from kbroker.cooperative import RoundRobin, Work
+from kbroker.cooperative import Queue, Work
 from kbroker.errors import ProtocolError
 from kbroker.model import BrokerId
 from kbroker.seams import Clock, Timer
@@ -41,11 +41,11 @@ class UsageExchange:
     """Both ends of the USAGE channel. Used from the feature level MOVES on."""
 
     def __init__(
-        self, peers: Peers, clock: Clock, work: RoundRobin, measure: Callable[[], Work[Usage | None]]
+        self, peers: Peers, clock: Clock, queue: Queue, measure: Callable[[], Work[Usage | None]]
     ) -> None:
         self._peers = peers
         self._clock = clock
-        self._work = work
+        self._queue = queue
         self._measure = measure
         self._number = 0
         self._awaited: set[int] = set()
@@ -68,7 +68,7 @@ class UsageExchange:
             *(id for id in others if peers.send(BrokerId(id), Channel.USAGE, question)),
         }
         self._timer = self._clock.call_at(self._clock.monotonic() + ANSWER_SECONDS_MAX, self._finish)
-        self._work.add_last(self._answer(peers.node_id, self._number))
+        self._queue.add_last(self._answer(peers.node_id, self._number))
 
     def _received(self, sender: BrokerId, payload: bytes) -> None:
         try:
@@ -76,7 +76,7 @@ class UsageExchange:
         except msgspec.MsgspecError as error:
             raise ProtocolError(f"not a message about disk usage: {error}") from None
         if isinstance(message, UsageQuestion):
-            self._work.add_last(self._answer(sender, message.number))
+            self._queue.add_last(self._answer(sender, message.number))
         else:
             self._take(sender, message)
 

@@ -15,6 +15,7 @@ from kbroker.cluster.moves.steps import INCOMING_LARGE_MAX
 from kbroker.cluster.state import ClusterState
 from kbroker.cooperative import SLICE
 from tests.support.moves import DISK_BYTES, Stage
+from tests.support.steps import in_steps
 
 
 def spread(counts, brokers):
@@ -196,7 +197,7 @@ def test_a_plan_for_ten_thousand_partitions_pauses_often(topics, racks, monkeypa
     usage = stage.usage()
     gc.collect()
     times = [time.thread_time()]
-    for _ in stage.policy.decide(usage, 0):
+    for _ in in_steps(stage.policy.decide(usage, 0)):
         calls.append(0)
         times.append(time.thread_time())
     print(
