@@ -11,12 +11,11 @@ from collections.abc import Callable
 from math import inf
 from typing import Protocol
 
+from kbroker.cooperative import Queue, Work
 from kbroker.seams import Clock, Timer
 
 # Below so many entries a heap is not worth tidying.
 HEAP_TIDY_MIN = 64
-# Owners are called for so long in one turn of the loop. The others that are due follow in the next.
-SLICE_SECONDS = 0.005
 
 
 class AlarmOwner(Protocol):
@@ -28,8 +27,9 @@ class AlarmOwner(Protocol):
 class Alarms:
     """Calls `ring(owner)` at the owner's time or a little later."""
 
-    def __init__(self, clock: Clock, ring: Callable[[AlarmOwner], None]) -> None:
+    def __init__(self, clock: Clock, queue: Queue, ring: Callable[[AlarmOwner], None]) -> None:
         self._clock = clock
+        self._queue = queue
         self._ring = ring
         self._heap: list[tuple[float, int, AlarmOwner]] = []
         self._number = 0  # sleepers do not compare
@@ -73,10 +73,10 @@ class Alarms:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_at = when
-        self._timer = self._clock.call_at(when, self._ring_due)
+        self._timer = self._clock.call_at(when, lambda: self._queue.add(self._ring_due()))
 
-    def _ring_due(self) -> None:
-        self._timer, self._timer_at = None, inf
+    def _ring_due(self) -> Work[None]:
+        self._timer, self._timer_at = None, -inf  # no timer is set meanwhile
         now, newest = self._clock.monotonic(), self._number
         try:
             # An alarm that an owner sets meanwhile waits for the next turn.
@@ -85,8 +85,8 @@ class Alarms:
                 if when == owner.armed_at:
                     self.cancel(owner)
                     self._ring(owner)
-                if self._clock.monotonic() >= now + SLICE_SECONDS:
-                    break
+                yield 1
         finally:
-            if self._heap and self._heap[0][0] < self._timer_at:
+            self._timer_at = inf
+            if self._heap:
                 self._set_timer(self._heap[0][0])

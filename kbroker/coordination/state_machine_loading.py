@@ -4,16 +4,26 @@ The log is compacted as bytes while it is read (`NewestRecords`), and only what 
 of a key then proves unreadable, the log is read once more, without that key's unreadable values.
 
 Records are decoded on the loop: threads that compute would take the interpreter from it for longer than a slice
-lasts. One state machine at a time reads a slice, so that all together hold the loop no longer than one.
+lasts. The state machines of one coordinator take turns, region by region, so that their loads do not fill its queue.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
-from kbroker.cooperative import Pace, RoundRobin
+from kbroker.cooperative import (
+    ITEM_BYTES,
+    Job,
+    Places,
+    Resume,
+    Steps,
+    Wait,
+    Work,
+    in_thread,
+    run_now,
+)
 from kbroker.coordination.newest_records import NO_PRODUCER, TYPE_BYTES, KeyRules, NewestRecords
 from kbroker.coordination.plain_batches import offset_after, take_plain
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
@@ -30,11 +40,9 @@ logger = logs.get_logger("replication")
 
 # Read in one go: some thousand records.
 LOAD_BYTES = 256 * 1024
-# A slice holds the loop for so long at most.
-SLICE_SECONDS = 0.004
-SLICE_RECORDS = 100  # between two checks of the clock
-# Items of a `Pace` that decoding a record counts for, and the bytes that count for one more.
-RECORD_ITEMS, BYTES_PER_ITEM = 10, 10
+SLICE_RECORDS = 100  # between two counts
+# Bytes of a value whose decoding counts as one more item.
+BYTES_PER_ITEM = 64
 # Reasons for which records are left out that the broker's log tells apart: damage may be of as many kinds as records.
 REASONS_MAX = 20
 # A read that fails because files are being replaced (compaction) is tried again so often, with a pause that grows.
@@ -60,7 +68,7 @@ class StateMachine(Protocol):
     def apply(self, entry: Any, producer_id: int) -> None:
         """Apply the next decoded record that still counts. `producer_id`: of its transaction if that is open, or -1."""
 
-    def finish(self) -> Iterator[None]:
+    def finish(self) -> Work[None]:
         """Complete the state, in small steps, once the log has been read to its end."""
 
     def loaded(self) -> None:
@@ -81,7 +89,7 @@ class Loading:
         partition: Partition,
         machine: StateMachine,
         *,
-        loaders: RoundRobin,
+        loaders: Places,
         threads: Threads,
         clock: Clock,
         done: Callable[[KafkaError | None], None],
@@ -92,7 +100,9 @@ class Loading:
         self._threads = threads
         self._clock = clock
         self._done = done
-        self._stopped = False
+        self._job = Job(self._load(), loaders.queue, self._ended, expected=(Exception,))
+        self._resume: Resume | None = None  # the job, while it waits for `partition_moved`
+        self._is_complete = False
         self._next_offset = partition.log.start
         self._end_offset = partition.log.end
         self._failed_reads = 0  # in a row
@@ -111,73 +121,85 @@ class Loading:
         """Begin to read. An empty log ends it at once."""
         self._machine.reset()
         if self._next_offset >= self._end_offset:
-            for _ in self._machine.finish():
-                pass
+            run_now(self._machine.finish())
             return self._done(None)
-        self._take_turn()
+        return self._job.start()
 
     def stop(self) -> None:
         """Stop reading. `done` is not called."""
-        self._stopped = True
+        self._job.cancel()
         self._partition.unwatch(self)
 
     def partition_moved(self) -> None:
         """Go on reading: the records that were not committed are committed now, or were taken back."""
-        if not self._stopped:
-            self._take_turn()
+        resume, self._resume = self._resume, None
+        if resume is not None:
+            resume(None, None)
 
-    def _take_turn(self) -> None:
-        self._loaders.take_turn(self._read)
+    def _ended(self, error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, KafkaError):
+            logger.exception("a state machine broke", error, partition=str(self._partition.tp))
+            error = KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, repr(error))
+        self._done(error)
 
-    def _read(self) -> None:
-        """Have a thread read the next region, or end the reading."""
-        if self._stopped:
-            return self._loaders.end_turn()
+    def _load(self) -> Steps[None]:
+        while not self._is_complete:
+            if (delay := (yield from self._loaders.holding(self._read()))) is not None:
+                yield delay
+
+    def _until_moved(self, resume: Resume) -> None:
+        self._resume = resume
+        self._partition.watch(self)
+
+    def _after(self, seconds: float, resume: Resume) -> None:
+        self._resume = resume
+        self._clock.call_at(self._clock.monotonic() + seconds, self.partition_moved)
+
+    def _read(self) -> Steps[Wait | None]:
+        """Read the next region, or complete the state. Return what the next read must wait for."""
         partition = self._partition
         self._next_offset = max(self._next_offset, partition.log.start)
         # a failed write may have taken the end back
         self._end_offset = min(self._end_offset, partition.log.end)
-        try:
-            region = None
-            if self._next_offset < self._end_offset:
-                region = partition.read(self._next_offset, LOAD_BYTES, at_least_one=True)
-            if region is not None and self._may_be_whole_elsewhere(self._next_offset):
-                check_edges(partition.log, region, self._next_offset, gaps=True)
-        except KafkaError as error:
-            return self._end(error)
+        region = None
+        if self._next_offset < self._end_offset:
+            region = partition.read(self._next_offset, LOAD_BYTES, at_least_one=True)
         if region is not None:
-            self._threads.run(partial(_read_region, region), partial(self._apply_region, region))
-        elif partition.high_watermark < self._end_offset:
-            self._loaders.end_turn()
-            partition.watch(self)
-        else:
-            self._in_slices(self._apply_newest(), partial(self._finish, len(self._suspects)))
+            if self._may_be_whole_elsewhere(self._next_offset):
+                check_edges(partition.log, region, self._next_offset, gaps=True)
+            return (yield from self._take_region(region))
+        if partition.high_watermark < self._end_offset:
+            return self._until_moved
+        yield from self._complete()
+        return None
 
-    def _apply_region(self, region: Region, data: bytes | None, error: BaseException | None) -> None:
-        if self._stopped:
-            return self._loaders.end_turn()
-        if error is None and data is not None and not region.stale:
-            self._failed_reads = 0
-            after = offset_after(data, self._next_offset, self._partition.log.end)
-            if after >= 0 and not self._suspects:
-                return self._in_slices(self._take_whole(data, after), self._read_next)
-            if self._partition.leading is not None and self._waits_for_whole_replica(region, data):
-                self._clock.call_at(self._clock.monotonic() + DAMAGE_PAUSE_SECONDS, self.partition_moved)
-                return self._loaders.end_turn()
-            return self._in_slices(self._take_checked(data), self._read_next)
-        if error is not None and not isinstance(error, (OSError, EOFError)):
-            return self._end(KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, repr(error)))
+    def _take_region(self, region: Region) -> Steps[Wait | None]:
+        try:
+            data: bytes = yield in_thread(self._threads, _read_region, region)
+        except (OSError, EOFError) as error:
+            return self._read_failed(region, error)
+        if region.stale:
+            return self._read_failed(region, None)
+        self._failed_reads = 0
+        after = offset_after(data, self._next_offset, self._partition.log.end)
+        if after >= 0 and not self._suspects:
+            yield from self._take_whole(data, after)
+        elif self._partition.leading is not None and self._waits_for_whole_replica(region, data):
+            return partial(self._after, DAMAGE_PAUSE_SECONDS)
+        else:
+            yield from self._take_checked(data)
+        return None
+
+    def _read_failed(self, region: Region, error: OSError | EOFError | None) -> Wait:
+        """Return the pause before the next try. KafkaError after the last."""
         self._failed_reads += 1
-        if self._failed_reads >= READS_MAX:
-            if isinstance(error, EOFError):
-                self._partition.log.damaged(Damaged(region.at, f"{region.file.path} is shorter than it was"))
-            elif error is not None and self._partition.is_replicated:
-                self._partition.log.unreadable(error)
-            return self._end(KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)))
-        self._loaders.end_turn()
-        self._clock.call_at(
-            self._clock.monotonic() + READ_PAUSE_SECONDS * self._failed_reads, self.partition_moved
-        )
+        if self._failed_reads < READS_MAX:
+            return partial(self._after, READ_PAUSE_SECONDS * self._failed_reads)
+        if isinstance(error, EOFError):
+            self._partition.log.damaged(Damaged(region.at, f"{region.file.path} is shorter than it was"))
+        elif error is not None and self._partition.is_replicated:
+            self._partition.log.unreadable(error)
+        raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error))
 
     def _waits_for_whole_replica(self, region: Region, data: bytes) -> bool:
         """Report damage in a region. Return whether there is some that another replica may not have."""
@@ -199,33 +221,9 @@ class Loading:
         leading = self._partition.leading
         return leading is not None and leading.may_be_whole_elsewhere(offset)
 
-    def _in_slices(self, steps: Iterator[None], then: Callable[[], None]) -> None:
-        """Take steps until a slice is over, then again in the loop's next turn."""
-        if self._stopped:
-            return self._loaders.end_turn()
-        clock = self._clock
-        deadline = clock.monotonic() + SLICE_SECONDS
-        try:
-            for _ in steps:
-                if clock.monotonic() >= deadline:
-                    clock.call_at(clock.monotonic(), partial(self._in_slices, steps, then))
-                    return
-        except Exception as error:  # a door: nobody else may be kept from loading
-            logger.exception("a state machine broke", error, partition=str(self._partition.tp))
-            return self._end(KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, repr(error)))
-        then()
-
-    def _read_next(self) -> None:
-        self._loaders.end_turn()
-        self._take_turn()
-
-    def _end(self, error: KafkaError | None) -> None:
-        self._loaders.end_turn()
-        self._done(error)
-
     # -- reading
 
-    def _take_whole(self, data: bytes, offset_after_them: int) -> Iterator[None]:
+    def _take_whole(self, data: bytes, offset_after_them: int) -> Work[None]:
         """Take batches that are known to be whole: nearly all."""
         at = 0
         while at < len(data):
@@ -233,16 +231,16 @@ class Loading:
             if at == before:
                 at += RecordBatch(memoryview(data)[at:]).size
                 yield from self._take_batch(RecordBatch(memoryview(data)[before:at]))
-            yield
+            yield 1 + (at - before) // ITEM_BYTES
         self._next_offset = offset_after_them
 
-    def _take_checked(self, data: bytes) -> Iterator[None]:
+    def _take_checked(self, data: bytes) -> Work[None]:
         for batch in split_batches(memoryview(data)):
             yield from self._take_batch(batch)
             self._next_offset = batch.next_offset
-            yield
+            yield 1
 
-    def _take_batch(self, batch: RecordBatch) -> Iterator[None]:
+    def _take_batch(self, batch: RecordBatch) -> Work[None]:
         """Take any batch. Leaves out and counts a damaged one: an older state of some keys is better than none."""
         records: list[tuple[bytes, bytes | None]] = []
         try:
@@ -256,7 +254,7 @@ class Loading:
                 if record.offset >= self._next_offset:
                     records.append((record.key or b"", record.value))
                 if number % SLICE_RECORDS == 0:
-                    yield
+                    yield SLICE_RECORDS
         except (KafkaError, ProtocolError) as error:
             self._damaged_batches += 1
             self._first_damage = self._first_damage or f"batch at offset {batch.base_offset}: {error}"
@@ -269,12 +267,12 @@ class Loading:
             else:
                 self._leave_out(why)
             if number % SLICE_RECORDS == 0:
-                yield
+                yield SLICE_RECORDS
 
     # -- decoding
 
-    def _apply_newest(self) -> Iterator[None]:
-        decode, apply, pace = self._machine.decode, self._machine.apply, Pace()
+    def _apply_newest(self) -> Work[None]:
+        decode, apply = self._machine.decode, self._machine.apply
         for key, value, producer_id in self._newest.drain():
             try:
                 entry = decode(key, value)
@@ -285,17 +283,20 @@ class Loading:
             else:
                 if entry is not None:
                     apply(entry, producer_id)
-            if pace.over(RECORD_ITEMS + len(value or b"") // BYTES_PER_ITEM):
-                yield
+            yield 1 + len(value or b"") // BYTES_PER_ITEM
 
-    def _finish(self, suspects_before: int) -> None:
+    def _complete(self) -> Work[None]:
+        """Give the newest records to the state machine. Begin again if some of them prove unreadable."""
+        suspects_before = len(self._suspects)
+        yield from self._apply_newest()
         if len(self._suspects) == suspects_before:
             self._log_left_out()
-            return self._in_slices(self._machine.finish(), partial(self._end, None))
+            yield from self._machine.finish()
+            self._is_complete = True
+            return
         self._machine.reset()
         self._newest = NewestRecords(self._machine.key_rules)
         self._next_offset, self._damaged_batches, self._left_out = 0, 0, {}
-        self._read_next()
 
     def _why_unreadable(self, key: bytes, value: bytes | None) -> str | None:
         try:

@@ -13,12 +13,11 @@ that failed after its caller had been told REQUEST_TIMED_OUT.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from enum import Enum
-from functools import partial
 
 from kbroker.config import TopicConfig
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Job, Places, Work, is_large, run_now
 from kbroker.coordination.pending_changes import PendingChange, SentChanges
 from kbroker.coordination.record_building import RECORD_OVERHEAD_MAX, Record, build
 from kbroker.coordination.state_machine_loading import Loading, StateMachine
@@ -34,8 +33,8 @@ from kbroker.turn import Turn
 
 logger = logs.get_logger("replication")
 
-# Records that are written in one turn, or a batch, if it has more: some ten milliseconds.
-RECORDS_PER_TURN = 5000
+# Records that are written in the time of one item.
+RECORDS_PER_ITEM = 5
 
 # Partitions give up on nobody who waits here: whether a change counts must be known in the end.
 FOREVER_MS = 1 << 40
@@ -70,7 +69,7 @@ class StateMachineLog:
         threads: Threads,
         clock: Clock,
         timeout_ms: Callable[[], int],
-        loaders: RoundRobin | None = None,
+        loaders: Places,
         codec: int = compression.NONE,
     ) -> None:
         self.partition = partition
@@ -81,13 +80,12 @@ class StateMachineLog:
         self._clock = clock
         self._timeout_ms = timeout_ms
         self._codec = codec
-        # shared by all that load at the same time
-        self._loaders = loaders or RoundRobin(clock, partial(logger.exception, "loading broke"))
+        self._loaders = loaders  # shared by the shards of a coordinator
         self._loading: Loading | None = None
         self._began = 0.0
         self._waiting: list[PendingChange] = []  # for the end of this turn
         self._writing: list[PendingChange] = []  # taken from there, and not all written yet
-        self._steps: Iterator[None] | None = None  # what writes these
+        self._job: Job[None] | None = None  # that writes these, if they take several steps
         self._write_requested = False
         self._sent: deque[SentChanges] = deque()
         self._timer: Timer | None = None
@@ -139,7 +137,10 @@ class StateMachineLog:
             self._timer.cancel()
             self._timer = None
         waiting = self._writing + self._waiting
-        self._writing, self._waiting, self._steps = [], [], None
+        self._writing, self._waiting = [], []
+        if self._job is not None:
+            self._job.cancel()
+            self._job = None
         for sent in self._sent:
             waiting += sent.changes
             sent.changes, sent.parts = [], []  # it is still on its way, and nobody's any more
@@ -214,7 +215,7 @@ class StateMachineLog:
         if self.state is not LogState.SERVING:
             return change.answer(ErrorCode.NOT_COORDINATOR)
         self._waiting.append(change)
-        if self._steps is None:
+        if self._job is None:
             self._request_write()
 
     def _request_write(self) -> None:
@@ -228,22 +229,23 @@ class StateMachineLog:
         Very many records are written in several turns; changes that come meanwhile wait.
         """
         self._write_requested = False
-        if self._steps is None:
-            self._writing, self._waiting = self._waiting, []
-            self._steps = self._write_in_slices(self._writing)
-        for _ in self._steps:
-            self._clock.call_at(self._clock.monotonic(), self._resume_write)
-            return
-        self._steps, self._writing = None, []
-        if self._waiting:
-            self._request_write()
+        if self._job is not None:
+            return None
+        self._writing, self._waiting = self._waiting, []
+        work = self._write_in_slices(self._writing)
+        if is_large(sum([len(change.records) for change in self._writing]) // RECORDS_PER_ITEM):
+            self._job = Job(work, self._loaders.queue, self._written, expected=(Exception,))
+            return self._job.start()
+        run_now(work)
+        return self._written(None)
 
-    def _resume_write(self) -> None:
-        if self._steps is not None:
-            self._request_write()
+    def _written(self, error: BaseException | None) -> None:
+        if error is not None:
+            return self.failed(error)
+        self._job, self._writing = None, []
+        return self._request_write() if self._waiting else None
 
-    def _write_in_slices(self, waiting: list[PendingChange]) -> Iterator[None]:
-        written = 0
+    def _write_in_slices(self, waiting: list[PendingChange]) -> Work[None]:
         room = self.room
         records: list[Record] = []
         changes: list[PendingChange] = []
@@ -272,11 +274,8 @@ class StateMachineLog:
                         if number:
                             parts.append(change)
                         self._append_batch(records, changes, parts)
-                        written += len(records)
+                        yield len(records) // RECORDS_PER_ITEM
                         records, changes, parts, size = [], [], [], 0
-                        if written >= RECORDS_PER_TURN:
-                            written = 0
-                            yield
                     records.append(record)
                     size += bytes_
             changes.append(change)

@@ -21,8 +21,8 @@ from kbroker.observe import logs
 
 logger = logs.get_logger("groups")
 
-# Answers that a group gives in one slice: some milliseconds, with the cost of sending them.
-REPLIES_PER_SLICE = 200
+# Items that an answer counts for, with the cost of sending it.
+REPLY_ITEMS = 5
 
 
 def reply(to: Callable[[Answer], None], answer: Answer) -> None:

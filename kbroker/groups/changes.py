@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import Work, begin_now
 from kbroker.coordination.record_building import Record
 from kbroker.groups.events import Effect, Log, Run, Save
 
@@ -37,14 +37,9 @@ class Changes:
 
     def begin(self, work: Work[T]) -> T | None:
         """Return the result of short work. Longer work goes on as with `run`, and None is returned."""
-        try:
-            for _ in range(SLICES_AT_ONCE):
-                next(work)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        self.run(work)
-        return None
+        if (result := begin_now(work, SLICES_AT_ONCE)) is None:
+            self.run(work)
+        return result
 
     def take(self) -> list[Effect]:
         """Return the effects since the last call."""

@@ -18,7 +18,7 @@ from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import RoundRobin, Work, run_now
+from kbroker.cooperative import Job, Places, Queue, Steps, Work, run_now
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.shards import Shards, spread
@@ -78,6 +78,7 @@ class GroupCoordinator:
         state: ClusterState,
         partitions: Replicas,
         turn: Turn,
+        queue: Queue,
         clock: Clock,
         threads: Threads,
         random: Random,
@@ -89,7 +90,7 @@ class GroupCoordinator:
         self._clock = clock
         self._random = random
         self.shards = Shards(GROUPS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased)
-        self._to_expire: deque[HostedGroup] = deque()
+        self._expiry: Job[None] | None = None
         self._timer: Timer | None = None
         self._configs: dict[str, GroupConfig] = {}  # by group id; "" for all groups without overrides
         self.env = GroupEnvironment(
@@ -109,13 +110,13 @@ class GroupCoordinator:
             turn=turn,
             threads=threads,
             clock=clock,
-            alarms=Alarms(clock, _tick_group),
+            alarms=Alarms(clock, queue, _tick_group),
             env=self.env,
             feature_level=lambda: max(state.feature_level, state.level_in_use),
             require_level=require_level,
             commit_timeout_ms=lambda: settings.offsets_commit_timeout_ms,
-            loaders=RoundRobin(clock, partial(logger.exception, "reading groups broke")),
-            work=RoundRobin(clock, partial(logger.exception, "work on groups ended")),
+            loaders=Places(1, queue),
+            queue=queue,
             codec=settings.offsets_topic_compression_codec,
             id_of=self._id_of,
             was_deleted=lambda topic_id: UUID(bytes=topic_id) in state.deleted,
@@ -155,6 +156,8 @@ class GroupCoordinator:
 
     def stop(self) -> None:
         """Stop serving, and answer members that wait."""
+        if self._expiry is not None:
+            self._expiry.cancel()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -354,26 +357,23 @@ class GroupCoordinator:
         self._timer = self._clock.call_at(self._clock.monotonic() + seconds, call)
 
     def _begin_expiry(self) -> None:
-        self._to_expire = deque(self.hosted_groups())
-        self._expire_some()
+        self._expiry = Job(self._expire_all(), self._context.queue)
+        self._expiry.start()
 
-    def _expire_some(self) -> None:
-        retention_ms = self._settings.offsets_retention_minutes * MINUTE_MS
-        left = OFFSETS_PER_SLICE
-        for _ in range(GROUPS_PER_SLICE):
-            if left <= 0:
-                break
-            if not self._to_expire:
-                return self._schedule(
-                    self._settings.offsets_retention_check_interval_ms * 0.001, self._begin_expiry
-                )
-            hosted = self._to_expire.popleft()  # so that expired groups are freed one by one
-            left -= len(hosted.offsets.committed)
+    def _expire_all(self) -> Steps[None]:
+        left, groups, offsets = deque(self.hosted_groups()), 0, 0
+        while left:
+            hosted = left.popleft()  # so that expired groups are freed one by one
+            groups, offsets = groups + 1, offsets + len(hosted.offsets.committed)
             try:
-                hosted.shard.expire(hosted, retention_ms)
+                hosted.shard.expire(hosted, self._settings.offsets_retention_minutes * MINUTE_MS)
             except Exception as error:  # a door: a promise broken in one group must not end the rounds of all
                 logger.exception("offsets not checked for expiry", error, group=hosted.group.group_id)
-        self._schedule(SLICE_PAUSE_SECONDS, self._expire_some)
+            yield 1
+            if groups >= GROUPS_PER_SLICE or offsets >= OFFSETS_PER_SLICE:
+                groups = offsets = 0
+                yield lambda go_on: self._schedule(SLICE_PAUSE_SECONDS, partial(go_on, None, None))
+        self._schedule(self._settings.offsets_retention_check_interval_ms * 0.001, self._begin_expiry)
 
 
 def _tick_group(owner: AlarmOwner) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Queue, Work, is_large, items_per_step, run_now
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode
@@ -26,11 +26,6 @@ from kbroker.groups.committed_offsets import (
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.groups.records import OffsetKeys, Record, offset_value
 from kbroker.groups.transactional_offsets import TransactionalOffsets
-
-# Offsets of one commit that are encoded, or stored, in one slice: a few milliseconds.
-OFFSETS_PER_SLICE = 2000
-# Tombstones that are written in one slice: some milliseconds.
-TOMBSTONES_PER_SLICE = 1500
 
 _COMMITTED = CommitResult(ErrorCode.NONE)
 
@@ -83,7 +78,7 @@ class _PendingDelete:
 class GroupOffsets:
     """The offsets of one group: the committed ones, and commits and deletions whose records are being written."""
 
-    __slots__ = ("_committed", "_group_id", "_log", "_pending", "_storing", "_transactional", "_work")
+    __slots__ = ("_committed", "_group_id", "_log", "_pending", "_queue", "_storing", "_transactional")
 
     def __init__(
         self,
@@ -91,15 +86,15 @@ class GroupOffsets:
         committed: CommittedOffsets,
         *,
         log: StateMachineLog,
-        work: RoundRobin,
+        queue: Queue,
         transactional: TransactionalOffsets | None = None,
     ) -> None:
         self._transactional = transactional or None  # None: no offset waits for a marker
         self._group_id = group_id
         self._log = log
-        self._work = work
+        self._queue = queue
         self._committed = committed  # without those that `_storing` has not come to yet
-        self._storing: Iterator[None] | None = None  # stores the offsets of a large commit in slices
+        self._storing: Work[None] | None = None  # stores the offsets of a large commit in slices
         self._pending: dict[PendingCommit, None] | None = (
             None  # in their order; thousands of members may commit at once
         )
@@ -110,8 +105,7 @@ class GroupOffsets:
     def committed(self) -> CommittedOffsets:
         """All committed offsets."""
         if self._storing is not None:
-            for _ in self._storing:
-                pass
+            run_now(self._storing)
         return self._committed
 
     @property
@@ -192,8 +186,8 @@ class GroupOffsets:
             self._pending = {}
         self._pending[pending] = None
         offsets = commit.offsets
-        if len(offsets) > OFFSETS_PER_SLICE:
-            return self._work.add(self._commit_in_slices(pending, commit, check))
+        if is_large(len(offsets)):
+            return self._queue.add(self._commit_in_slices(pending, commit, check))
         key = OffsetKeys(self._group_id).key
         self._write(
             [(key(topic, partition), offset_value(offset)) for topic, partition, offset in offsets], pending
@@ -207,15 +201,14 @@ class GroupOffsets:
 
     def _commit_in_slices(
         self, pending: PendingCommit, commit: Commit, check: Callable[[Commit], ErrorCode]
-    ) -> Iterator[None]:
+    ) -> Work[None]:
         key = OffsetKeys(self._group_id).key
         records: list[Record] = []
         error = ErrorCode.UNKNOWN_SERVER_ERROR
         try:
-            for number, (topic, partition, offset) in enumerate(commit.offsets, 1):
+            for topic, partition, offset in commit.offsets:
                 records.append((key(topic, partition), offset_value(offset)))
-                if number % OFFSETS_PER_SLICE == 0:
-                    yield
+                yield 1
             error = check(commit)
         finally:
             if error:
@@ -233,9 +226,9 @@ class GroupOffsets:
             for topic, partition, _ in offsets:
                 self._transactional.overwrite((topic, partition))
         committed = self.committed  # a large commit before this one is stored first
-        if len(offsets) > OFFSETS_PER_SLICE:
+        if is_large(len(offsets)):
             self._storing = self._store_in_slices(offsets)
-            self._work.add(self._storing)
+            self._queue.add(self._storing)
         else:
             for topic, partition, offset in offsets:
                 committed.put(topic, partition, offset)
@@ -254,12 +247,11 @@ class GroupOffsets:
             self._transactional.end(producer_id, self.committed if commit else None)
             self._transactional = self._transactional or None
 
-    def _store_in_slices(self, offsets: Sequence[tuple[str, int, Offset]]) -> Iterator[None]:
+    def _store_in_slices(self, offsets: Sequence[tuple[str, int, Offset]]) -> Work[None]:
         put = self._committed.put
-        for number, (topic, partition, offset) in enumerate(offsets, 1):
+        for topic, partition, offset in offsets:
             put(topic, partition, offset)
-            if number % OFFSETS_PER_SLICE == 0:
-                yield
+            yield 1
         self._storing = None
 
     def discard(self, commit: PendingCommit) -> None:
@@ -276,21 +268,21 @@ class GroupOffsets:
         In slices: members may join meanwhile, and the group may be deleted or move to another broker, so `check` decides
         before each slice. Offsets that are deleted by then stay deleted.
         """
-        self._work.add(self._delete_in_slices(request, group, check))
+        self._queue.add(self._delete_in_slices(request, group, check))
 
     def _delete_in_slices(
         self, request: DeleteOffsets, group: GroupInUse, check: Callable[[], ErrorCode]
-    ) -> Iterator[None]:
-        pending = _PendingDelete(request.to)
+    ) -> Work[None]:
+        pending, size = _PendingDelete(request.to), items_per_step(1)
         error = ErrorCode.UNKNOWN_SERVER_ERROR
         try:
-            for at in range(0, len(request.partitions), TOMBSTONES_PER_SLICE):
+            for at in range(0, len(request.partitions), size):
                 if at:
-                    yield
+                    yield size
                 error = check()
                 if error:
                     break
-                self._delete_some(request.partitions[at : at + TOMBSTONES_PER_SLICE], group, pending)
+                self._delete_some(request.partitions[at : at + size], group, pending)
             else:
                 error = ErrorCode.NONE
         finally:

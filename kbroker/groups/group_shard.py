@@ -8,18 +8,18 @@ partition.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
-from kbroker.cooperative import RoundRobin, Work
+from kbroker.cooperative import PAUSE, Places, Queue, Work, as_long_as, run_now, slices
 from kbroker.coordination.alarms import Alarms
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
-from kbroker.groups.answers import REPLIES_PER_SLICE, refusal, reply
+from kbroker.groups.answers import REPLY_ITEMS, refusal, reply
 from kbroker.groups.classic import kind as classic_kind
 from kbroker.groups.classic.state_changes import log_state_change
 from kbroker.groups.committed_offsets import SUBSCRIBING
@@ -42,7 +42,7 @@ from kbroker.groups.events import (
     Written,
 )
 from kbroker.groups.group import Group, GroupEnvironment, Kind, Opened
-from kbroker.groups.group_offsets import TOMBSTONES_PER_SLICE, GroupOffsets
+from kbroker.groups.group_offsets import GroupOffsets
 from kbroker.groups.kinds import CLASSIC, KINDS, SHARE, module_of
 from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
 from kbroker.groups.records import KEY_RULES, Entry, Record, read_record
@@ -74,8 +74,8 @@ class GroupContext(NamedTuple):
     feature_level: Callable[[], int]
     require_level: Callable[[int, Done], None]  # `FeatureGate.require`
     commit_timeout_ms: Callable[[], int]
-    loaders: RoundRobin  # partitions whose groups are being loaded
-    work: RoundRobin  # on groups, in slices
+    loaders: Places  # partitions whose groups are being loaded
+    queue: Queue
     codec: int
     id_of: Callable[[str], bytes | None]  # of the topic that has this name now
     was_deleted: Callable[[bytes], bool]  # the topic of this id, in this cluster
@@ -103,7 +103,7 @@ class HostedGroup:
             group.group_id,
             found.offsets,
             log=shard.state_log,
-            work=shard.context.work,
+            queue=shard.context.queue,
             transactional=found.transactional,
         )
         self.in_log = in_log  # the log may hold records of it
@@ -111,7 +111,7 @@ class HostedGroup:
         self.armed_at = inf  # the alarm's
         # Both only while effects are left: a rebalance answers thousands of members.
         self._effects: deque[Effect] | None = None
-        self._performing: Iterator[None] | None = None  # carries them out in slices
+        self._performing: Work[None] | None = None  # carries them out in slices
         self._behind: WriteBehind | None = None  # from the group's first `Save` on
 
     def handle(self, event: Any) -> None:
@@ -150,20 +150,17 @@ class HostedGroup:
         if self._effects is None:
             self._effects = deque(effects)
             self._performing = self._perform(self._effects)
-            self.shard.context.work.add(self._performing)
+            self.shard.context.queue.add(self._performing)
         else:
             self._effects += effects
 
-    def _perform(self, effects: deque[Effect]) -> Iterator[None]:
+    def _perform(self, effects: deque[Effect]) -> Work[None]:
         """Carry out effects in order, and in slices: a generation of thousands answers each of its members."""
-        replies = 0
         while effects:
             effect = effects.popleft()
             if isinstance(effect, Reply):
                 self._after_saves(effect)
-                replies += 1
-                if replies % REPLIES_PER_SLICE == 0:
-                    yield
+                yield REPLY_ITEMS
             elif isinstance(effect, Write):
                 group = self.group
                 record = yield from effect.encode(effect.record)
@@ -177,10 +174,12 @@ class HostedGroup:
     def _perform_other(self, effect: Effect) -> None:
         if isinstance(effect, Save):
             if self._behind is None:
-                self._behind = WriteBehind(self.shard.state_log, self.shard.context.work, self._when_writable)
+                self._behind = WriteBehind(
+                    self.shard.state_log, self.shard.context.queue, self._when_writable
+                )
             self._behind.add(effect.records)
         elif isinstance(effect, Run):
-            self.shard.context.work.add_last(self._run(self.group, effect.work))
+            self.shard.context.queue.add(self._run(self.group, effect.work))
         elif isinstance(effect, Log):
             logger.info(effect.event, group=self.group.group_id, **effect.fields)
 
@@ -191,8 +190,8 @@ class HostedGroup:
     def _unless_gone(self, done: Callable[[ErrorCode], None], error: KafkaError | None) -> None:
         done(ErrorCode.NOT_COORDINATOR if self.gone else ErrorCode.NONE if error is None else error.code)
 
-    def _run(self, group: Group, work: Work[Any]) -> Iterator[None]:
-        yield  # the group may be in the middle of its effects
+    def _run(self, group: Group, work: Work[Any]) -> Work[None]:
+        yield PAUSE  # the group may be in the middle of its effects
         result = yield from work
         if group is self.group and not self.gone:
             self.handle(result)
@@ -200,8 +199,7 @@ class HostedGroup:
     def perform_all(self) -> None:
         """Carry out all effects that are left, without a pause."""
         if self._performing is not None:
-            for _ in self._performing:
-                pass
+            run_now(self._performing)
 
     @property
     def is_behind(self) -> bool:
@@ -349,7 +347,7 @@ class GroupShard:
         """Add the next record of the log to the groups that are being loaded."""
         self._loaded.apply(entry, producer_id)
 
-    def finish(self) -> Iterator[None]:
+    def finish(self) -> Work[None]:
         """Create the groups from the records of the log; sessions of their members begin again.
 
         Offsets of deleted topics are removed: no broker may have led at the deletion, or it was interrupted.
@@ -374,7 +372,7 @@ class GroupShard:
             }
             if outdated:
                 self._outdated.append((hosted, outdated))
-            yield
+            yield 1
 
     def loaded(self) -> None:
         """Remove the offsets of topics that were deleted while the log was read: records can be written now."""
@@ -495,35 +493,29 @@ class GroupShard:
         if self.state_log.state is LogState.LOADING:
             self._deleted_while_loading |= names
         if self.state_log.state is LogState.SERVING:
-            self._deleting.append(names)
-            self.context.work.add_last(self._remove_offsets_of(names, self._deleting))
+            deleting = self._deleting  # a reload replaces it, and begins again
+            deleting.append(names)
+            removal = as_long_as(lambda: deleting is self._deleting, self._remove_offsets_of(names))
+            self.context.queue.add_last(removal)
 
-    def _remove_offsets_of(self, names: frozenset[str], deleting: list[frozenset[str]]) -> Iterator[None]:
+    def _remove_offsets_of(self, names: frozenset[str]) -> Work[None]:
         """Remove the offsets of topics from all groups, in slices: a hundred thousand groups may have read them.
 
         A topic may be created again meanwhile; offsets that are committed to the new one stay.
         """
-        if deleting is not self._deleting:  # after a reload this has begun again
-            return
-        id_of, left = self.context.id_of, TOMBSTONES_PER_SLICE
+        id_of = self.context.id_of
         for hosted in list(self.groups.values()):
-            left -= 1
             offsets = hosted.offsets
             partitions = offsets.partitions(names.__contains__) if offsets.may_include(names) else []
-            while partitions or left <= 0:
-                if left <= 0:
-                    left = TOMBSTONES_PER_SLICE
-                    yield
-                    if deleting is not self._deleting:  # as above
-                        return
+            for some in slices(partitions):
                 if hosted.gone:
                     break
                 recreated = {name: there for name in names if (there := id_of(name)) is not None}
-                some, partitions = partitions[:TOMBSTONES_PER_SLICE], partitions[TOMBSTONES_PER_SLICE:]
                 if to_remove := offsets.of_deleted_topics(some, recreated):
                     offsets.remove(to_remove, self._removal_ended)
-                    left -= GROUP_COST_IN_TOMBSTONES + len(to_remove)
-        deleting.remove(names)
+                yield GROUP_COST_IN_TOMBSTONES + len(some)
+            yield 1
+        self._deleting.remove(names)
 
     def _removal_ended(self, error: ErrorCode) -> None:
         """Log the first failure of a removal that no client asked for. The next expiry round or start repeats it."""

@@ -12,7 +12,7 @@ from functools import lru_cache
 from struct import Struct, pack
 from typing import Any, NamedTuple
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import Work, is_large
 from kbroker.coordination.newest_records import KeyRules
 from kbroker.errors import ProtocolError
 from kbroker.groups.events import GroupRecord, MemberRecord, Offset
@@ -35,9 +35,6 @@ from kbroker.protocol.wire import ZERO_UUID, Message
 OFFSET_VERSION = 4
 OFFSET_VERSION_THAT_EXPIRES = 1
 GROUP_VERSION = 3
-
-# Members that are written down in one go: a few milliseconds.
-MEMBERS_PER_SLICE = 2000
 
 _INT16 = Struct(">h")
 _INT32 = Struct(">i")
@@ -150,7 +147,7 @@ def group_value(record: GroupRecord) -> Work[bytes]:
         leader=record.leader,
         current_state_timestamp=record.state_timestamp_ms,
     )
-    for number, member in enumerate(record.members, 1):
+    for member in record.members:
         value.members.append(
             MemberMetadata(
                 member_id=member.member_id,
@@ -163,12 +160,11 @@ def group_value(record: GroupRecord) -> Work[bytes]:
                 assignment=member.assignment,
             )
         )
-        if number % MEMBERS_PER_SLICE == 0:
-            yield
-    if len(record.members) < MEMBERS_PER_SLICE:
-        body = encode_body(value, GROUP_VERSION)
-    else:
+        yield 1
+    if is_large(len(record.members)):
         body = yield from encode_in_slices(value, GROUP_VERSION)
+    else:
+        body = encode_body(value, GROUP_VERSION)
     return bytes(_INT16.pack(GROUP_VERSION) + body)
 
 

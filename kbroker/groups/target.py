@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Generic, NamedTuple
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.groups.changes import Changes
 from kbroker.groups.records import Record
 from kbroker.groups.target_records import A, StoredTarget, TargetRecords
@@ -23,7 +23,7 @@ NOTHING: Assignment = {}
 # A member whose group awaits a new target asks again this long after it can be computed.
 TARGET_MARGIN_MS = 50
 
-# Items of a `Pace` that encoding a member's record counts for, beside its size.
+# Items that encoding a member's record counts for, beside its size.
 _RECORD_ITEMS = 4
 
 
@@ -49,15 +49,14 @@ class Plan(NamedTuple, Generic[A]):
 
     def outcome(self, assignments: Mapping[str, A]) -> Work[Planned[A]]:
         """Compare an assignor's result with the previous target, and encode what has changed."""
-        pace, planned = Pace(), Planned(self, {}, {})
+        planned = Planned(self, {}, {})
         for member_id, part in assignments.items():
             size = 0
             if part != self.previous.get(member_id):
                 planned.changed[member_id] = part
                 _, value = planned.records[member_id] = self.record_of(member_id, part)
                 size = len(value or b"")
-            if pace.over(_RECORD_ITEMS + size // 20):
-                yield
+            yield _RECORD_ITEMS + size // 20
         return planned
 
 

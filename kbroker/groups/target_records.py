@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.groups.records import Record, decoded, key_of, value_of
 from kbroker.protocol.messages.consumer_group_records import MemberKey, TargetEpochValue
 from kbroker.protocol.messages.group_records import GroupMetadataKey, RecordType
@@ -14,7 +14,7 @@ A = TypeVar("A")  # a member's part of the target
 
 FIRST_EPOCH = 1  # of a new group, so that its first member gets 2, as in Kafka
 
-# Items of a `Pace` that decoding a record counts for, beside its size.
+# Items that decoding a record counts for, beside its size.
 _RECORD_ITEMS = 10
 
 
@@ -74,15 +74,13 @@ class StoredTarget(Generic[A]):
 
         ProtocolError if a record is damaged.
         """
-        pace = Pace()
         for key_bytes, value_bytes in records.items():
             key, value = decoded(types, key_bytes, value_bytes)
             if isinstance(value, TargetEpochValue):
                 self.epoch, self.assigned_ms = value.assignment_epoch, value.assignment_timestamp
             else:
                 take(key, value)
-            if pace.over(_RECORD_ITEMS + len(value_bytes) // 50):
-                yield
+            yield _RECORD_ITEMS + len(value_bytes) // 50
 
     def take_group_epoch(self, epoch: int, metadata_hash: int) -> None:
         """Take the fields that the record of the group epoch has in each kind."""

@@ -8,16 +8,16 @@ the group has checked that they fit.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Queue, Work
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.record_building import Record, size_of
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode
-from kbroker.groups.answers import REPLIES_PER_SLICE, reply
+from kbroker.groups.answers import REPLY_ITEMS, reply
 from kbroker.groups.events import Reply
 
 # Changes that may wait, in batches, while writes fail. Beyond it they are dropped, and the log is read again.
@@ -36,12 +36,12 @@ class _Change(NamedTuple):
 class WriteBehind:
     """The changes of one group that are not committed yet, in their order."""
 
-    __slots__ = ("_changes", "_log", "_when_writable", "_work", "_writing")
+    __slots__ = ("_changes", "_log", "_queue", "_when_writable", "_writing")
 
-    def __init__(self, log: StateMachineLog, work: RoundRobin, when_writable: Callable[[Done], None]) -> None:
+    def __init__(self, log: StateMachineLog, queue: Queue, when_writable: Callable[[Done], None]) -> None:
         self._when_writable = when_writable  # asked before each write
         self._log = log
-        self._work = work
+        self._queue = queue
         self._changes: deque[_Change] = deque()
         self._writing = 0  # so many of the first changes are under way
 
@@ -88,7 +88,9 @@ class WriteBehind:
         for change in ended:
             waiters += change.waiters
             change.waiters.clear()
-        self._work.add(_answer([each for each in waiters if isinstance(each, Reply)], client_error_of(error)))
+        self._queue.add(
+            _answer([each for each in waiters if isinstance(each, Reply)], client_error_of(error))
+        )
         for waiter in waiters:
             if not isinstance(waiter, Reply):
                 waiter(error)
@@ -102,11 +104,10 @@ class WriteBehind:
         return unwritten > UNWRITTEN_BATCHES_MAX * self._log.room
 
 
-def _answer(replies: list[Reply], error: ErrorCode) -> Iterator[None]:
-    for number, (to, answer) in enumerate(replies, 1):
+def _answer(replies: list[Reply], error: ErrorCode) -> Work[None]:
+    for to, answer in replies:
         reply(to, type(answer)(error) if error else answer)
-        if number % REPLIES_PER_SLICE == 0:
-            yield
+        yield REPLY_ITEMS
 
 
 def _nothing() -> None:

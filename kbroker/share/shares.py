@@ -15,7 +15,7 @@ from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
-from kbroker.cooperative import Pace, RoundRobin, Scheduler, Work
+from kbroker.cooperative import Places, Scheduler, Work
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.shards import Shards, coordinator_of
@@ -84,8 +84,8 @@ class Shares:
         self._clock = clock
         self._random = random
         self._threads = threads
-        self._alarms = Alarms(clock, _expire)
-        self._loaders = RoundRobin(clock, partial(logger.exception, "reading share states broke"))
+        self._alarms = Alarms(clock, scheduler.coordinators, _expire)
+        self._loaders = Places(1, scheduler.coordinators)
         self._led: dict[str, dict[ShareKey, SharePartition]] = {}  # by group, none empty
         self._changing: list[str] = []  # a group id for each admin request that changes start offsets
         self.shards: Shards[StateShard] = Shards(
@@ -143,7 +143,7 @@ class Shares:
 
     def _drop_states(self, topic_ids: set[bytes]) -> Work[None]:
         for shard in list(self.shards):
-            yield from shard.topics_deleted(topic_ids, Pace())
+            yield from shard.topics_deleted(topic_ids)
 
     # -- share partitions
 
@@ -275,7 +275,7 @@ class Shares:
             partitions=self._partitions,
             calls=self._calls,
             clock=self._clock,
-            turns=self._loaders,
+            queue=self._scheduler.background,
         )
 
     def _archiving(self) -> Iterator[ShareKey]:

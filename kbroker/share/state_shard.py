@@ -6,7 +6,7 @@ is long, all states are written anew and the records before them are deleted.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
@@ -14,7 +14,7 @@ from uuid import UUID
 
 from kbroker.cluster.entities import PartitionState
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Pace, RoundRobin, Work
+from kbroker.cooperative import Places, Work
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.record_building import Record
 from kbroker.coordination.state_machine_log import StateMachineLog
@@ -47,7 +47,7 @@ class ShardContext(NamedTuple):
     turn: Turn
     threads: Threads
     clock: Clock
-    loaders: RoundRobin
+    loaders: Places
     on_archiving: Callable[[], None] = lambda: None  # a state has a record that waits for its dead letter
 
 
@@ -185,15 +185,14 @@ class StateShard:
         # A state that could not be written anew would keep the log of all from being pruned.
         self.state_log.append([record], done, committed, admitted=whole and key in unsaved)
 
-    def topics_deleted(self, topic_ids: set[bytes], pace: Pace) -> Work[None]:
+    def topics_deleted(self, topic_ids: set[bytes]) -> Work[None]:
         """Drop the states of deleted topics. Loading leaves them out too, and pruning removes their records."""
         for key in list(self.states):
             if key.topic_id in topic_ids:
                 self.states.pop(key, None)
                 self._archiving.pop(key, None)
                 self._written_in.pop(key, None)
-            if pace.over():
-                yield
+            yield 1
 
     # -- pruning
 
@@ -249,13 +248,13 @@ class StateShard:
         elif key in self.states:
             self.states[key] = self.states[key].updated(value.start, value.spans)
 
-    def finish(self) -> Iterator[None]:
+    def finish(self) -> Work[None]:
         """Drop the states of topics that are gone."""
         for key in list(self.states):
             if self._view_of(key) is None:
                 self.states.pop(key, None)
             self._note_archiving(key)
-            yield
+            yield 1
 
     def loaded(self) -> None:
         """Prune a long log."""

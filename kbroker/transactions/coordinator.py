@@ -7,14 +7,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.names import TRANSACTIONS_TOPIC
 from kbroker.cluster.state import Change
 from kbroker.config import Settings
-from kbroker.cooperative import Pace, RoundRobin
+from kbroker.cooperative import Places, Queue, Work
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.catch_up import CatchUp
@@ -58,6 +57,7 @@ class TransactionCoordinator:
         write_to_groups: WriteToGroups,
         new_producer_id: NewId,
         turn: Turn,
+        queue: Queue,
         clock: Clock,
         threads: Threads,
         leased: Callable[[], bool] = lambda: True,
@@ -69,8 +69,9 @@ class TransactionCoordinator:
         self._turn = turn
         self._clock = clock
         self._threads = threads
-        self._alarms = Alarms(clock, _advance)
-        self._work = RoundRobin(clock, partial(logger.exception, "work on transactions broke"))
+        self._alarms = Alarms(clock, queue, _advance)
+        self._queue = queue
+        self._loaders = Places(1, queue)
         self._markers = MarkerSender(calls, state, clock)
         self._timer: Timer | None = None
         self.outcomes = Counter(dict.fromkeys(OUTCOMES, 0))
@@ -78,9 +79,7 @@ class TransactionCoordinator:
             TRANSACTIONS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased
         )
         self.permits = Permits(calls, state)
-        # Markers take turns among themselves, so that they wait for no load.
-        marker_work = RoundRobin(clock, partial(logger.exception, "writing markers broke"))
-        self.marker_writer = MarkerWriter(partitions, write_to_groups, marker_work)
+        self.marker_writer = MarkerWriter(partitions, write_to_groups, queue)
         self.left_open = LeftOpen(
             partitions, cluster, gate=gate, calls=calls, writer=self.marker_writer, clock=clock
         )
@@ -94,7 +93,7 @@ class TransactionCoordinator:
             self._threads,
             self._clock,
             self._alarms,
-            self._work,
+            self._loaders,
             self._markers,
             self._new_producer_id,
             self.outcomes,
@@ -198,16 +197,12 @@ class TransactionCoordinator:
 
     def _begin_expiry(self) -> None:
         self._schedule_expiry()
-        self._work.add_last(
-            self._expire(self._clock.wall_ms() - self._settings.transactional_id_expiration_ms)
-        )
+        self._queue.add(self._expire(self._clock.wall_ms() - self._settings.transactional_id_expiration_ms))
 
-    def _expire(self, before_ms: int) -> Iterator[None]:
-        pace = Pace()
+    def _expire(self, before_ms: int) -> Work[None]:
         for hosted in self.ids():
             hosted.expire(before_ms)
-            if pace.over(5):
-                yield
+            yield 5
 
 
 def _advance(owner: AlarmOwner) -> None:

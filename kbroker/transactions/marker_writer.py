@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from kbroker.cluster.names import GROUPS_TOPIC
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Queue, Work, is_large, run_now
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.replication.partition import COMMITTED
@@ -16,8 +16,8 @@ from kbroker.replication.transaction_rules import EndMarker, without_older_recor
 
 # A marker that is not committed by then is answered REQUEST_TIMED_OUT, and sent again.
 COMMIT_MS = 5000
-# Markers of one producer that are written in one turn of the loop: each may open a file.
-MARKERS_PER_STEP = 100
+# Items that a marker counts for: it may open a file.
+MARKER_ITEMS = 10
 
 Done = Callable[[ErrorCode], None]
 # Writes a marker to a partition of `__consumer_offsets`, by the shard that must see it. Raises KafkaError.
@@ -27,12 +27,12 @@ WriteToGroups = Callable[[int, EndMarker, Done], None]
 class MarkerWriter:
     """The partitions' end of the way of a marker."""
 
-    def __init__(self, partitions: Replicas, write_to_groups: WriteToGroups, work: RoundRobin) -> None:
+    def __init__(self, partitions: Replicas, write_to_groups: WriteToGroups, queue: Queue) -> None:
         self._partitions = partitions
         self._write_to_groups = write_to_groups
-        self._work = work
+        self._queue = queue
         # By producer id: the steps of its calls, in their order. An overtaken call could end the next transaction.
-        self._calls: dict[int, deque[Iterator[None]]] = {}
+        self._calls: dict[int, deque[Work[None]]] = {}
 
     def write_all(
         self,
@@ -44,14 +44,13 @@ class MarkerWriter:
         waiting = self._calls.get(marker.producer_id)
         if waiting is not None:
             waiting.append(self._write_in_steps(marker, partitions, done))
-        elif len(partitions) <= MARKERS_PER_STEP:
-            for _ in self._write_in_steps(marker, partitions, done):
-                pass
+        elif not is_large(len(partitions) * MARKER_ITEMS):
+            run_now(self._write_in_steps(marker, partitions, done))
         else:
             self._calls[marker.producer_id] = deque([self._write_in_steps(marker, partitions, done)])
-            self._work.add(self._write_waiting(marker.producer_id))
+            self._queue.add(self._write_waiting(marker.producer_id))
 
-    def _write_waiting(self, producer_id: int) -> Iterator[None]:
+    def _write_waiting(self, producer_id: int) -> Work[None]:
         waiting = self._calls[producer_id]
         try:
             while waiting:
@@ -64,7 +63,7 @@ class MarkerWriter:
         marker: EndMarker,
         partitions: Sequence[tuple[TopicPartition, int]],
         done: Callable[[list[ErrorCode]], None],
-    ) -> Iterator[None]:
+    ) -> Work[None]:
         errors: dict[int, ErrorCode] = {}
 
         def ended(number: int, error: ErrorCode) -> None:
@@ -75,8 +74,8 @@ class MarkerWriter:
         if not partitions:
             done([])
         for number, (tp, leader_epoch) in enumerate(partitions):
-            if number and number % MARKERS_PER_STEP == 0:
-                yield
+            if number:  # no pause after the last: its caller may be answered at once, and call again
+                yield MARKER_ITEMS
             try:
                 self._write(marker, tp, leader_epoch, partial(ended, number))
             except KafkaError as error:

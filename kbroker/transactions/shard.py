@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import NamedTuple
 
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Places, Work
 from kbroker.coordination.alarms import Alarms
 from kbroker.coordination.catch_up import CatchUp
 from kbroker.coordination.newest_records import KeyRules
@@ -33,7 +33,7 @@ class ShardContext(NamedTuple):
     threads: Threads
     clock: Clock
     alarms: Alarms
-    loaders: RoundRobin
+    loaders: Places
     markers: MarkerSender
     new_id: NewId
     outcomes: Counter[str]
@@ -150,7 +150,7 @@ class TransactionShard:
         else:
             self._loaded[transactional_id] = state
 
-    def finish(self) -> Iterator[None]:
+    def finish(self) -> Work[None]:
         """Create the ids from their newest records."""
         while self._loaded:
             transactional_id, state = self._loaded.popitem()
@@ -159,7 +159,7 @@ class TransactionShard:
                 self._loaded_open.append(hosted)
             if state.status is Status.PREPARE_COMMIT:
                 self._loaded_commits[state.producer_id, state.epoch] = state.partitions
-            yield
+            yield 1
 
     def loaded(self) -> None:
         """Go on with the open transactions: their time-outs are set, and all markers are sent again."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from kbroker.coordination.alarms import HEAP_TIDY_MIN, Alarms
-from tests.support.storage import ManualClock
+from tests.support.storage import ManualClock, scheduler_on
 
 
 class AlarmOwner:
@@ -18,7 +18,7 @@ class AlarmsOnClock:
         self.clock = ManualClock()
         self.start = self.clock.monotonic()
         self.rung = []
-        self.alarms = Alarms(self.clock, self.rung.append)
+        self.alarms = Alarms(self.clock, scheduler_on(self.clock).coordinators, self.rung.append)
 
     def set(self, owner, seconds):
         self.alarms.set(owner, self.start + seconds)
@@ -55,7 +55,11 @@ def test_an_earlier_time_counts_and_rings_once():
 def test_an_alarm_may_be_set_again_while_it_rings():
     setup = AlarmsOnClock()
     owner = AlarmOwner()
-    setup.alarms = Alarms(setup.clock, lambda who: (setup.rung.append(who), setup.set(who, 9)))
+    setup.alarms = Alarms(
+        setup.clock,
+        scheduler_on(setup.clock).coordinators,
+        lambda who: (setup.rung.append(who), setup.set(who, 9)),
+    )
     setup.set(owner, 1)
 
     setup.clock.advance(1_000)
@@ -103,7 +107,7 @@ def test_many_alarms_that_are_due_together_ring_in_several_turns_and_in_order():
         rung.append(owner)
         clock.now_ms += 2
 
-    alarms, owners = Alarms(clock, ring), [AlarmOwner() for _ in range(10)]
+    alarms, owners = Alarms(clock, scheduler_on(clock).coordinators, ring), [AlarmOwner() for _ in range(10)]
     for owner in owners:
         alarms.set(owner, clock.monotonic())
 

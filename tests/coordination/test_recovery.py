@@ -8,7 +8,7 @@ from uuid import UUID
 
 import pytest
 
-from kbroker.cooperative import run_now
+from kbroker.cooperative import Places, run_now
 from kbroker.coordination import state_machine_loading
 from kbroker.errors import ProtocolError
 from kbroker.groups import records as group_records
@@ -268,7 +268,8 @@ def share_record(rng, seed, step):
 def share_shard(history, rng):
     stand = stand_with(history, rng)
     cluster = SimpleNamespace(topics_by_id={UUID(bytes=TOPIC_ID): SimpleNamespace(partitions=[1, 2])})
-    context = ShardContext(cluster, stand.broker.turn, stand.broker.threads, stand.clock, None)
+    loaders = Places(1, stand.broker.scheduler.coordinators)
+    context = ShardContext(cluster, stand.broker.turn, stand.broker.threads, stand.clock, loaders)
     shard = StateShard(stand.partition, context)
     shard.state_log.load()
     Bench(stand, load=False).settle()

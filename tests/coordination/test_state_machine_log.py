@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kbroker.cooperative import Places
 from kbroker.coordination import state_machine_loading, state_machine_log
 from kbroker.coordination.newest_records import KeyRules
 from kbroker.coordination.record_building import build
@@ -48,7 +49,7 @@ class Table:
 
     def finish(self):
         self.story.append("finish")
-        yield
+        yield 1
 
     def loaded(self):
         self.story.append("loaded")
@@ -71,6 +72,7 @@ class Bench:
             threads=self.stand.broker.threads,
             clock=self.stand.clock,
             timeout_ms=lambda: 5000,
+            loaders=Places(1, self.stand.broker.scheduler.coordinators),
             codec=codec,
         )
         if load:
@@ -140,13 +142,14 @@ def test_a_change_that_fits_no_batch_is_refused_unless_it_is_divisible():
 
 def test_very_many_records_are_written_a_batch_in_each_turn(monkeypatch):
     """And what is asked for meanwhile stands behind them."""
-    monkeypatch.setattr(state_machine_log, "RECORDS_PER_TURN", 2)
+    monkeypatch.setattr(state_machine_log, "RECORDS_PER_ITEM", 1)
+    monkeypatch.setattr("kbroker.cooperative.SLICE", 2)
     bench = Bench(max_message_bytes=200)
     bench.put("many", *((b"k%d" % number, b"x" * 50) for number in range(9)))
     bench.put("next", (b"k0", b"y"))
 
     ends = []
-    while bench.state_log._steps is not None or not ends:
+    while bench.state_log._job is not None or not ends:
         bench.stand.turn()
         ends.append(bench.stand.partition.log.end)
         if len(ends) == 1:
@@ -162,7 +165,8 @@ def test_very_many_records_are_written_a_batch_in_each_turn(monkeypatch):
 
 
 def test_the_end_of_a_state_log_answers_callers_of_a_long_write(monkeypatch):
-    monkeypatch.setattr(state_machine_log, "RECORDS_PER_TURN", 2)
+    monkeypatch.setattr(state_machine_log, "RECORDS_PER_ITEM", 1)
+    monkeypatch.setattr("kbroker.cooperative.SLICE", 2)
     bench = Bench(max_message_bytes=200)
     bench.put("many", *((b"k%d" % number, b"x" * 50) for number in range(9)))
     bench.put("next", (b"k0", b"y"))
@@ -553,7 +557,7 @@ class TickingClock(ManualClock):
     """Each look at it takes longer than a slice may."""
 
     def monotonic(self):
-        self.now_ms += 5
+        self.now_ms += 1
         return super().monotonic()
 
 

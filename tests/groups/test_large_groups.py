@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kbroker.errors import ErrorCode
-from kbroker.groups import group_offsets, group_shard, records
+from kbroker.groups import group_shard
 from kbroker.groups.events import (
     DeleteOffsets,
     DeleteOffsetsResult,
@@ -29,11 +29,8 @@ T = ("t", 0)
 
 @pytest.fixture
 def house(monkeypatch) -> GroupHouse:
-    monkeypatch.setattr(group_shard, "REPLIES_PER_SLICE", SLICE)
-    monkeypatch.setattr(group_shard, "TOMBSTONES_PER_SLICE", SLICE)
-    monkeypatch.setattr(group_offsets, "TOMBSTONES_PER_SLICE", SLICE)
-    monkeypatch.setattr(group_offsets, "OFFSETS_PER_SLICE", SLICE)
-    monkeypatch.setattr(records, "MEMBERS_PER_SLICE", SLICE)
+    monkeypatch.setattr("kbroker.cooperative.SLICE", SLICE)
+    monkeypatch.setattr(group_shard, "REPLY_ITEMS", 1)
     return GroupHouse(settings={"group.initial.rebalance.delay.ms": "1000"})
 
 
@@ -379,10 +376,12 @@ def test_a_large_commit_of_a_generation_that_ended_meanwhile_overwrites_nothing(
 
 def test_a_large_commit_that_cannot_be_written_is_refused(house):
     offsets = {("t", index): house.offset(5, metadata="x" * 40_000) for index in range(45)}
+    broken = []
+    house.broker.scheduler.broken = lambda queue, error: broken.append(queue)
 
     answers = house.commit("g", offsets)
 
-    assert [ErrorCode.UNKNOWN_SERVER_ERROR] == answers
+    assert ([ErrorCode.UNKNOWN_SERVER_ERROR], ["coordinators"]) == (answers, broken)
     assert {} == house.committed("g")
 
 

@@ -15,6 +15,7 @@ from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer import patterns
 from kbroker.groups.consumer.regex import classes
+from tests.support.steps import pauses_of
 
 ROUNDS = int(os.environ.get("KBROKER_FUZZ_ROUNDS", "1500"))
 SEED = int(os.environ.get("KBROKER_FUZZ_SEED", "1"))
@@ -212,7 +213,7 @@ def test_a_stored_pattern_matches_although_it_is_beyond_the_limits(monkeypatch):
 
 
 def pauses(pattern, names):
-    return sum(1 for _ in patterns.matching(pattern, names, None))
+    return pauses_of(patterns.matching(pattern, names, None))
 
 
 @pytest.mark.parametrize(

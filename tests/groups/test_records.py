@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kbroker.cooperative import SLICE, run_now
 from kbroker.errors import ProtocolError
 from kbroker.groups.events import GroupRecord, MemberRecord, Offset
 from kbroker.groups.records import (
-    MEMBERS_PER_SLICE,
     GroupEntry,
     OffsetEntry,
     OffsetKeys,
@@ -27,6 +27,7 @@ from kbroker.protocol.messages.group_records import (
     OffsetCommitKey,
     OffsetCommitValue,
 )
+from tests.support.steps import pauses_of
 
 ID = bytes(range(16))
 NO_ID = bytes(16)
@@ -145,18 +146,12 @@ def test_a_group_is_written_in_version_3():
 
 
 def test_many_members_are_written_in_slices():
-    members = tuple(MEMBER._replace(member_id=f"c-{number}") for number in range(2 * MEMBERS_PER_SLICE))
-    large, pauses = GROUP._replace(members=members), 0
-    steps = group_value(large)
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            value = end.value
-            break
-        pauses += 1
+    members = tuple(MEMBER._replace(member_id=f"c-{number}") for number in range(4 * SLICE))
+    large = GROUP._replace(members=members)
 
-    assert 4 == pauses  # two to make them, two to encode them
+    value = run_now(group_value(large))
+
+    assert 6 == pauses_of(group_value(large))  # four to make them, two to encode them
     assert GroupEntry("g", large) == read_record(group_key("g"), value)
 
 

@@ -15,6 +15,7 @@ from kbroker.groups.events import Recall
 from kbroker.groups.streams.assignor import Candidate, assign
 from kbroker.groups.streams.member import NO_TASKS, Assignment, joined
 from tests.support.raw_streams import subtopology
+from tests.support.steps import pauses_of
 from tests.support.streams_groups import (
     SESSION_MS,
     Streamer,
@@ -238,4 +239,4 @@ def test_few_tasks_are_spread_over_processes_before_threads():
 def test_ten_thousand_tasks_are_assigned_in_many_steps():
     candidates = [Candidate(f"m{n}", f"p{n // 4}", NO_TASKS, {}) for n in range(100)]
 
-    assert sum(1 for _ in assign(candidates, {"0": 10_000}, {"0"}, 1)) > 50
+    assert pauses_of(assign(candidates, {"0": 10_000}, {"0"}, 1)) > 50

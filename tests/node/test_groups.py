@@ -49,7 +49,7 @@ def test_groups_resume_after_a_restart(broker, end):
 
 def test_a_start_reads_the_groups_before_anybody_is_served(broker, monkeypatch):
     """Not every client asks again when it is told that they are being read."""
-    monkeypatch.setattr("kbroker.coordination.state_machine_loading.SLICE_SECONDS", 0)
+    monkeypatch.setattr("kbroker.cooperative.STEP_SECONDS", 0)
     monkeypatch.setattr("kbroker.coordination.state_machine_loading.SLICE_RECORDS", 1)
     monkeypatch.setattr("kbroker.node.node.LOAD_SECONDS", 60)  # however slow this machine is
     with raw_of(broker) as raw:

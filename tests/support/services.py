@@ -240,6 +240,7 @@ class House:
                 state=self.state,
                 partitions=self.partitions,
                 turn=broker.turn,
+                queue=broker.scheduler.coordinators,
                 clock=broker.clock,
                 threads=broker.threads,
                 random=self.random,

@@ -2,12 +2,14 @@
 
 from types import SimpleNamespace
 
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import items_per_step
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.replication.transaction_rules import EndMarker
-from kbroker.transactions.marker_writer import MARKERS_PER_STEP, MarkerWriter
-from tests.support.storage import ManualClock
+from kbroker.transactions.marker_writer import MARKER_ITEMS, MarkerWriter
+from tests.support.storage import ManualClock, scheduler_on
+
+MARKERS_PER_STEP = items_per_step(MARKER_ITEMS)
 
 
 def test_only_calls_of_the_same_producer_wait_for_a_wide_transaction():
@@ -22,7 +24,7 @@ def test_only_calls_of_the_same_producer_wait_for_a_wide_transaction():
         marker = EndMarker(producer_id, 0, True, 0, False)
         writer.write_all(marker, partitions, lambda errors: answered.append((topic, len(errors))))
 
-    writer = MarkerWriter(SimpleNamespace(hosted=hosted), None, RoundRobin(clock, answered.append))
+    writer = MarkerWriter(SimpleNamespace(hosted=hosted), None, scheduler_on(clock).coordinators)
     write("wide", 1, 3 * MARKERS_PER_STEP)
     write("repeated", 1, 1)
     write("other", 2, 1)

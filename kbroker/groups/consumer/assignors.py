@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterable, Mapping, Sequence
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.groups.target import Assignment, Assignor, Subscriber
 
 # Passes over all topics that even out members with different subscriptions, as in Kafka. What is uneven then stays so.
@@ -16,31 +16,28 @@ _Draft = dict[bytes, list[int]]  # one member's partitions by topic id; the last
 
 def assign_range(members: Sequence[Subscriber], counts: Mapping[bytes, int]) -> Work[dict[str, Assignment]]:
     """Give each subscriber of a topic one range of it. Topics of equal size and subscribers get equal ranges."""
-    pace = Pace()
     ordered = sorted(members, key=lambda each: (each.instance_id is None, each.instance_id or each.member_id))
     drafts: list[_Draft] = [{} for _ in ordered]
-    for topic_id, subscribers in (yield from _subscribers(ordered, pace)).items():
+    for topic_id, subscribers in (yield from _subscribers(ordered)).items():
         share, extra = divmod(counts[topic_id], len(subscribers))
         start = 0
         for place, number in enumerate(subscribers[: counts[topic_id]]):
             end = start + share + (place < extra)
             drafts[number][topic_id] = list(range(start, end))
             start = end
-            if pace.over():
-                yield
-    return (yield from _finished(ordered, drafts, pace))
+            yield 1
+    return (yield from _finished(ordered, drafts))
 
 
 def assign_uniform(members: Sequence[Subscriber], counts: Mapping[bytes, int]) -> Work[dict[str, Assignment]]:
     """Give all members equally many partitions, as far as their subscriptions allow, and move few."""
-    pace = Pace()
     ordered = sorted(members, key=lambda each: each.member_id)
-    drafts, free = yield from _keep_previous(ordered, counts, pace)
+    drafts, free = yield from _keep_previous(ordered, counts)
     if len({each.topics for each in ordered}) == 1:
-        yield from _fill_quotas(drafts, free, sum(counts.values()), pace)
+        yield from _fill_quotas(drafts, free, sum(counts.values()))
     else:
-        yield from _balance(drafts, free, counts, (yield from _subscribers(ordered, pace)), pace)
-    return (yield from _finished(ordered, drafts, pace))
+        yield from _balance(drafts, free, counts, (yield from _subscribers(ordered)))
+    return (yield from _finished(ordered, drafts))
 
 
 ASSIGNORS: dict[str, Assignor] = {"uniform": assign_uniform, "range": assign_range}
@@ -56,26 +53,24 @@ def enabled(configured: Iterable[str]) -> list[str]:
     return [name for name in names if name in ASSIGNORS] or list(ASSIGNORS)
 
 
-def _subscribers(members: Sequence[Subscriber], pace: Pace) -> Work[dict[bytes, list[int]]]:
+def _subscribers(members: Sequence[Subscriber]) -> Work[dict[bytes, list[int]]]:
     """Return the numbers of each topic's subscribers, ascending."""
     found: dict[bytes, list[int]] = {}
     for number, member in enumerate(members):
         for topic_id in member.topics:
             found.setdefault(topic_id, []).append(number)
-        if pace.over(1 + len(member.topics) // 4):
-            yield
+        yield 1 + len(member.topics) // 4
     return found
 
 
 def _keep_previous(
-    members: Sequence[Subscriber], counts: Mapping[bytes, int], pace: Pace
+    members: Sequence[Subscriber], counts: Mapping[bytes, int]
 ) -> Work[tuple[list[_Draft], dict[bytes, set[int]]]]:
     """Return the previous partitions that each member may keep, and the partitions that nobody keeps."""
     free: dict[bytes, set[int]] = {}
     for topic_id in sorted(counts):
         free[topic_id] = set(range(counts[topic_id]))
-        if pace.over(1 + counts[topic_id] // 20):
-            yield
+        yield 1 + counts[topic_id] // 20
     drafts: list[_Draft] = []
     for member in members:
         drafts.append(draft := {})
@@ -83,14 +78,13 @@ def _keep_previous(
             if topic_id in member.topics and (kept := free[topic_id] & partitions):
                 free[topic_id] -= kept
                 draft[topic_id] = sorted(kept)
-            if pace.over(1 + len(partitions) // 10):
-                yield
+            yield 1 + len(partitions) // 10
     return drafts, free
 
 
-def _fill_quotas(drafts: list[_Draft], free: dict[bytes, set[int]], total: int, pace: Pace) -> Work[None]:
+def _fill_quotas(drafts: list[_Draft], free: dict[bytes, set[int]], total: int) -> Work[None]:
     """Even out members with equal subscriptions. Those that have most keep the odd partitions, so fewest move."""
-    loads = yield from _loads(drafts, pace)
+    loads = yield from _loads(drafts)
     share, extra = divmod(total, len(drafts))
     quotas = [share] * len(drafts)
     for number in sorted(range(len(drafts)), key=lambda each: loads[each] <= share)[:extra]:
@@ -99,15 +93,13 @@ def _fill_quotas(drafts: list[_Draft], free: dict[bytes, set[int]], total: int, 
         for _ in range(load - quota):
             topic_id = next(reversed(draft))
             free[topic_id].add(_take_last(draft, topic_id))
-            if pace.over():
-                yield
+            yield 1
     left = ((topic_id, partition) for topic_id, some in free.items() for partition in sorted(some))
     for draft, load, quota in zip(drafts, loads, quotas, strict=True):
         for _ in range(quota - load):
             topic_id, partition = next(left)
             draft.setdefault(topic_id, []).append(partition)
-            if pace.over():
-                yield
+            yield 1
 
 
 def _balance(
@@ -115,29 +107,26 @@ def _balance(
     free: dict[bytes, set[int]],
     counts: Mapping[bytes, int],
     subscribers: dict[bytes, list[int]],
-    pace: Pace,
 ) -> Work[None]:
     """Even out members with different subscriptions. Topics with most partitions for each subscriber go first."""
-    loads = yield from _loads(drafts, pace)
+    loads = yield from _loads(drafts)
     topics = sorted(subscribers, key=lambda t: (-counts[t] / len(subscribers[t]), len(subscribers[t]), t))
     for topic_id in topics:
         emptiest = sorted((loads[number], number) for number in subscribers[topic_id])
         for partition in sorted(free[topic_id]):
             _give(emptiest, drafts, loads, topic_id, partition)
-            if pace.over():
-                yield
-        if pace.over(len(emptiest) // 2 + 1):
-            yield
+            yield 1
+        yield len(emptiest) // 2 + 1
     for _ in range(BALANCE_ROUNDS_MAX):
         moves = 0
         for topic_id in topics:
-            moves += yield from _balance_topic(drafts, loads, topic_id, subscribers[topic_id], pace)
+            moves += yield from _balance_topic(drafts, loads, topic_id, subscribers[topic_id])
         if not moves:
             return
 
 
 def _balance_topic(
-    drafts: list[_Draft], loads: list[int], topic_id: bytes, subscribers: list[int], pace: Pace
+    drafts: list[_Draft], loads: list[int], topic_id: bytes, subscribers: list[int]
 ) -> Work[int]:
     """Move partitions of a topic from its fullest holder to its emptiest subscriber. Return how many moved."""
     emptiest = sorted((loads[number], number) for number in subscribers)
@@ -150,10 +139,8 @@ def _balance_topic(
         if topic_id in drafts[giver]:
             heapq.heappush(fullest, (-loads[giver], giver))
         moves += 1
-        if pace.over(2):
-            yield
-    if pace.over(len(subscribers) // 2 + 1):
-        yield
+        yield 2
+    yield len(subscribers) // 2 + 1
     return moves
 
 
@@ -174,22 +161,20 @@ def _take_last(draft: _Draft, topic_id: bytes) -> int:
     return partition
 
 
-def _loads(drafts: list[_Draft], pace: Pace) -> Work[list[int]]:
+def _loads(drafts: list[_Draft]) -> Work[list[int]]:
     loads = []
     for draft in drafts:
         loads.append(sum(map(len, draft.values())))
-        if pace.over(1 + len(draft) // 20):
-            yield
+        yield 1 + len(draft) // 20
     return loads
 
 
-def _finished(members: Sequence[Subscriber], drafts: list[_Draft], pace: Pace) -> Work[dict[str, Assignment]]:
+def _finished(members: Sequence[Subscriber], drafts: list[_Draft]) -> Work[dict[str, Assignment]]:
     assignments: dict[str, Assignment] = {}
     # Equal sets are one object, so that garbage collections stay short.
     shared: dict[frozenset[int], frozenset[int]] = {}
     for member, draft in zip(members, drafts, strict=True):
         sets = [shared.setdefault(some, some) for some in map(frozenset, draft.values())]
         assignments[member.member_id] = dict(zip(draft, sets, strict=True))
-        if pace.over(1 + len(draft)):
-            yield
+        yield 1 + len(draft)
     return assignments

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.classic.group import ClassicGroup
 from kbroker.groups.consumer import heartbeats, migration
@@ -16,7 +16,7 @@ from kbroker.groups.events import Answer, Now, Save
 from kbroker.groups.group import Group, GroupEnvironment, Opened
 from kbroker.groups.held import JOIN_EPOCH
 
-# Items of a `Pace` that restoring a member counts for, beside its topics.
+# Items that restoring a member counts for, beside its topics.
 _MEMBER_ITEMS = 10
 
 
@@ -46,11 +46,10 @@ def restore_group(
     group_id: str, records: Mapping[bytes, bytes], env: GroupEnvironment, now: Now
 ) -> Work[Group]:
     """Create a group from its records. Of two members with one instance id, the later epoch has it."""
-    stored, pace = StoredGroup(), Pace()
+    stored = StoredGroup()
     yield from stored.read(records)
     state = GroupState(group_id, stored, env)
     for member in sorted(stored.members.values(), key=lambda each: each.current.epoch):
         state.restore(member, now)
-        if pace.over(_MEMBER_ITEMS + len(member.profile.topics) + len(member.current.assigned)):
-            yield
+        yield _MEMBER_ITEMS + len(member.profile.topics) + len(member.current.assigned)
     return ConsumerGroup(state)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 
 # A pattern beyond one of these limits gets INVALID_REGULAR_EXPRESSION.
@@ -59,14 +59,12 @@ def matching(
         code = parse(pattern)
     except InvalidPattern:
         return None
-    found, pace = [], Pace()
-    if pace.over(len(pattern)):
-        yield
-    for name in (yield from full_matches(code, names, pace)):
+    found = []
+    yield len(pattern)
+    for name in (yield from full_matches(code, names)):
         if may_describe is None or may_describe(name):
             found.append(name)
-        if pace.over():
-            yield
+        yield 1
     return frozenset(found)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.groups.consumer import records
 from kbroker.groups.consumer.member import Member
 from kbroker.groups.consumer.patterns import Matches
@@ -23,12 +23,11 @@ def compute(
     """Run the assignor, and find the members whose record would fit no batch once they hold their part."""
     subscribers, counts = yield from _subscribers(plan, members, patterns, env.topics)
     planned = yield from plan.outcome((yield from assignor(subscribers, counts)))
-    pace, bytes_max, too_large = Pace(), env.batch_bytes(), []
+    bytes_max, too_large = env.batch_bytes(), []
     for member_id, part in planned.changed.items():
         if records.held_bytes(planned.records[member_id], part) > bytes_max:
             too_large.append(member_id)
-        if pace.over(1 + len(part) // 20):
-            yield
+        yield 1 + len(part) // 20
     return planned._replace(too_large=too_large)
 
 
@@ -36,7 +35,6 @@ def _subscribers(
     plan: Plan[Assignment], members: Sequence[Member], patterns: Mapping[str, Matches], catalog: TopicCatalog
 ) -> Work[tuple[list[Subscriber], dict[bytes, int]]]:
     """Return the input of an assignor."""
-    pace = Pace()
     counts: dict[bytes, int] = {}
     known: dict[tuple[frozenset[str], str], frozenset[bytes]] = {}  # most members subscribe alike
     subscribers = []
@@ -46,23 +44,19 @@ def _subscribers(
         if topics is None:
             matches = patterns.get(profile.pattern)
             names = profile.topics if matches is None else profile.topics | matches.topics
-            topics = known[subscription] = yield from _ids(names, catalog, counts, pace)
+            topics = known[subscription] = yield from _ids(names, catalog, counts)
         previous = plan.previous.get(member_id, NOTHING)
         subscribers.append(Subscriber(member_id, profile.instance_id, topics, previous))
-        if pace.over(1 + len(profile.topics) // 20):
-            yield
+        yield 1 + len(profile.topics) // 20
     return subscribers, counts
 
 
-def _ids(
-    names: frozenset[str], catalog: TopicCatalog, counts: dict[bytes, int], pace: Pace
-) -> Work[frozenset[bytes]]:
+def _ids(names: frozenset[str], catalog: TopicCatalog, counts: dict[bytes, int]) -> Work[frozenset[bytes]]:
     """Return the ids of the topics that exist, and add their partition counts to `counts`."""
     ids = []
     for name in names:
         if (shape := catalog.get(name)) is not None:
             ids.append(shape.id)
             counts[shape.id] = shape.partitions
-        if pace.over():
-            yield
+        yield 1
     return frozenset(ids)

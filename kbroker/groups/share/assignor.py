@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.groups.target import Assignment, Subscriber
 
 NAME = "simple"
@@ -20,13 +20,11 @@ _Partition = tuple[bytes, int]
 
 def assign(members: Sequence[Subscriber], counts: Mapping[bytes, int]) -> Work[dict[str, Assignment]]:
     """Return each member's partitions. Topics with the same subscribers are dealt out together."""
-    pace = Pace()
     subscribers: dict[bytes, list[int]] = {}
     for number, member in enumerate(members):
         for topic_id in member.topics:
             subscribers.setdefault(topic_id, []).append(number)
-        if pace.over(1 + len(member.topics) // 10):
-            yield
+        yield 1 + len(member.topics) // 10
     pools: dict[tuple[int, ...], dict[bytes, int]] = {}
     for topic_id in sorted(subscribers):
         pools.setdefault(tuple(subscribers[topic_id]), {})[topic_id] = counts[topic_id]
@@ -35,8 +33,7 @@ def assign(members: Sequence[Subscriber], counts: Mapping[bytes, int]) -> Work[d
         pairs = _pairs([members[number] for number in numbers], topics)
         for member_id, (topic_id, index) in pairs:
             found[member_id].setdefault(topic_id, []).append(index)
-        if pace.over(len(pairs)):
-            yield
+        yield len(pairs)
     return {member_id: {id: frozenset(some) for id, some in of.items()} for member_id, of in found.items()}
 
 

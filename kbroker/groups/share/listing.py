@@ -11,7 +11,7 @@ from itertools import chain
 from struct import Struct
 from typing import NamedTuple
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.coordination.record_building import RECORD_OVERHEAD_MAX, Record
 from kbroker.groups.records import compact_count, int32s
 from kbroker.groups.target import NOTHING, Assignment
@@ -91,7 +91,7 @@ class ListingBuilder:
 
     def add(self, partitions: Mapping[bytes, Iterable[int]]) -> Work[None]:
         """Add partitions. Those of deleted topics are left out: their states have gone with them."""
-        pace, before = Pace(), self._before
+        before = self._before
         for id, some in partitions.items():
             if name := self._topics.name_of(id):
                 listed = self._partitions[id] = self._partitions.get(id, frozenset()).union(some)
@@ -99,8 +99,7 @@ class ListingBuilder:
                     self._added_from[id] = min(min(new), self._added_from.get(id, max(new)))
                 self._names[name] = None
                 self._entries[id] = id + _text(name) + int32s(sorted(listed)) + self._tags_of(id)
-                if pace.over(1 + len(listed) // 20):
-                    yield
+                yield 1 + len(listed) // 20
 
     def _tags_of(self, topic_id: bytes) -> bytes:
         first = self._added_from.get(topic_id)
@@ -108,7 +107,7 @@ class ListingBuilder:
 
     def finish(self, batch_bytes: int) -> Work[tuple[Listing, Record]]:
         """Return the listing and its record. Names without a listed topic stay as far as the batch has room."""
-        pace, room = Pace(), batch_bytes - self.size_bytes - _AWAITED_BYTES
+        room = batch_bytes - self.size_bytes - _AWAITED_BYTES
         awaited: dict[str, bytes] = {}
         for name in self._before.names:
             if name not in self._names and name not in self._forgotten:
@@ -116,8 +115,7 @@ class ListingBuilder:
                 if room < 0 or len(awaited) == AWAITED_MAX:
                     break
                 awaited[name] = text
-            if pace.over():
-                yield
+            yield 1
         added_from = {id: first for id, first in self._added_from.items() if id in self._partitions}
         listing = Listing(self._partitions, added_from, dict.fromkeys(chain(self._names, awaited)))
         return listing, (self._key, self._value(awaited.values()))

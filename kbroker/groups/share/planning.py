@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.coordination.record_building import Record
 from kbroker.groups.share import assignor
 from kbroker.groups.share.events import Member
@@ -40,22 +40,22 @@ class _Subscription(NamedTuple):
 
 def compute(plan: Plan[Assignment], basis: Basis, catalog: TopicCatalog) -> Work[SharePlanned]:
     """Add new partitions to the group's list, and run the assignor."""
-    pace, grown_list = Pace(), None
-    listing = yield from _with_missed(basis, catalog, pace)
+    grown_list = None
+    listing = yield from _with_missed(basis, catalog)
     counts: dict[bytes, int] = {}
     known: dict[frozenset[str], _Subscription] = {}  # most members subscribe alike
     subscribers = []
     for member in basis.members:
         names = member.profile.topics
         if names not in known:
-            known[names] = yield from _look_up(names, listing, catalog, counts, pace)
+            known[names] = yield from _look_up(names, listing, catalog, counts)
         subscribers.append(
             Subscriber(member.id, None, known[names].ids, plan.previous.get(member.id, NOTHING))
         )
     if listing is not basis.listing or any(each.growth for each in known.values()):
         listed = ListingBuilder(basis.group_id, listing, catalog)
         yield from listed.keep()
-        if too_large := (yield from _beyond(known, basis.batch_bytes - listed.size_bytes, pace)):
+        if too_large := (yield from _beyond(known, basis.batch_bytes - listed.size_bytes)):
             refused = [each.id for each in basis.members if each.profile.topics in too_large]
             return SharePlanned(basis, Planned(plan, {}, {}, refused))
         grown = {id: range(n) for id, n in sorted(counts.items()) if len(listing.partitions.get(id, ())) < n}
@@ -66,20 +66,19 @@ def compute(plan: Plan[Assignment], basis: Basis, catalog: TopicCatalog) -> Work
     return SharePlanned(basis, planned, grown_list)
 
 
-def _with_missed(basis: Basis, catalog: TopicCatalog, pace: Pace) -> Work[Listing]:
+def _with_missed(basis: Basis, catalog: TopicCatalog) -> Work[Listing]:
     """Return the group's listing with the names that its members wait for. The same object if it has them all."""
     listing, new = basis.listing, set[str]()
     missed = dict.fromkeys(basis.missed)
     for names in missed | dict.fromkeys(member.profile.topics for member in basis.members):
         if len(new) < AWAITED_MAX:
             new |= (names if names in missed else catalog.missing(names)).difference(listing.names)
-        if pace.over(len(names) // 10):
-            yield
+        yield len(names) // 10
     return listing._replace(names={**dict.fromkeys(sorted(new)), **listing.names}) if new else listing
 
 
 def _look_up(
-    names: frozenset[str], listing: Listing, catalog: TopicCatalog, counts: dict[bytes, int], pace: Pace
+    names: frozenset[str], listing: Listing, catalog: TopicCatalog, counts: dict[bytes, int]
 ) -> Work[_Subscription]:
     """Return the topics of a subscription, and add their partition counts to `counts`."""
     ids, growth = [], {}
@@ -88,18 +87,16 @@ def _look_up(
             ids.append(shape.id)
             if size := listing.growth_bytes(name, shape.id, counts.setdefault(shape.id, shape.partitions)):
                 growth[shape.id] = size
-        if pace.over():
-            yield
+        yield 1
     return _Subscription(frozenset(ids), growth)
 
 
-def _beyond(known: dict[frozenset[str], _Subscription], room: int, pace: Pace) -> Work[set[frozenset[str]]]:
+def _beyond(known: dict[frozenset[str], _Subscription], room: int) -> Work[set[frozenset[str]]]:
     """Return the subscriptions for which the list lacks room. Those that need less get it first."""
     needs = {}
     for names, each in known.items():
         needs[names] = sum(each.growth.values())
-        if pace.over(len(each.growth) // 10):
-            yield
+        yield len(each.growth) // 10
     taken: set[bytes] = set()
     beyond = set()
     for names in sorted(known, key=needs.__getitem__):
@@ -110,6 +107,5 @@ def _beyond(known: dict[frozenset[str], _Subscription], room: int, pace: Pace) -
         else:
             room -= need
             taken.update(growth)
-        if pace.over(len(growth) // 10):
-            yield
+        yield len(growth) // 10
     return beyond

@@ -12,13 +12,13 @@ from itertools import count
 from operator import attrgetter
 from typing import NamedTuple
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.groups.streams.events import TaskOffsets
 from kbroker.groups.streams.member import Assignment, Task, Tasks
 
 NAME = "sticky"
 
-# Items of a `Pace` that placing one task counts for, beside the threads of its process.
+# Items that placing one task counts for, beside the threads of its process.
 _TASK_ITEMS = 2
 
 
@@ -89,7 +89,6 @@ def assign(
     candidates: Sequence[Candidate], tasks: Mapping[str, int], stateful: Collection[str], standbys: int
 ) -> Work[dict[str, Assignment]]:
     """Return each member's tasks. `tasks`: their number by subtopology id. Those of `stateful` ones get `standbys`."""
-    pace = Pace()
     processes: dict[str, _Process] = {}
     threads = []
     for candidate in sorted(candidates, key=attrgetter("member_id")):
@@ -98,25 +97,24 @@ def assign(
         process.threads.append(threads[-1])
     if not threads:
         return {}
-    history = yield from pace.all_of(_history_of(threads))
+    history = yield from _history_of(threads)
     # Stateful tasks come first, so that they are spread evenly, and stateless ones move in their place.
     everything = [
         (id, number)
         for id in sorted(tasks, key=lambda id: (id not in stateful, id))
         for number in range(tasks[id])
     ]
-    yield from pace.all_of(_assign_active(everything, stateful, threads, history))
+    yield from _assign_active(everything, stateful, threads, history)
     if copies := min(standbys, len(processes) - 1):
         placing = _Standbys(processes.values(), copies)
         # By owner, so that each owner's standbys lie with many members, and all of these can take over when it fails.
         by_owner = [task for thread in threads for task in sorted(thread.active) if task[0] in stateful]
-        yield from pace.all_of(placing.assign(by_owner, history))
-        yield from pace.all_of(placing.level(threads))
+        yield from placing.assign(by_owner, history)
+        yield from placing.level(threads)
     assigned = {}
     for thread in threads:
         assigned[thread.candidate.member_id] = Assignment(_grouped(thread.active), _grouped(thread.standby))
-        if pace.over(1 + thread.load // 2):
-            yield
+        yield 1 + thread.load // 2
     return assigned
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups.events import Answer, Now, Save
 from kbroker.groups.group import Group, GroupEnvironment, Opened
@@ -15,7 +15,7 @@ from kbroker.groups.streams.group import StreamsGroup
 from kbroker.groups.streams.records import StoredGroup
 from kbroker.groups.streams.state import GroupState
 
-# Items of a `Pace` that restoring a member counts for, beside its tasks.
+# Items that restoring a member counts for, beside its tasks.
 _MEMBER_ITEMS = 10
 
 
@@ -51,7 +51,7 @@ def restore_group(
     group_id: str, records: Mapping[bytes, bytes], env: GroupEnvironment, now: Now
 ) -> Work[Group]:
     """Create a group from its records. Of two members with one instance id, the later epoch has it."""
-    stored, pace = StoredGroup(), Pace()
+    stored = StoredGroup()
     yield from stored.read(records)
     if stored.topology is None:
         raise ProtocolError("the streams group has no topology")
@@ -63,8 +63,5 @@ def restore_group(
     state = GroupState(group_id, stored, running, env, now)
     for member in sorted(stored.members.values(), key=lambda each: each.current.epoch):
         state.members.restore(member, now)
-        if pace.over(
-            _MEMBER_ITEMS + sum(len(some) for role in member.current.assigned for some in role.values())
-        ):
-            yield
+        yield _MEMBER_ITEMS + sum(len(some) for role in member.current.assigned for some in role.values())
     return StreamsGroup(state)

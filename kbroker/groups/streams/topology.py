@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from kbroker.cluster.names import INTERNAL_TOPICS, check_topic_name
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import PAUSE, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.codec import encode_in_slices
 from kbroker.protocol.messages.streams_group_records import TopologyValue
@@ -60,7 +60,6 @@ def checked(epoch: int, subtopologies: Sequence[Subtopology]) -> Work[Topology]:
     }
     if len(by_id) < len(subtopologies):
         raise invalid("Two subtopologies have the same id.")
-    pace = Pace()
     readers: dict[str, list[str]] = {}
     topics: set[str] = set()
     for subtopology in by_id.values():
@@ -70,11 +69,10 @@ def checked(epoch: int, subtopologies: Sequence[Subtopology]) -> Work[Topology]:
         for name in _mentions(subtopology):
             _check_name(name)
             topics.add(name)
-            if pace.over():
-                yield
+            yield 1
     sources = frozenset(name for each in subtopologies for name in each.source_topics)
     ordered = _upstream_first(by_id, readers, sources)
-    yield
+    yield PAUSE
     body = yield from encode_in_slices(TopologyValue(epoch=epoch, subtopologies=list(by_id.values())), 0)
     return Topology(epoch, ordered, b"\0\0" + bytes(body), readers, sources, frozenset(topics))
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 
 from kbroker.cluster import features
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import RoundRobin, Work, slices
+from kbroker.cooperative import Queue, Work, slices
 from kbroker.coordination.calls import Calls
 from kbroker.model import NO_BROKER, BrokerId
 from kbroker.replication.replicas import Replicas
@@ -34,14 +34,14 @@ class Reminders:
         partitions: Replicas,
         calls: Calls,
         clock: Clock,
-        turns: RoundRobin,
+        queue: Queue,
     ) -> None:
         self._archiving = archiving
         self._cluster = cluster
         self._partitions = partitions
         self._calls = calls
         self._clock = clock
-        self._turns = turns
+        self._queue = queue
         self._timer: Timer | None = None
 
     def begin(self) -> None:
@@ -60,7 +60,7 @@ class Reminders:
             self.begin()
             # A directory of Kafka may have such states while an older broker is registered.
             if self._cluster.feature_level >= features.DEAD_LETTERS:
-                self._turns.add(self._remind(keys))
+                self._queue.add(self._remind(keys))
 
     def _remind(self, keys: list[ShareKey]) -> Work[None]:
         for some in slices(keys, KEY_ITEMS):
@@ -71,4 +71,4 @@ class Reminders:
                     by_leader.setdefault(view.leader, []).append(key)
             for leader, led in by_leader.items():
                 self._calls.call(leader, RESUME_LETTERS, led, lambda _: None)
-            yield
+            yield KEY_ITEMS * len(some)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from heapq import heappop, heappush
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.groups.consumer.regex import classes
 from kbroker.groups.consumer.regex.program import Code, Op, instructions
 
@@ -21,25 +21,24 @@ from kbroker.groups.consumer.regex.program import Code, Op, instructions
 BATCH_LENGTH_MAX = 16 << 10
 # Bits in all sets of positions of a batch, 2 MiB. A pattern with many loops or alternatives gets smaller batches.
 POSITIONS_MAX = 16 << 20
-# Characters that count as an item of a `Pace` when the positions of a class are looked for.
+# Characters that count as an item when the positions of a class are looked for.
 _CHARACTERS_PER_ITEM = 500
 
 
-def full_matches(code: Code, names: list[str], pace: Pace) -> Work[list[str]]:
+def full_matches(code: Code, names: list[str]) -> Work[list[str]]:
     """Return the topic names that a code matches from their start to their end."""
-    program = yield from instructions(code, pace)
-    sets = yield from _sets_kept(program, pace)
+    program = yield from instructions(code)
+    sets = yield from _sets_kept(program)
     found: list[str] = []
     for batch in _batches(names, min(BATCH_LENGTH_MAX, POSITIONS_MAX // sets)):
         text = _Text(batch)
-        ends = yield from _run(program, text, pace)
+        ends = yield from _run(program, text)
         found += text.names_that_end_at(ends)
-        if pace.over(len(batch) + text.items):
-            yield
+        yield len(batch) + text.items
     return found
 
 
-def _sets_kept(program: list[Code], pace: Pace) -> Work[int]:
+def _sets_kept(program: list[Code]) -> Work[int]:
     """Return the most sets of positions that a run keeps: two for each loop, one for each class and open jump.
 
     The jumps that are open at a time lie within each other, so their lengths differ.
@@ -48,8 +47,7 @@ def _sets_kept(program: list[Code], pace: Pace) -> Work[int]:
     for instruction in program:
         loops += instruction.op is Op.LOOP
         arguments.add(instruction.argument)
-        if pace.over():
-            yield
+        yield 1
     return 1 + 2 * loops + len(arguments)
 
 
@@ -123,7 +121,7 @@ class _Sweep:
         return at, self._positions.pop(at)
 
 
-def _run(program: list[Code], text: _Text, pace: Pace) -> Work[int]:
+def _run(program: list[Code], text: _Text) -> Work[int]:
     """Return the positions that reach the end of the program from the starts of the names."""
     sweep, next_sweep = _Sweep(), _Sweep()
     seen: dict[int, int] = {}  # by each loop
@@ -153,6 +151,5 @@ def _run(program: list[Code], text: _Text, pace: Pace) -> Work[int]:
         else:
             positions &= text.where(op)
         sweep.add(at + 1, positions)
-        if pace.over(1 + (len(text.known) - known) * text.items):
-            yield
+        yield 1 + (len(text.known) - known) * text.items
     return reached

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from enum import Enum, auto
 from typing import NamedTuple
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 
 # Kafka's limit for a topic name. Larger counts of a repetition all mean the same.
 NAME_LENGTH_MAX = 249
@@ -69,7 +69,7 @@ def repeated(code: Code, least: int, most: int | None) -> Code:
     return sequence([_times(code, least - 1), loop]) if least else _optional(loop)
 
 
-def instructions(code: Code, pace: Pace) -> Work[list[Code]]:
+def instructions(code: Code) -> Work[list[Code]]:
     """Return the single instructions of a code in their order."""
     found, left = [], [code]
     while left:
@@ -78,8 +78,7 @@ def instructions(code: Code, pace: Pace) -> Work[list[Code]]:
             left += reversed(code.parts)
         else:
             found.append(code)
-        if pace.over():
-            yield
+        yield 1
     return found
 
 
