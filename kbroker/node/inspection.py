@@ -7,9 +7,10 @@ from uuid import UUID
 from kbroker.cluster.commands import Finding, ReplicaReport
 from kbroker.cluster.condition import SOUND
 from kbroker.cluster.state import PartitionState
+from kbroker.cooperative import Work
 from kbroker.errors import KafkaError
 from kbroker.model import TopicPartition
-from kbroker.node.startup import Progress
+from kbroker.node.startup import open_each
 from kbroker.server.services import Services
 from kbroker.storage.checks.spot_checks import check_last_batch, check_recovery_point
 from kbroker.storage.log import PartitionLog
@@ -21,25 +22,25 @@ async def damaged_replicas(
 ) -> dict[TopicPartition, UUID]:
     """Recover the logs that other replicas have too, and return the damaged ones."""
     state, directory = services.cluster.state, services.directory
-    progress = Progress(services.clock, services.settings.log_dir, len(folders))
     damaged = {}
-    for number, (tp, topic_id) in enumerate(folders.items()):
+
+    def inspect(tp: TopicPartition, topic_id: UUID) -> Work[None]:
         topic = state.topics.get(tp.topic)
         if topic is None or topic.id != topic_id or tp.partition >= len(topic.partitions):
-            continue
+            return
         view = topic.partitions[tp.partition]
         if services.node_id not in view.replicas or len(view.replicas) == 1:
-            continue
+            return
         config = services.settings.topic_config(state.topic_config(tp.topic))
         expected = directory.expected(tp, topic_id, config, replaceable=True)
-        for size in directory.opening(tp, topic_id, config, expected=expected):
-            await progress.at(number, size)
-        if directory.logs[tp].lost:
-            directory.logs[tp].damaged(Damaged(0, "it lacks records that were flushed"))
+        log = yield from directory.opening(tp, topic_id, config, expected=expected)
+        if log.lost:
+            log.damaged(Damaged(0, "it lacks records that were flushed"))
             damaged[tp] = topic_id
-        elif not _ends_well(directory.logs[tp], topic.partitions[tp.partition], services.node_id):
+        elif not _ends_well(log, topic.partitions[tp.partition], services.node_id):
             damaged[tp] = topic_id
-        await progress.at(number)
+
+    await open_each(directory, (inspect(*each) for each in folders.items()), len(folders))
     return damaged
 
 

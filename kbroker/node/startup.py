@@ -5,8 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from contextlib import closing
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 from typing import NamedTuple
 from uuid import UUID
 
@@ -16,12 +16,12 @@ from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import ClusterState
 from kbroker.cluster.unclean import is_before_gap
 from kbroker.config import Settings
-from kbroker.cooperative import ITEM_BYTES, breathe
+from kbroker.cooperative import ITEM_BYTES, Work
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import NO_BROKER, NO_EPOCH, Endpoint, TopicPartition
 from kbroker.node import waiting
 from kbroker.observe import logs
-from kbroker.seams import Clock, Disk, FolderSyncFailed
+from kbroker.seams import Disk, FolderSyncFailed
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
 from kbroker.storage.files.failures import OF_DAMAGE, cure_of, passes
@@ -34,8 +34,6 @@ logger = logs.get_logger("node")
 CLUSTER_FOLDER = "cluster"  # in the log directory: the cluster log's journal and snapshots
 # Time between two log lines of a long start.
 LINE_SECONDS = 5.0
-# Longest work between two pauses; a signal is handled in a pause.
-SLICE_SECONDS = 0.01
 
 
 class Storage(NamedTuple):
@@ -97,14 +95,8 @@ async def open_storage(
 
 async def _open_directory(directory: LogDirectory, settings: Settings, disk: Disk) -> Opened:
     """Open it with pauses: there may be ten thousands of folders to read, and a signal must be handled."""
-    with closing(directory.open_in_slices(settings.node_id, settings.kbroker_cluster_id)) as steps:
-        while True:
-            try:
-                next(steps)
-            except StopIteration as end:
-                opened: Opened = end.value
-                break
-            await breathe()
+    opening = directory.open_in_slices(settings.node_id, settings.kbroker_cluster_id)
+    opened = await waiting.finished(opening, directory.queue)
     for tp in sorted(opened.lost):
         logger.error(
             "partition lost: a checkpoint names it, its folder is gone",
@@ -148,26 +140,9 @@ async def checkpointed(directory: LogDirectory, logs: list[PartitionLog]) -> boo
 
 async def open_partitions(services: Services, folders: dict[TopicPartition, UUID]) -> None:
     """Recover the logs of the cluster's topics. Folders of deleted topics are removed, unknown ones put aside."""
-    state, directory, partitions = services.cluster.state, services.directory, services.partitions
+    state, directory = services.cluster.state, services.directory
     directory.follow(lineage.id_of(state.parts.ids.lineage))
-    progress = Progress(services.clock, services.settings.log_dir, len(folders))
-    for number, (tp, topic_id) in enumerate(folders.items()):
-        topic = state.topics.get(tp.topic)
-        if topic is not None and topic.id == topic_id and tp.partition < len(topic.partitions):
-            if services.node_id not in topic.partitions[tp.partition].replicas:
-                _give_up_moved(directory, tp, topic.partitions[tp.partition].leader_epoch)
-                continue
-            await progress.at(number)
-            for size in partitions.opening(tp.topic, tp.partition):
-                await progress.at(number, size)
-            opened = partitions.get(tp.topic, tp.partition)
-            if opened is not None:
-                _ = opened.log.epochs  # read here, where there are pauses: the registration needs all of them
-        elif topic_id in state.deleted:
-            logger.info("folder of a deleted topic removed", partition=str(tp))
-            directory.delete(tp)
-        else:
-            directory.put_aside(tp, "no topic of the cluster has its id")
+    await open_each(directory, (_open_partition(services, *each) for each in folders.items()), len(folders))
     _open_lost_from_journal(services)
     if directory.unsaved_losses and not await checkpointed(directory, directory.unsaved_losses):
         raise StartError(
@@ -175,6 +150,21 @@ async def open_partitions(services: Services, folders: dict[TopicPartition, UUID
             "being used again cannot be saved: free some space, or mend the error that is logged above, and start again"
         )
     directory.finish_recovery()
+
+
+def _open_partition(services: Services, tp: TopicPartition, topic_id: UUID) -> Work[None]:
+    state, directory = services.cluster.state, services.directory
+    topic = state.topics.get(tp.topic)
+    if topic is not None and topic.id == topic_id and tp.partition < len(topic.partitions):
+        if services.node_id not in topic.partitions[tp.partition].replicas:
+            _give_up_moved(directory, tp, topic.partitions[tp.partition].leader_epoch)
+        elif (opened := (yield from services.partitions.opening(tp.topic, tp.partition))) is not None:
+            _ = opened.log.epochs  # read here, where there are pauses: the registration needs all of them
+    elif topic_id in state.deleted:
+        logger.info("folder of a deleted topic removed", partition=str(tp))
+        directory.delete(tp)
+    else:
+        directory.put_aside(tp, "no topic of the cluster has its id")
 
 
 def _give_up_moved(directory: LogDirectory, tp: TopicPartition, leader_epoch: int) -> None:
@@ -252,26 +242,18 @@ async def register(services: Services, bound: Iterable[Endpoint]) -> None:
     directory.registered(await services.propose(registration))
 
 
-class Progress:
-    """Pauses while partitions are opened, and logs now and then how many are."""
+async def open_each(directory: LogDirectory, openings: Iterator[Work[None]], count: int) -> None:
+    """Open `count` partitions, with pauses in which a signal is handled. Log now and then how many are open."""
+    clock = directory.clock
 
-    __slots__ = ("_bytes", "_clock", "_line_at", "_of", "_path", "_pause_at")
+    def open_all() -> Work[None]:
+        items, line_at = 0, clock.monotonic() + LINE_SECONDS
+        for done, opening in enumerate(openings):
+            for worked in chain(opening, (0,)):
+                items += worked
+                if (now := clock.monotonic()) >= line_at:
+                    line_at, mib = now + LINE_SECONDS, items * ITEM_BYTES >> 20
+                    logger.info("opening partitions", path=directory.path, done=done, of=count, mib=mib)
+                yield worked
 
-    def __init__(self, clock: Clock, path: str, of: int) -> None:
-        self._clock = clock
-        self._path = path
-        self._of = of
-        self._bytes = 0
-        self._pause_at = clock.monotonic() + SLICE_SECONDS
-        self._line_at = clock.monotonic() + LINE_SECONDS
-
-    async def at(self, done: int, size: int = 0) -> None:
-        """Note that `done` partitions are open, and `size` bytes were read since the last call."""
-        self._bytes += size * ITEM_BYTES
-        now = self._clock.monotonic()
-        if now >= self._line_at:
-            self._line_at = now + LINE_SECONDS
-            logger.info("opening partitions", path=self._path, done=done, of=self._of, mib=self._bytes >> 20)
-        if now >= self._pause_at:
-            await breathe()
-            self._pause_at = self._clock.monotonic() + SLICE_SECONDS
+    await waiting.finished(open_all(), directory.queue)

@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from math import inf
+from typing import TypeVar
 
+from kbroker.cooperative import Job, Queue, Steps
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock
+from kbroker.server.large_requests import Awaited
 from kbroker.storage.directory import LogDirectory
+
+T = TypeVar("T")
 
 POLL_SECONDS = 0.002
 
@@ -27,6 +33,18 @@ async def pause(clock: Clock, seconds: float) -> None:
     paused = asyncio.Event()
     clock.call_at(clock.monotonic() + seconds, paused.set)
     await paused.wait()
+
+
+async def finished(steps: Steps[T], queue: Queue) -> T:
+    """Run a job, and return its result or raise its error. A cancelled wait cancels the job."""
+    ended: Awaited[None] = Awaited()
+    job = Job(steps, queue, partial(ended.resume, None), expected=(BaseException,))
+    try:
+        job.start()
+        await ended
+    finally:
+        job.cancel()
+    return job.result
 
 
 async def flushed(directory: LogDirectory, seconds_max: float = inf) -> None:

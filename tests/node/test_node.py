@@ -610,7 +610,7 @@ async def ended_ever_later(lives, disk, holds):
 
 async def test_a_start_can_be_cancelled_at_any_pause_of_a_recovery(lives, disk, monkeypatch):
     await unclean(lives, disk, 3)
-    monkeypatch.setattr("kbroker.node.startup.SLICE_SECONDS", 0)
+    monkeypatch.setattr("kbroker.cooperative.STEP_SECONDS", 0)
     monkeypatch.setattr("kbroker.storage.recovery.tail.SLICE_BYTES", 1)
     monkeypatch.setattr("kbroker.storage.segments.scan.SLICE_BYTES", 1)
 
@@ -640,7 +640,7 @@ async def test_a_cancelled_start_after_a_clean_stop_leaves_the_directory_clean(l
     await create(node, "orders", partitions=2)
     await produce(node, "orders", b"1", 1)
     await first.stop()
-    monkeypatch.setattr("kbroker.node.startup.SLICE_SECONDS", 0)
+    monkeypatch.setattr("kbroker.cooperative.STEP_SECONDS", 0)
     monkeypatch.setattr("kbroker.storage.partition_folders.FOLDERS_PER_SLICE", 1)
 
     ended, node = await ended_ever_later(lives, disk, lambda *_: disk.exists(MARKER))

@@ -14,7 +14,7 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from kbroker.bucket import opening
-from kbroker.bucket.layout import Point, Row
+from kbroker.bucket.layout import Extent, Point, Row
 from kbroker.bucket.points import read_point
 from kbroker.bucket.restore import points, reads
 from kbroker.bucket.restore.filling import Filling
@@ -25,7 +25,7 @@ from kbroker.cluster import features, lineage, restored_state, snapshot
 from kbroker.cluster.entities import Broker
 from kbroker.config import ResourceType, Settings
 from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
-from kbroker.cooperative import Pace, breathe
+from kbroker.cooperative import Steps, Work, sleep
 from kbroker.errors import KafkaError, StartError
 from kbroker.model import TopicPartition
 from kbroker.node import startup, waiting
@@ -233,20 +233,15 @@ class Restorer:
             logs=len(fillings),
             mib=total >> 20,
         )
-        done, pace = 0, Pace()
+        done = 0
         self._line_at = self._clock.monotonic() + LINE_SECONDS
         async with aclosing(source.fetched(planned)) as fetched:
             async for read, views in fetched:
                 for (row, extent), view in zip(read.parts, views, strict=True):
                     filling = fillings[row.topic_id, row.partition]
-                    for batch in filling.missing(extent, view):
-                        if filling.log.is_congested(batch.size):
-                            await self._until_room(filling, batch.size)
-                        filling.append(batch)
-                        if pace.over():
-                            await breathe()
+                    await waiting.finished(self._append(filling, extent, view), directory.queue)
                     done += extent.size
-                await breathe()
+                await waiting.pause(self._clock, 0)
                 if self._is_line_due():
                     logger.info("restoring", mib=done >> 20, of=total >> 20)
                     directory.checkpoint()  # a start after a crash reads less
@@ -256,21 +251,18 @@ class Restorer:
     async def _open_logs(self, services: Services, point: Point) -> dict[tuple[UUID, int], Filling]:
         state, directory, settings = services.cluster.state, services.directory, self._settings
         settings.apply_dynamic("", state.config(ResourceType.BROKER, ""))  # the defaults of topics
-        progress = startup.Progress(self._clock, directory.path, len(point.rows))
         fillings: dict[tuple[UUID, int], Filling] = {}
-        for number, row in enumerate(point.rows):
-            if (topic := state.topics_by_id.get(row.topic_id)) is None or not _is_hosted(services, row):
-                continue
-            tp, config = (
-                TopicPartition(topic.name, row.partition),
-                settings.topic_config(state.topic_config(topic.name)),
-            )
-            expected = directory.expected(tp, topic.id, config, replaceable=True)
-            for size in directory.opening(tp, topic.id, config, expected=expected):
-                await progress.at(number, size)
-            filling = fillings[row.key] = Filling(directory.logs[tp], row)
-            filling.begin()
-            await progress.at(number)
+
+        def open_log(row: Row) -> Work[None]:
+            if (topic := state.topics_by_id.get(row.topic_id)) is not None and _is_hosted(services, row):
+                tp = TopicPartition(topic.name, row.partition)
+                config = settings.topic_config(state.topic_config(topic.name))
+                expected = directory.expected(tp, topic.id, config, replaceable=True)
+                log = yield from directory.opening(tp, topic.id, config, expected=expected)
+                fillings[row.key] = Filling(log, row)
+                fillings[row.key].begin()
+
+        await startup.open_each(directory, map(open_log, point.rows), len(point.rows))
         await self._until_starts_saved(fillings.values())
         return fillings
 
@@ -279,16 +271,23 @@ class Restorer:
         for each in fillings:
             each.check()
 
-    async def _until_room(self, filling: Filling, size: int) -> None:
-        filling.log.context.turn.run()  # hands the appended batches to a thread
-        await waiting.until(self._clock, lambda: not filling.log.is_congested(size))
+    def _append(self, filling: Filling, extent: Extent, view: memoryview) -> Steps[None]:
+        log = filling.log
+        for batch in filling.missing(extent, view):
+            while log.is_congested(batch.size):
+                log.context.turn.run()  # hands the appended batches to a thread
+                yield sleep(self._clock, waiting.POLL_SECONDS)
+            filling.append(batch)
+            yield 1
 
     async def _make_durable(self, services: Services, fillings: list[Filling]) -> None:
-        directory, pace = services.directory, Pace()
-        for each in fillings:
-            each.reach_end()
-            if pace.over(50):
-                await breathe()
+        def reach_ends() -> Work[None]:
+            for each in fillings:
+                each.reach_end()
+                yield 50
+
+        directory = services.directory
+        await waiting.finished(reach_ends(), directory.queue)
         await waiting.flushed(directory)
         directory.health.check_writable()
         for each in fillings:

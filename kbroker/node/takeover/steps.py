@@ -12,7 +12,7 @@ from kbroker.config import TopicConfig
 from kbroker.cooperative import Work
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition
-from kbroker.node.startup import Progress, checkpointed
+from kbroker.node.startup import checkpointed, open_each
 from kbroker.node.takeover.emptied_start import fill_first_segment
 from kbroker.node.takeover.topics import adopted_topics
 from kbroker.observe import logs
@@ -44,13 +44,12 @@ async def take_over(services: Services, folders: Mapping[TopicPartition, UUID]) 
         topics=len(topics),
         cure="set retention.ms, other topic configs and quotas (kbroker import), and SCRAM users (kbroker user create)",
     )
-    progress = Progress(services.clock, directory.path, len(folders))
-    for number, (tp, topic_id) in enumerate(folders.items()):
-        if topic_id in state.topics_by_id:
-            config = services.settings.topic_config(state.topic_config(tp.topic))
-            for size in open_log(directory, tp, topic_id, config):
-                await progress.at(number, size)
-            await progress.at(number)
+    openings = [
+        open_log(directory, tp, topic_id, services.settings.topic_config(state.topic_config(tp.topic)))
+        for tp, topic_id in folders.items()
+        if topic_id in state.topics_by_id
+    ]
+    await open_each(directory, iter(openings), len(openings))
     opened = directory.logs.values()
     seen = max((max(each.producers.producers, default=0) for each in opened), default=0)
     await services.propose(AllocateProducerIds(services.node_id, seen + PRODUCER_IDS_SKIPPED))
