@@ -7,7 +7,7 @@ from collections.abc import Collection, Container, Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 
 NAMES_MAX = 3  # of partitions, in one reason
 
@@ -63,7 +63,7 @@ def rack_risks(
         return None
     risks = [risk for rack in names if (risk := _of_voters(racks, rack, voters, down))]
     verdicts: dict[object, list[tuple[str, Cause]]] = {}  # partitions are many, ways to place them few
-    counts, pace = Counter[tuple[str, Cause]](), Pace()
+    counts = Counter[tuple[str, Cause]]()
     first: dict[tuple[str, Cause], list[str]] = {}
     for each in partitions:
         if is_new := each[2:] not in verdicts:
@@ -72,8 +72,7 @@ def rack_risks(
             counts[verdict] += 1
             if counts[verdict] <= NAMES_MAX:
                 first.setdefault(verdict, []).append(f"{each.topic}-{each.partition}")
-        if pace.over(12 if is_new else 4):
-            yield None
+        yield 12 if is_new else 4
     risks += [_risk(*verdict, first[verdict], count, len(names)) for verdict, count in counts.items()]
     return sorted(
         risks, key=lambda risk: (risk.partition_count > 0, list(Cause).index(risk.cause), risk.rack)

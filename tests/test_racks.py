@@ -4,6 +4,7 @@ import pytest
 
 from kbroker.cooperative import SLICE, run_now
 from kbroker.racks import Copies, rack_risks
+from tests.support.steps import pauses_of
 
 
 def risks(racks, *partitions, voters=(0, 1, 2), down=()):
@@ -40,14 +41,12 @@ def test_each_rack_that_cannot_be_lost_is_named_with_its_cause(found, expected):
 
 
 def test_many_partitions_are_judged_in_slices_and_the_first_are_named():
-    partitions = (Copies("t", index, (0, 3, 1), (0, 3, 1), 2) for index in range(10_000))
-    work, pauses = rack_risks(dict(enumerate("abcab")), voters=(0, 1, 2), down=(), partitions=partitions), 0
+    partitions = [Copies("t", index, (0, 3, 1), (0, 3, 1), 2) for index in range(10_000)]
 
-    with pytest.raises(StopIteration) as end:  # noqa: PT012
-        while True:
-            next(work)
-            pauses += 1
+    def work():
+        return rack_risks(dict(enumerate("abcab")), voters=(0, 1, 2), down=(), partitions=partitions)
 
-    [risk] = end.value.value
+    [risk] = run_now(work())
+
     assert risk.reason.startswith("without rack a, t-0, t-1, t-2 and 9997 more would refuse writes")
-    assert pauses >= 10_000 // SLICE
+    assert pauses_of(work()) >= 10_000 // SLICE

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
+from kbroker.admin.http import Parts
 from kbroker.admin.loop_delay import LoopDelay
 from kbroker.admin.pages import Pages
 from kbroker.admin.port import AdminPort
 from kbroker.admin.sources import Sources
+from kbroker.cooperative import Scheduler
 from kbroker.observe.health import Health
 from kbroker.seams import Clock, Disk, Net
 
@@ -15,13 +15,24 @@ from kbroker.seams import Clock, Disk, Net
 class Admin:
     """The admin port on `host`, from `open` to `close`. Port 0: any free one; `port` tells which."""
 
-    def __init__(self, host: str, port: int, health: Health, *, net: Net, clock: Clock, disk: Disk) -> None:
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        health: Health,
+        *,
+        net: Net,
+        clock: Clock,
+        disk: Disk,
+        scheduler: Scheduler,
+    ) -> None:
         self._health = health
         self._disk = disk
+        self._scheduler = scheduler
         self._loop_delay = LoopDelay(clock)
         self._sources: Sources | None = None
         pages = Pages(health, self._metrics)
-        self._port = AdminPort(host, port, pages.respond, net=net, clock=clock)
+        self._port = AdminPort(host, port, pages.respond, net=net, clock=clock, queue=scheduler.background)
 
     @property
     def port(self) -> int:
@@ -41,11 +52,13 @@ class Admin:
         self._port.close()
         self._loop_delay.stop()
 
-    def _metrics(self) -> Iterator[bytes]:
+    def _metrics(self) -> Parts:
         # A port that only answers health checks needs neither prometheus-client nor a timer.
         from kbroker.admin import scrape
 
         self._loop_delay.start()
-        yield from scrape.process_metrics(self._health, self._loop_delay.durations, self._disk)
+        yield from scrape.process_metrics(
+            self._health, self._loop_delay.durations, self._scheduler, self._disk
+        )
         if self._sources is not None:
             yield from scrape.broker_metrics(self._sources)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from kbroker.admin.http import Parts
 from kbroker.cluster.state import ClusterState
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import render, render_labelled
@@ -12,7 +13,7 @@ from kbroker.replication.roles import ReplicationCounters
 from kbroker.server.services import Services
 
 
-def cluster_metrics(services: Services) -> Iterator[bytes]:
+def cluster_metrics(services: Services) -> Parts:
     """Yield the metrics in parts."""
     state, status = services.cluster.state, services.cluster.status
     yield render(m.BROKERS, len(state.brokers)) + render(m.FENCED, len(state.brokers) - len(state.unfenced))
@@ -32,17 +33,12 @@ def cluster_metrics(services: Services) -> Iterator[bytes]:
     yield render(m.PUT_ASIDE, counters.salvaged_offsets)
 
 
-def _racks(state: ClusterState, voters: list[int]) -> Iterator[bytes]:
+def _racks(state: ClusterState, voters: list[int]) -> Parts:
     racks = {id: broker.rack for id, broker in state.brokers.items()}
-    work = rack_risks(
+    risks = yield from rack_risks(
         racks, voters=voters, down=set(voters) - state.unfenced.keys(), partitions=_copies(state)
     )
-    try:
-        while True:
-            next(work)
-            yield b""
-    except StopIteration as end:
-        found = {(risk.rack, risk.cause) for risk in end.value or ()}
+    found = {(risk.rack, risk.cause) for risk in risks or ()}
     series = {(rack, cause.value): (rack, cause) in found for rack in named_racks(racks) for cause in Cause}
     yield render_labelled(m.RACK_AT_RISK, series)
 

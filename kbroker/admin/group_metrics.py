@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
 from math import ceil, inf
 
-from kbroker.cooperative import Pace, Work
+from kbroker.admin.http import Parts
+from kbroker.cooperative import Work
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import SeriesTable, label_value, render, render_labelled
 from kbroker.server.services import Services
@@ -14,7 +14,7 @@ from kbroker.server.services import Services
 REBALANCING = ("PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling")
 STATES = ("Empty", "Stable", *REBALANCING, "NotReady")
 
-# Items of a `Pace` that a group and an offset count for: a step of a scrape is shorter than that of a request.
+# Items that a group and an offset count for. They are high, so that a step of a scrape is short.
 GROUP_WEIGHT = 40
 OFFSET_WEIGHT = 10
 
@@ -35,25 +35,20 @@ class GroupMetrics:
         self._retries = SeriesTable((m.RETRIES_WAITING, m.RETRIES_NEXT_DUE), rows_max)
         self._letters = SeriesTable((m.DEAD_LETTERS_WAITING,), rows_max)
         self._by_state = Counter(dict.fromkeys(STATES, 0))
-        self._pace = Pace()
 
     @property
     def truncated(self) -> dict[str, bool]:
         """Whether `render` has left out series, by their kind."""
         return {"groups": self._groups.truncated, "offsets": self._offsets.truncated}
 
-    def render(self) -> Iterator[bytes]:
+    def render(self) -> Parts:
         """Yield the metrics in parts; none while groups are being loaded."""
         if self._coordinator.shards.loading:
             return
-        for _ in self._read_groups():
-            yield b""
-        for _ in self._read_share_states():
-            yield b""
-        for _ in self._read_retries():
-            yield b""
-        for _ in self._read_dead_letters():
-            yield b""
+        yield from self._read_groups()
+        yield from self._read_share_states()
+        yield from self._read_retries()
+        yield from self._read_dead_letters()
         yield render_labelled(m.GROUPS, self._by_state)
         yield render(m.DEAD_LETTERS, self._shares.letters_written)
         yield from self._letters.render()
@@ -73,8 +68,7 @@ class GroupMetrics:
                 self._groups.add((label,), group.members, int(group.state in REBALANCING))
                 if not self._offsets.truncated:
                     yield from self._read_offsets(group.group_id, label)
-            if self._pace.over(GROUP_WEIGHT):
-                yield
+            yield GROUP_WEIGHT
 
     def _read_offsets(self, group_id: str, label: str) -> Work[None]:
         for topic, index, offset in self._coordinator.committed_offsets(group_id):
@@ -83,8 +77,7 @@ class GroupMetrics:
                 self._offsets.add(labels, offset)
                 if (end := self._high_watermark(topic, index)) is not None:
                     self._lags.add(labels, max(0, end - offset))
-            if self._pace.over(OFFSET_WEIGHT):
-                yield
+            yield OFFSET_WEIGHT
 
     def _read_share_states(self) -> Work[None]:
         """Add the start offsets of share groups. Their share coordinators have them, not the group's."""
@@ -97,8 +90,7 @@ class GroupMetrics:
                 self._offsets.add(labels, state.start)
                 if (end := self._high_watermark(topic, key.partition)) is not None:
                     self._lags.add(labels, state.lag(end))
-            if self._pace.over(OFFSET_WEIGHT):
-                yield
+            yield OFFSET_WEIGHT
 
     def _read_retries(self) -> Work[None]:
         records, next_due = Counter[str](), dict[str, float]()
@@ -107,8 +99,7 @@ class GroupMetrics:
                 group_id = each.key.group_id
                 records[group_id] += each.records
                 next_due[group_id] = min(each.next_due_seconds, next_due.get(group_id, inf))
-            if self._pace.over(1 if each is None else OFFSET_WEIGHT):
-                yield
+            yield 1 if each is None else OFFSET_WEIGHT
         for group_id, count in records.items():
             self._retries.add((label_value(group_id),), count, ceil(next_due[group_id]))
 
@@ -117,8 +108,7 @@ class GroupMetrics:
         for waiting in self._shares.waiting_letters():
             if waiting is not None:
                 records[waiting.key.group_id, waiting.reason] += waiting.records
-            if self._pace.over(1 if waiting is None else OFFSET_WEIGHT):
-                yield
+            yield 1 if waiting is None else OFFSET_WEIGHT
         for (group_id, reason), count in records.items():
             self._letters.add((label_value(group_id), reason), count)
 

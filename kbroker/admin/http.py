@@ -5,7 +5,7 @@ Bytes in, bytes out: knows no sockets.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from http import HTTPStatus
 from typing import NamedTuple
 
@@ -15,6 +15,9 @@ import h11
 HEAD_BYTES_MAX = 8192
 
 TEXT = "text/plain; charset=utf-8"
+
+# The bytes of a page, and between them the counts of the `Work` that makes them.
+Parts = Iterator[bytes | int]
 
 
 class BadRequest(Exception):
@@ -37,7 +40,7 @@ class Response(NamedTuple):
     """A response: a text, or parts that are made while they are sent."""
 
     status: HTTPStatus
-    content: str | Iterable[bytes]
+    content: str | Parts
     type: str = TEXT
     headers: tuple[tuple[str, str], ...] = ()
 
@@ -68,8 +71,8 @@ class Conversation:
         path, _, _ = event.target.decode("latin-1").partition("?")
         return Request(event.method.decode(), path, frozenset(name.decode() for name, _ in event.headers))
 
-    def send(self, response: Response) -> Iterator[bytes]:
-        """Yield the bytes of the response in parts. An empty part of its content stays an empty part."""
+    def send(self, response: Response) -> Parts:
+        """Yield the bytes of the response in parts, and the counts of its content."""
         status, content = response.status, response.content
         headers = [
             ("Content-Type", response.type),
@@ -80,9 +83,12 @@ class Conversation:
         if isinstance(content, str):
             body = content.encode()
             headers.append(("Content-Length", str(len(body))))
-            content = (body,)
+            content = iter((body,))
         yield self._http.send(h11.Response(status_code=status, reason=status.phrase, headers=headers))
         if self._wants_body:
             for part in content:
-                yield part and self._http.send(h11.Data(part))  # an empty chunk would end the body
+                if isinstance(part, int):
+                    yield part
+                elif part:  # an empty chunk would end the body
+                    yield self._http.send(h11.Data(part))
         yield self._http.send(h11.EndOfMessage())

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from http import HTTPStatus
 
-from kbroker.admin.http import Request, Response
+from kbroker.admin.http import Parts, Request, Response
 from kbroker.observe import logs
 from kbroker.observe.health import Health
 
@@ -23,7 +23,7 @@ RELAY_HEADERS = frozenset({"origin", "forwarded", "via", "x-forwarded-for", "x-f
 class Pages:
     """Answers the requests to the admin port."""
 
-    def __init__(self, health: Health, metrics: Callable[[], Iterator[bytes]]) -> None:
+    def __init__(self, health: Health, metrics: Callable[[], Parts]) -> None:
         self._health = health
         self._metrics = metrics
         self._pages: dict[str, tuple[tuple[str, ...], Callable[[Request, str], Response]]] = {

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
+from kbroker.admin.http import Parts
 from kbroker.cluster.state import Topic
 from kbroker.model import NO_BROKER
 from kbroker.observe import metrics as m
@@ -11,8 +10,8 @@ from kbroker.observe.exposition import SeriesTable, label_value, render
 from kbroker.observe.meters import TopicTraffic
 from kbroker.server.services import Services
 
-# Partitions that are read in one step: about a quarter of a millisecond.
-PARTITIONS_PER_STEP = 100
+# Items that a partition counts for. They are many, so that a step of a scrape is short.
+PARTITION_ITEMS = 10
 
 _NO_TRAFFIC = TopicTraffic()
 
@@ -36,19 +35,16 @@ class PartitionMetrics:
         """Whether `render` has left out series, by their kind."""
         return {"topics": self._topics.truncated, "partitions": self._partitions.truncated}
 
-    def render(self) -> Iterator[bytes]:
+    def render(self) -> Parts:
         """Yield the metrics in parts. The totals include partitions whose series are left out."""
         state = self._services.cluster.state
-        read = 0
         for topic in list(state.topics.values()):
             label = label_value(topic.name)
             traffic = self._services.partitions.traffic.get(topic.name, _NO_TRAFFIC)
             self._topics.add((label,), traffic.bytes_in, traffic.records_in, traffic.bytes_out)
             for index in range(len(topic.partitions)):
                 self._read(topic, label, index)
-                read += 1
-                if read % PARTITIONS_PER_STEP == 0:
-                    yield b""
+                yield PARTITION_ITEMS
         yield render(m.LEADERLESS, self._leaderless)
         yield render(m.REPLICAS, self._replicas) + render(m.LEADERS, self._leaders)
         yield render(m.UNDER_REPLICATED, self._under_replicated) + render(m.OFFLINE, self._offline)

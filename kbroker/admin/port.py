@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import errno
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any
 
 from kbroker.admin import http
+from kbroker.cooperative import Job, Queue, Resume, Steps
 from kbroker.errors import StartError
 from kbroker.model import host_port
 from kbroker.observe import logs
@@ -28,6 +29,8 @@ EXCHANGE_SECONDS_MAX = 30.0
 # back.
 GOODBYE_SECONDS_MAX = 1.0
 READ_BYTES = 4096
+# Bytes of a response that count as one item: about a series.
+BYTES_PER_ITEM = 64
 
 Respond = Callable[[http.Request, str], http.Response]
 
@@ -35,12 +38,15 @@ Respond = Callable[[http.Request, str], http.Response]
 class AdminPort:
     """The admin port of one broker. `respond` gets a request and the client's address."""
 
-    def __init__(self, host: str, port: int, respond: Respond, *, net: Net, clock: Clock) -> None:
+    def __init__(
+        self, host: str, port: int, respond: Respond, *, net: Net, clock: Clock, queue: Queue
+    ) -> None:
         self.port = port  # the real one, once it is open
         self._host = host
         self._respond = respond
         self._net = net
         self._clock = clock
+        self._queue = queue
         self._sockets: list[Any] = []
         self._exchanges: dict[_Exchange, None] = {}  # the oldest first
 
@@ -85,6 +91,7 @@ class AdminPort:
             self._exchanges.pop,
             net=self._net,
             clock=self._clock,
+            queue=self._queue,
         )
         self._exchanges[exchange] = None
 
@@ -108,6 +115,7 @@ class _Exchange:
         *,
         net: Net,
         clock: Clock,
+        queue: Queue,
     ) -> None:
         self.is_scrape = False  # its response is being made in parts
         self._sock = sock
@@ -115,9 +123,9 @@ class _Exchange:
         self._on_closed = on_closed
         self._net = net
         self._clock = clock
+        self._queue = queue
         self._conversation = http.Conversation()
-        self._parts: Iterator[bytes] = iter(())  # of the response, not made yet
-        self._unsent = b""
+        self._sending: Job[None] | None = None
         self._timer: Timer | None = None
         self._end_in(REQUEST_SECONDS_MAX, self._too_slow)
         net.watch(sock, self._read)
@@ -152,31 +160,43 @@ class _Exchange:
 
     def _send(self, response: http.Response) -> None:
         self.is_scrape = not isinstance(response.content, str)
-        self._parts = self._conversation.send(response)
         self._end_in(EXCHANGE_SECONDS_MAX, self.close)
-        self._net.watch(self._sock, None, self._write)
+        self._net.watch(self._sock, None)
+        writing = self._write(self._conversation.send(response))
+        self._sending = Job(writing, self._queue, self._sent, expected=(Exception,))
+        self._sending.start()
 
-    def _write(self) -> None:
-        """Send what the socket takes. One part is made at a time, so that the loop serves others between them."""
-        if not self._unsent:
-            try:
-                self._unsent = next(self._parts)
-            except StopIteration:
-                return self._say_goodbye()
-            except (
-                Exception
-            ) as error:  # a door: without the last chunk the client knows that the page is incomplete
-                logger.exception("scrape failed", error)
-                return self.close()
-            if not self._unsent:
-                return
-        try:
-            sent = self._sock.send(self._unsent)
-        except (BlockingIOError, InterruptedError):
-            return
-        except OSError:
-            return self.close()
-        self._unsent = self._unsent[sent:]
+    def _write(self, parts: http.Parts) -> Steps[None]:
+        """Make one part at a time, and send it. The exchange is closed if the client has gone."""
+        for part in parts:
+            if isinstance(part, int):
+                yield part
+                continue
+            unsent = memoryview(part)
+            while unsent:
+                try:
+                    unsent = unsent[self._sock.send(unsent) :]
+                except (BlockingIOError, InterruptedError):
+                    yield self._until_writable
+                except OSError:
+                    return self.close()
+            yield 1 + len(part) // BYTES_PER_ITEM
+        return None
+
+    def _until_writable(self, resume: Resume) -> None:
+        def writable() -> None:
+            self._net.watch(self._sock, None)
+            resume(None, None)
+
+        self._net.watch(self._sock, None, writable)
+
+    def _sent(self, error: BaseException | None) -> None:
+        if error is None:
+            return self._say_goodbye()
+        logger.exception(
+            "scrape failed", error
+        )  # without the last chunk the client knows that the page is incomplete
+        return self.close()
 
     def _say_goodbye(self) -> None:
         """End our side, and read until the client ends its own."""
@@ -200,6 +220,8 @@ class _Exchange:
 
     def close(self) -> None:
         """End the connection now. Idempotent."""
+        if self._sending is not None:
+            self._sending.cancel()
         if self._timer is None:
             return
         self._timer.cancel()

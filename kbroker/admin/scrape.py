@@ -1,21 +1,21 @@
 """The page of metrics: reads the broker's state when Prometheus asks.
 
-Each function yields parts of the page, and the event loop serves others after each. An empty part is only such a pause.
+Each function yields parts of the page, and counts its work between them.
 """
 
 from __future__ import annotations
 
 import resource
-from collections.abc import Iterator
 
 from prometheus_client import PROCESS_COLLECTOR, generate_latest
 
 from kbroker import __version__, is_compiled
 from kbroker.admin.cluster_metrics import cluster_metrics
 from kbroker.admin.group_metrics import GroupMetrics
+from kbroker.admin.http import Parts
 from kbroker.admin.partition_metrics import PartitionMetrics
 from kbroker.admin.sources import Sources
-from kbroker.cooperative import Pace
+from kbroker.cooperative import Scheduler
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import render, render_histograms, render_labelled
@@ -36,11 +36,14 @@ WATCHED_ERRORS = [
 ]
 
 
-def process_metrics(health: Health, loop_delay: Durations, disk: Disk) -> Iterator[bytes]:
+def process_metrics(health: Health, loop_delay: Durations, scheduler: Scheduler, disk: Disk) -> Parts:
     """Yield the metrics that there are while the broker starts, too."""
     yield render_labelled(m.BUILD_INFO, {(__version__, str(is_compiled()).lower()): 1})
     yield render(m.READY, health.why_not_ready is None)
     yield render(m.LOOP_DELAY, loop_delay)
+    yield render_labelled(
+        m.LOOP_SECONDS, dict(sorted((each.name, each.seconds) for each in scheduler.queues))
+    )
     yield generate_latest(PROCESS_COLLECTOR)
     try:
         _, resident, of_files, *_ = disk.read("/proc/self/statm").split()
@@ -49,7 +52,7 @@ def process_metrics(health: Health, loop_delay: Durations, disk: Disk) -> Iterat
     yield render(m.OWN_MEMORY, (int(resident) - int(of_files)) * resource.getpagesize())
 
 
-def broker_metrics(sources: Sources) -> Iterator[bytes]:
+def broker_metrics(sources: Sources) -> Parts:
     """Yield the metrics of a broker that serves."""
     yield from _requests(sources.requests)
     yield from _clients(sources)
@@ -65,7 +68,7 @@ def broker_metrics(sources: Sources) -> Iterator[bytes]:
     yield render_labelled(m.TRUNCATED, partitions.truncated | groups.truncated)
 
 
-def _requests(requests: RequestMeters) -> Iterator[bytes]:
+def _requests(requests: RequestMeters) -> Parts:
     meters = {APIS[key][1]: meter for key, meter in sorted(requests.by_api_key.items())}
     yield render_labelled(m.REQUESTS, {api: sum(meter.durations.counts) for api, meter in meters.items()})
     errors: dict[tuple[str, ...], int] = dict.fromkeys(WATCHED_ERRORS, 0)
@@ -76,19 +79,18 @@ def _requests(requests: RequestMeters) -> Iterator[bytes]:
     yield from render_histograms(m.REQUEST_DURATION, {api: meter.durations for api, meter in meters.items()})
 
 
-def _transactions(coordinator: TransactionCoordinator) -> Iterator[bytes]:
-    counts, pace = dict.fromkeys(Status, 0), Pace()
+def _transactions(coordinator: TransactionCoordinator) -> Parts:
+    counts = dict.fromkeys(Status, 0)
     for hosted in coordinator.ids():
         if hosted.state is not None:
             counts[hosted.state.status] += 1
-        if pace.over():
-            yield b""
+        yield 1
     yield render_labelled(m.TRANSACTIONS, coordinator.outcomes)
     yield render_labelled(m.TRANSACTIONAL_IDS, {status.text: count for status, count in counts.items()})
     yield render(m.OLDEST_TRANSACTION, coordinator.left_open.oldest_seconds())
 
 
-def _clients(sources: Sources) -> Iterator[bytes]:
+def _clients(sources: Sources) -> Parts:
     counts, quotas = sources.connections.counts, sources.services.quotas
     listeners = [endpoint.listener for endpoint in sources.listeners.bound]
     yield render_labelled(m.CONNECTIONS, {name: counts.open[name] for name in listeners})
@@ -100,7 +102,7 @@ def _clients(sources: Sources) -> Iterator[bytes]:
     yield render_labelled(m.CERTIFICATE_EXPIRY, sources.listeners.certificate_expiries())
 
 
-def _logins(sources: Sources) -> Iterator[bytes]:
+def _logins(sources: Sources) -> Parts:
     found = sources.services.authenticator
     yield render_labelled(m.LOGINS, found.reports.logins if found else {})
     yield render_labelled(m.REAUTHENTICATIONS, found.reports.renewals if found else {})
@@ -108,13 +110,13 @@ def _logins(sources: Sources) -> Iterator[bytes]:
     yield render(m.UNAUTHENTICATED, len(found.pending) if found else 0)
 
 
-def _authorization(sources: Sources) -> Iterator[bytes]:
+def _authorization(sources: Sources) -> Parts:
     found = sources.services.authorizer
     yield render_labelled(m.DENIALS, found.denials if found else {})
     yield render(m.ACLS, len(sources.services.cluster.state.acls))
 
 
-def _storage(sources: Sources) -> Iterator[bytes]:
+def _storage(sources: Sources) -> Parts:
     directory = sources.services.directory
     yield render(m.FSYNC_DURATION, sources.flushes.durations)
     yield render(m.JOURNAL_SYNCS, directory.journal.syncs)
@@ -133,7 +135,7 @@ def _storage(sources: Sources) -> Iterator[bytes]:
     yield render(m.DISK_FREE, free) + render(m.DISK_SIZE, size)
 
 
-def _backup(sources: Sources) -> Iterator[bytes]:
+def _backup(sources: Sources) -> Parts:
     backup, interval_ms = sources.services.backup, sources.services.settings.kbroker_bucket_interval_ms
     if backup is None:
         yield b"".join(

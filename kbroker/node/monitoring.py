@@ -9,6 +9,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from kbroker.config import Settings
+from kbroker.cooperative import Scheduler
 from kbroker.errors import StartError
 from kbroker.observe.health import Health
 from kbroker.observe.meters import FlushMeter
@@ -42,6 +43,7 @@ class Monitoring:
         threads: Threads,
         disk: Disk,
         random: Random,
+        scheduler: Scheduler,
     ) -> None:
         self._settings = settings
         self._health = health
@@ -50,6 +52,7 @@ class Monitoring:
         self._threads = threads
         self._disk = disk
         self._random = random
+        self._scheduler = scheduler
         self._export: SpanExport | None = None
         self.admin: Admin | None = None
         self.tracer: RequestTracer | None = None
@@ -68,7 +71,15 @@ class Monitoring:
     def _open_admin_port(self, host: str, port: int) -> None:
         from kbroker.admin.admin import Admin
 
-        self.admin = Admin(host, port, self._health, net=self._net, clock=self._clock, disk=self._disk)
+        self.admin = Admin(
+            host,
+            port,
+            self._health,
+            net=self._net,
+            clock=self._clock,
+            disk=self._disk,
+            scheduler=self._scheduler,
+        )
         self.admin.open()
 
     def _trace_to(self, endpoint: str) -> None:

@@ -174,7 +174,14 @@ class Node:
         )
         self.health = Health()
         self.monitoring = Monitoring(
-            settings, self.health, net=net, clock=clock, threads=threads, disk=disk, random=random
+            settings,
+            self.health,
+            net=net,
+            clock=clock,
+            threads=threads,
+            disk=disk,
+            random=random,
+            scheduler=self._scheduler,
         )
         self._compact_in_process = compact_in_process
         self._opened: _Parts | None = None

@@ -367,6 +367,11 @@ LOOP_DELAY = _process.add(
     help="Time by which a timer is late, sampled ten times a second from the first scrape on. Requests wait about as "
     "long before they are read.",
 )
+LOOP_SECONDS = _process.add(
+    Counter, "kbroker_scheduler_seconds_total", "queue",
+    help="Time that the event loop has spent on long work, by queue: requests, replication, coordinators or "
+    "background. Short requests and replicated records are not in it.",
+)
 OWN_MEMORY = _process.add(
     Gauge, "kbroker_memory_anonymous_bytes",
     help="Resident memory without mapped files: the part that the system cannot reclaim (Linux).",

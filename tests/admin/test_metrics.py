@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 from datetime import UTC, datetime
-from itertools import chain
+from itertools import chain, islice
 
 import pytest
 
@@ -172,6 +172,10 @@ def test_lag_is_the_high_watermark_minus_the_committed_offset(client, port):
     assert (1, 1) == (found["group_members", "billing"], found["groups", "Stable"])
 
 
+def bytes_of(parts):
+    return [part for part in parts if isinstance(part, bytes)]
+
+
 def test_topics_and_offsets_may_change_between_the_steps_of_a_scrape(broker, client):
     client.create("orders", 400)
     client.create("deleted", 200)
@@ -180,13 +184,14 @@ def test_topics_and_offsets_may_change_between_the_steps_of_a_scrape(broker, cli
     parts = broker.call(
         lambda node: chain(PartitionMetrics(node.services).render(), GroupMetrics(node.services).render())
     )
-    page = [broker.call(lambda node: next(parts))]
+    read = broker.call(lambda node: list(islice(parts, 100)))
 
     broker.delete_topic("deleted")
-    while (part := broker.call(lambda node: next(parts, None))) is not None:
-        page.append(part)
-        raw_groups.commit(client, "billing", {("orders", 250 + len(page)): 0})
+    while some := broker.call(lambda node: list(islice(parts, 100))):
+        read += some
+        raw_groups.commit(client, "billing", {("orders", 250 + len(read) // 100): 0})
 
+    page = bytes_of(read)
     assert b"\nkbroker_offline_partitions 0.0\n" in b"".join(page)
     assert b'kbroker_group_lag{group="billing",topic="orders",partition="249"} 0\n' in page[-1]
 
@@ -198,7 +203,7 @@ def test_a_group_of_the_consumer_protocol_has_its_state_members_and_lag():
         scene.commit("a", first.epoch, [0])
 
         page = (
-            broker.call(lambda node: b"".join(GroupMetrics(node.services).render()))
+            broker.call(lambda node: b"".join(bytes_of(GroupMetrics(node.services).render())))
             .decode()
             .replace(".0\n", "\n")
         )

@@ -13,6 +13,7 @@ from kbroker.admin import port as module
 from kbroker.admin import scrape
 from kbroker.admin.http import Request
 from kbroker.admin.pages import Pages
+from kbroker.cooperative import PAUSE
 from kbroker.errors import StartError
 from kbroker.node import startup
 from kbroker.observe.health import Health
@@ -126,7 +127,7 @@ def test_a_broker_that_was_killed_lets_go_of_its_admin_port(broker, port):
 def test_scrapes_in_progress_are_limited_and_keep_neither_clients_nor_health_checks_out(
     client, port, ask, monkeypatch
 ):
-    monkeypatch.setattr(scrape, "broker_metrics", lambda sources: repeat(b""))
+    monkeypatch.setattr(scrape, "broker_metrics", lambda sources: repeat(PAUSE))
     with ExitStack() as stack:
         for _ in range(module.SCRAPES_MAX):
             scraper = stack.enter_context(socket.create_connection(("localhost", port), LIMIT_S))
