@@ -70,35 +70,16 @@ def handle_produce(services: Services, call: Call, request: ProduceRequest) -> R
     items = 0
     for topic in topics:
         items += 1 + len(topic.partition_data)
-    if is_large(items):
-        return _produce_slowly(call, request, produce, many=True)
     # Opening a log or checking its batch may take milliseconds. A step of one batch cannot be shortened.
-    now = services.clock.monotonic
-    until = now() + STEP_SECONDS if items > 2 else 0.0
-    if produce.permits is not None:
-        for topic in topics:
-            for data in topic.partition_data:
-                if until and now() > until:
-                    return _produce_slowly(call, request, produce, many=False)
-                produce.want_permit(topic, data)
-        if not produce.ask_for_permits():
-            return _produce_slowly(call, request, produce, many=False)
-    if items * WRITE_BYTES > STEP_BYTES:
-        return _produce_slowly(call, request, produce, many=False)
-    size_before = 0
-    found: list[Partition | None] = []
-    for topic in topics:
-        for data in topic.partition_data:
-            partition, records = produce.find(topic, data), _view(data)
-            if size_before >= STEP_BYTES or _is_slow(partition, records) or (until and now() > until):
-                return _produce_slowly(call, request, produce, many=False)
-            size_before += len(records)
-            found.append(partition)
+    until = services.clock.monotonic() + STEP_SECONDS if items > 2 else 0.0
+    found = produce.within_a_step(topics, items, until)
+    if found is None:
+        return _produce_slowly(call, request, produce, many=is_large(items))
     number, now_ms = 0, services.clock.wall_ms()
     for position, topic in enumerate(topics):
         answers = produce.answers_of(position, topic)
         for data in topic.partition_data:
-            if until and now() > until:
+            if produce.is_past(until):
                 return _produce_slowly(call, request, produce, many=False)
             produce.append(topic, data, found[number], answers, now_ms)
             number += 1
@@ -212,6 +193,41 @@ class _Produce:
         self._failed: PartitionProduceResponse | None = None  # the first that was refused
         self.refused: KafkaError | None = None  # why nothing more of the request is appended
         self.permits: ProducePermits | None = None  # None: the request names no transactional id
+
+    def within_a_step(
+        self, topics: list[TopicProduceData], items: int, until: float
+    ) -> list[Partition | None] | None:
+        """Return what `find` does for each batch, or None if the request needs pauses or has to wait.
+
+        `until` is the end of the step, or 0 for a request that is not timed.
+        """
+        if is_large(items) or items * WRITE_BYTES > STEP_BYTES or not self._is_permitted(topics, until):
+            return None
+        size_before = 0
+        found: list[Partition | None] = []
+        for topic in topics:
+            for data in topic.partition_data:
+                partition, records = self.find(topic, data), _view(data)
+                if size_before >= STEP_BYTES or _is_slow(partition, records) or self.is_past(until):
+                    return None
+                size_before += len(records)
+                found.append(partition)
+        return found
+
+    def _is_permitted(self, topics: list[TopicProduceData], until: float) -> bool:
+        """Tell whether the request needs no answer of a transaction's coordinator, or has it within the step."""
+        if self.permits is None:
+            return True
+        for topic in topics:
+            for data in topic.partition_data:
+                if self.is_past(until):
+                    return False
+                self.want_permit(topic, data)
+        return self.ask_for_permits()
+
+    def is_past(self, until: float) -> bool:
+        """Tell whether the time of a step is over."""
+        return until > 0.0 and self._clock.monotonic() > until
 
     def want_permit(self, topic: TopicProduceData, data: PartitionProduceData) -> None:
         """Take note of a batch that the transaction's coordinator may have to be asked about."""
