@@ -7,7 +7,7 @@ No other module steps such a generator. Knows nothing of what the work is. docs/
 from __future__ import annotations
 
 from collections import Counter, OrderedDict, deque
-from collections.abc import Awaitable, Callable, Generator, Hashable, Iterable, Iterator
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator
 from contextlib import closing
 from functools import partial
 from itertools import islice
@@ -24,7 +24,7 @@ Resume = Callable[[Any, BaseException | None], None]  # takes a result, or an er
 # Begins something, and calls its argument once that has ended: later, or at once.
 Wait = Callable[[Resume], None]
 # A computation. Each `yield` counts the items since the last one, and the runner may pause there.
-Work = Generator[Any, None, T]
+Work = Generator[int, None, T]
 # Work that may also wait. The `yield` of a wait returns the wait's result, or raises its error.
 Steps = Generator[int | Wait, Any, T]
 
@@ -295,7 +295,6 @@ class Job(Generic[T]):
         """Count items until a wait, and begin it. False: the step is over before, and the next one is in the queue."""
         steps, scheduler = self._steps, self._queue.scheduler
         now, until = scheduler.now, began + STEP_SECONDS - (self.seconds - self._seconds_before)
-        yielded = PAUSE if yielded is None else yielded
         while isinstance(yielded, int) and not self.ended:
             if self.items + yielded >= self._items_before + SLICE or now() >= until:
                 self.items += yielded % PAUSE
@@ -306,7 +305,7 @@ class Job(Generic[T]):
                 return False
             self.items += yielded
             scheduler.items += yielded
-            yielded = PAUSE if (found := next(steps)) is None else found
+            yielded = next(steps)
         if not (isinstance(yielded, int) or self.ended):
             try:
                 yielded(self._resume)
@@ -410,111 +409,3 @@ def fan_out(jobs: Iterator[Steps[None]], at_most: int, queue: Queue) -> Wait:
             Job(lane(), queue, partial(lane_ended, resume)).start()
 
     return begin
-
-
-class _NextIteration:
-    """An awaitable that resumes in the next iteration of the event loop."""
-
-    def __await__(self) -> Generator[None, None, None]:
-        yield  # a bare yield in a task is asyncio's "again in the next iteration"
-
-
-def breathe() -> Awaitable[None]:
-    """Let the loop serve others, then go on."""
-    return _NextIteration()
-
-
-class Pace:
-    """Counts the items that were worked on, and says when a step is over."""
-
-    __slots__ = ("_left",)
-
-    def __init__(self) -> None:
-        self._left = SLICE
-
-    def over(self, worked: int = 1) -> bool:
-        """Count `worked` more items; tell whether to pause now."""
-        self._left -= worked
-        if self._left > 0:
-            return False
-        self._left = SLICE
-        return True
-
-    def all_of(self, work: Work[T]) -> Work[T]:
-        """Return the result of work that yields how many items it has done since its last pause."""
-        while True:
-            try:
-                worked = next(work)
-            except StopIteration as end:
-                result: T = end.value
-                return result
-            if self.over(worked):
-                yield
-
-
-class RoundRobin:
-    """Several works that share the loop: of all of them together one step in each iteration, each in its turn.
-
-    Work that has to wait for a callback in the middle of a step takes its turn by `take_turn` and `end_turn`.
-    """
-
-    __slots__ = ("_broken", "_busy", "_clock", "_queue")
-
-    def __init__(self, clock: Clock, broken: Callable[[Exception], None]) -> None:
-        self._clock = clock
-        self._broken = broken  # told what a work raised; the others go on
-        self._queue: deque[Callable[[], None]] = deque()
-        self._busy = False  # somebody has the turn, or is about to
-
-    def add(self, work: Iterator[Any]) -> None:
-        """Take the first step now, and each other one when it is its turn."""
-        if self._has_more(work):
-            self._queue.append(partial(self._step, work))
-            if not self._busy:
-                self._busy = True
-                self._call_next()
-
-    def add_last(self, work: Iterator[Any]) -> None:
-        """Take the first step, too, when it is its turn: for work that nobody waits for."""
-        self.take_turn(partial(self._step, work))
-
-    def next_turn(self, resume: Resume) -> None:
-        """A `Wait` for a turn in a later iteration of the loop. The turn lasts until the job waits again."""
-
-        def step() -> Iterator[None]:
-            yield
-            resume(None, None)
-
-        self.add(step())
-
-    def take_turn(self, call: Callable[[], None]) -> None:
-        """Call `call` when nobody else has the turn, at once if nobody has it now; it lasts until `end_turn`."""
-        if self._busy:
-            self._queue.append(call)
-        else:
-            self._busy = True
-            call()
-
-    def end_turn(self) -> None:
-        """Give the turn to the next one, in the next iteration of the loop."""
-        if self._queue:
-            self._call_next()
-        else:
-            self._busy = False
-
-    def _call_next(self) -> None:
-        self._clock.call_at(self._clock.monotonic(), self._queue.popleft())
-
-    def _step(self, work: Iterator[Any]) -> None:
-        if self._has_more(work):
-            self._queue.append(partial(self._step, work))
-        self.end_turn()
-
-    def _has_more(self, work: Iterator[Any]) -> bool:
-        """Take a step; tell whether there are more."""
-        try:
-            for _ in work:
-                return True
-        except Exception as error:  # noqa: BLE001 - a door: the others are worked on
-            self._broken(error)
-        return False

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 
 from kbroker import cooperative
@@ -213,6 +216,38 @@ def test_a_list_is_cut_into_slices_of_one_step(monkeypatch):
     monkeypatch.setattr(cooperative, "SLICE", 3)
 
     assert [[1, 2, 3], [4]] == list(slices([1, 2, 3, 4]))
+
+
+WRONG_YIELDS = """
+from kbroker.cooperative import Steps, Wait, Work, run_now
+
+def right(wait: Wait, work: Work[str]) -> Steps[str]:
+    yield 1
+    yield wait
+    return (yield from work)
+
+def wrong(wait: Wait, steps: Steps[None]) -> Work[None]:
+    yield  # refused
+    yield wait  # refused
+    yield from steps  # refused
+    run_now(steps)  # refused
+
+def wrong_steps() -> Steps[None]:
+    yield None  # refused
+    yield lambda: None  # refused
+"""
+
+
+@pytest.mark.slow
+def test_mypy_refuses_a_yield_that_is_neither_a_count_nor_a_wait(tmp_path):
+    command = [sys.executable, "-m", "mypy", "--config-file=", f"--cache-dir={tmp_path}", "-c", WRONG_YIELDS]
+
+    said = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False).stdout
+
+    refused = {int(line.split(":")[1]) for line in said.splitlines() if ": error:" in line}
+    assert {at for at, line in enumerate(WRONG_YIELDS.splitlines(), 1) if "# refused" in line} == refused, (
+        said
+    )
 
 
 # -- jobs

@@ -120,6 +120,17 @@ def test_no_module_assigns_a_field_of_another_modules_object(folder):
     ]
 
 
+# The generator of a `LogCheck` neither pauses nor waits: it hands out stretches, and takes their results.
+MAY_STEP = {"kbroker/cooperative.py", "kbroker/storage/checks/log_check.py"}
+
+
+def test_one_module_steps_generators():
+    """Work that pauses or waits is run by `cooperative`. A loop of its own would be outside the scheduler's budget."""
+    found = {str(path.relative_to(ROOT)) for path in MODULES if "except StopIteration" in path.read_text()}
+
+    assert MAY_STEP == found
+
+
 def test_docstrings_begin_with_a_verb_or_with_the_thing_itself():
     assert [] == structure.unclear_docstrings()
 
