@@ -86,6 +86,7 @@ nav:
       - Damage and repair: damage.md
       - Performance: performance.md
       - Architecture: architecture.md
+      - Waiting and long work: scheduling.md
       - Decisions: decisions/README.md
   - Project:
       - Changes: repository/CHANGELOG.md
