@@ -9,4 +9,5 @@ admin         scenes of topics, configs, ACLs, quotas and logins
 jobs          scenes of timers and background jobs
 cluster       the scene of three brokers
 loads         the coordinators' loads of a full segment
+together      a failover, a coordinator's load and large requests at one broker
 """

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterable
 
 from bench.common import Bench
-from bench.stalls import admin, cluster, groups, jobs, loads, partitions, transactions
+from bench.stalls import admin, cluster, groups, jobs, loads, partitions, together, transactions
 from bench.stalls.stage import NAMES, SERVED, Row, Stage
 
 # In this order: the last ones let time pass, and delete what the first ones share.
@@ -18,6 +18,7 @@ SCENES = (
     *jobs.SCENES,
     *cluster.SCENES,
     *loads.SCENES,
+    *together.SCENES,
 )
 
 TURN_MS_MAX, TURN_MS_AIM = 100, 25

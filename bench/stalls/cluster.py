@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
+
 from bench import client, frames
 from bench.clusters import NODES, Cluster
 from bench.clusters import until as until_served
@@ -32,16 +35,32 @@ CONFIG = {
 METADATA_TOPIC = "__cluster_metadata"
 
 
-def three_brokers(stage: Stage) -> None:
+@contextlib.contextmanager
+def started(stage: Stage, config: dict[str, str]) -> Iterator[Cluster]:
+    """Give three brokers with probes, which serve."""
     cluster = Cluster(stage.bench, stage.name, fsync=True, probe=stage.mode)
     try:
         for broker in cluster.brokers:
-            broker.configure(CONFIG)
+            broker.configure(CONFIG | config)
         cluster.launch()
         cluster.until_complete()
-        _play(stage, cluster)
+        yield cluster
     finally:
         cluster.end()
+
+
+def three_brokers(stage: Stage) -> None:
+    with started(stage, {}) as cluster:
+        _play(stage, cluster)
+
+
+def placed_creation(name: str, partitions: int, replicas: list[int]) -> topics.CreateTopicsRequest:
+    placed = [
+        topics.CreatableReplicaAssignment(partition_index=each, broker_ids=replicas)
+        for each in range(partitions)
+    ]
+    asked = topics.CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=placed)
+    return topics.CreateTopicsRequest(topics=[asked], timeout_ms=TIMEOUT_MS)
 
 
 def _play(stage: Stage, cluster: Cluster) -> None:
@@ -59,18 +78,12 @@ def _play(stage: Stage, cluster: Cluster) -> None:
         )
 
     indexes, replicas = list(range(stage.size)), [leader, follower, controller]
-    placed = [
-        topics.CreatableReplicaAssignment(partition_index=each, broker_ids=replicas) for each in indexes
-    ]
-    asked = topics.CreatableTopic(name=NAME, num_partitions=-1, replication_factor=-1, assignments=placed)
-    (created,) = measure(
-        "# partitions", topics.CreateTopicsRequest(topics=[asked], timeout_ms=TIMEOUT_MS)
-    ).topics
+    (created,) = measure("# partitions", placed_creation(NAME, stage.size, replicas)).topics
     request = production(Topic(NAME, created.topic_id, indexes), stage.batch(1))
     measure("the first record of # partitions", request, on=stage.connect(cluster.addresses[leader]))
     with stage.measuring("the leader of # partitions is killed", probes=staying):
         cluster.brokers[leader].kill()
-        _until_placed(admin, follower, in_sync=2)
+        until_placed(admin, follower, in_sync=2)
     stage.connect(cluster.addresses[follower]).insist(request)
     with stage.measuring("that broker returns and catches up", probes=staying):
         cluster.brokers[leader].launch()
@@ -78,7 +91,7 @@ def _play(stage: Stage, cluster: Cluster) -> None:
         returned = everybody()[-1]
         returned.report()  # of its start, when it serves nobody
         staying.append(returned)
-        _until_placed(admin, follower, in_sync=3)
+        until_placed(admin, follower, in_sync=3)
     staying.pop()
     elected = [messages.TopicPartitions(topic=NAME, partitions=indexes)]
     measure("# partitions", messages.ElectLeadersRequest(topic_partitions=elected, timeout_ms=TIMEOUT_MS))
@@ -115,15 +128,19 @@ def _play(stage: Stage, cluster: Cluster) -> None:
     measure("all", messages.ListPartitionReassignmentsRequest(topics=None, timeout_ms=TIMEOUT_MS))
     with stage.measuring("the leader of # partitions stops", probes=staying):
         cluster.brokers[leader].stop()
-        _until_placed(admin, follower, in_sync=1)
+        until_placed(admin, follower, in_sync=1)
 
 
-def _until_placed(admin: Connection, leader: int, *, in_sync: int) -> None:
-    def is_placed() -> bool:
-        (topic,) = admin.ask(description(NAME), expected=[ErrorCode.LEADER_NOT_AVAILABLE]).topics
-        return {(leader, in_sync)} == {(each.leader_id, len(each.isr_nodes)) for each in topic.partitions}
+def is_placed(admin: Connection, leader: int, *, in_sync: int) -> bool:
+    (topic,) = admin.ask(description(NAME), expected=[ErrorCode.LEADER_NOT_AVAILABLE]).topics
+    return {(leader, in_sync)} == {(each.leader_id, len(each.isr_nodes)) for each in topic.partitions}
 
-    until(f"broker {leader} leads with {in_sync} in-sync replicas", is_placed)
+
+def until_placed(admin: Connection, leader: int, *, in_sync: int) -> None:
+    until(
+        f"broker {leader} leads with {in_sync} in-sync replicas",
+        lambda: is_placed(admin, leader, in_sync=in_sync),
+    )
 
 
 SCENES = scenes(three_brokers)

@@ -106,7 +106,8 @@ class RefusedError(RuntimeError):
 class Connection:
     """A blocking connection whose responses are checked for errors at all their levels."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, client_id: str = "bench") -> None:
+        self._client_id = client_id
         self.socket: socket.socket = address.connect()
         self.socket.settimeout(WAIT_S_MAX)
 
@@ -119,7 +120,9 @@ class Connection:
         return self.receive(request, version, expected)
 
     def send(self, request: Message, version: int | None = None) -> None:
-        self.socket.sendall(b"".join(frames.encode_request(request, _version(request, version), 0, "bench")))
+        self.socket.sendall(
+            b"".join(frames.encode_request(request, _version(request, version), 0, self._client_id))
+        )
 
     def receive(self, request: Message, version: int | None = None, expected: Collection[int] = ()) -> Any:
         frame = memoryview(client.read_answer(self.socket))[frames.SIZE_BYTES :]
@@ -206,8 +209,8 @@ class Stage:
     def connection(self) -> Connection:
         return self.connect(self.broker.plain)
 
-    def connect(self, address: Address) -> Connection:
-        return self._stack.enter_context(contextlib.closing(Connection(address)))
+    def connect(self, address: Address, client_id: str = "bench") -> Connection:
+        return self._stack.enter_context(contextlib.closing(Connection(address, client_id)))
 
     def ask(self, request: Message, **how: Any) -> Any:
         """Send a request that is not measured."""
