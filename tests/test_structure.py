@@ -178,6 +178,7 @@ KEPT_OUT = (
     "kbroker.registry",
     "kbroker.web",
     "cramjam",
+    "xxhash",
     "shutil",
     "pathlib",
     "hashlib",

@@ -48,6 +48,7 @@ TESTS = {
     "rich": "cli/test_output.py cli/test_table_layout.py",
     "starlette": "console/test_access.py console/test_pages.py",
     "uvicorn": "console/test_access.py registry/test_http.py",
+    "xxhash": "protocol/test_lz4_blocks.py",
 }
 # An old OpenTelemetry or jsonschema chooses these packages itself.
 NOT_CONSTRAINED = ("opentelemetry-", "wrapt", "jsonschema-specifications")

@@ -2,7 +2,7 @@
 
 Decompressed bytes are in a scratch buffer that is valid for a time: `with decompressed(...) as view`. The usual buffer is
 small and reused; a larger batch gets pages of its own, which go back to the system.
-cramjam is imported on first use: it takes 0.7 MB, and many brokers never see a compressed batch.
+cramjam and xxhash are imported on first use: they take 1 MB, and many brokers never see a compressed batch.
 """
 
 from __future__ import annotations
@@ -36,12 +36,20 @@ _INT32 = Struct(">i")
 
 # An lz4 frame's header: magic, flags, block descriptor; then the content's size where a flag says so, and a checksum byte.
 _LZ4_HEADER = Struct("<IBB")
+_LZ4_BEFORE_BLOCK = Struct("<BI")  # that byte, and the first block's length
+_LZ4_FRAME_BYTES_MIN = _LZ4_HEADER.size + 8 + _LZ4_BEFORE_BLOCK.size
 _LZ4_MAGIC = 0x184D2204
 _LZ4_SIZED, _LZ4_CONTENT_CHECKSUM, _LZ4_BLOCK_CHECKSUM = 0x08, 0x04, 0x10
 _LZ4_INDEPENDENT = 0x20
 _LZ4_VERSION, _LZ4_VERSION_1 = 0xC0, 0x40
 _LZ4_UNKNOWN = 0x03  # flags that Java's reader refuses: a dictionary's id, and a reserved one
 _LZ4_STORED = 0x80000000  # of a block's length: it is not compressed
+_LZ4_BLOCK_BYTES = {
+    0x40: 64 << 10,
+    0x50: 256 << 10,
+    0x60: 1 << 20,
+    0x70: 4 << 20,
+}  # at most, by block descriptor
 _UINT32 = Struct("<I")
 
 _scratches: list[bytearray] = []  # idle ones; list.pop and list.append are atomic, so threads may share it
@@ -135,6 +143,8 @@ def _into(codec: int, data: memoryview, out: bytearray | mmap) -> int:
 
     try:
         if codec == LZ4:
+            if size := _lz4_block_into(data, out):
+                return size
             _check_lz4(data)
             return cramjam.lz4.decompress_into(data, out)
         if codec == ZSTD:
@@ -151,6 +161,49 @@ def _into(codec: int, data: memoryview, out: bytearray | mmap) -> int:
             ErrorCode.INVALID_RECORD, f"{CODEC_NAMES[codec]} cannot be decompressed: {error}"
         ) from None
     raise KafkaError(ErrorCode.INVALID_RECORD, f"unknown compression codec {codec}")
+
+
+def _lz4_block_into(data: memoryview, out: bytearray | mmap) -> int:
+    """Decompress a flawless frame of one block. 0 for any other data, which is left to the decoder of frames.
+
+    That decoder allocates twice the size that a frame announces for its blocks: 8 MiB for each batch of Go's clients.
+    """
+    import cramjam
+    import xxhash
+
+    if len(data) < _LZ4_FRAME_BYTES_MIN:
+        return 0
+    magic, flags, descriptor = _LZ4_HEADER.unpack_from(data)
+    at = _LZ4_HEADER.size + (8 if flags & _LZ4_SIZED else 0)
+    checksum, length = _LZ4_BEFORE_BLOCK.unpack_from(data, at)
+    end = len(data) - (8 if flags & _LZ4_CONTENT_CHECKSUM else 4)
+    block = data[at + _LZ4_BEFORE_BLOCK.size : end]
+    room = min(_LZ4_BLOCK_BYTES.get(descriptor, 0), len(out) & ~0xFFFF)
+    if (
+        magic != _LZ4_MAGIC
+        or flags & ~(_LZ4_SIZED | _LZ4_CONTENT_CHECKSUM) != _LZ4_VERSION_1 | _LZ4_INDEPENDENT
+        or checksum != xxhash.xxh32_intdigest(data[4:at]) >> 8 & 0xFF
+        or not 0 < length & ~_LZ4_STORED == len(block) <= room
+        or _UINT32.unpack_from(data, end)[0]  # the end mark
+    ):
+        return 0
+    if length & _LZ4_STORED:
+        size = len(block)
+        out[:size] = block
+    else:
+        try:
+            # cramjam tries its input with and without a size in front. With this size, only the first try can succeed.
+            size = cramjam.lz4.decompress_block_into(_UINT32.pack(room) + block, out)
+        except cramjam.DecompressionError:
+            return 0
+    if flags & _LZ4_SIZED and size != int.from_bytes(data[_LZ4_HEADER.size : at], "little"):
+        return 0
+    if (
+        flags & _LZ4_CONTENT_CHECKSUM
+        and xxhash.xxh32_intdigest(memoryview(out)[:size]) != _UINT32.unpack_from(data, end + 4)[0]
+    ):
+        return 0
+    return size
 
 
 def _check_lz4(data: memoryview) -> None:
