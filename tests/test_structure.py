@@ -22,6 +22,7 @@ MODULES = sorted((ROOT / "kbroker").rglob("*.py"))
 
 # Files in the data directory are opened by storage/files/disk.py, through the Disk seam; the rest reads what a user names.
 MAY_OPEN = {
+    "kbroker/bucket/cloud.py": "the authorities of AWS_CA_BUNDLE",
     "kbroker/bucket/folder.py": "the bucket that is a folder",
     "kbroker/testing/cluster_broker.py": "the log lines of a child process",
     "kbroker/storage/files/disk.py": "the Disk itself",

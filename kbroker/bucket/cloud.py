@@ -8,8 +8,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import timedelta
 from functools import cached_property
+from pathlib import Path
 from typing import Any
 
+from kbroker.bucket.cloud_errors import ErrorNames, is_beyond_end
 from kbroker.bucket.store import BucketError, BucketRefused, BucketUnavailable, Listed, ObjectMissing
 from kbroker.config.bucket_url import BucketUrl
 from kbroker.seams import Buffer
@@ -20,7 +22,6 @@ CONNECT_SECONDS = 5
 # The library would go on for three minutes. Callers try again by themselves, and tell the user meanwhile.
 RETRIES = 3
 RETRY_SECONDS = 10
-DETAIL_LENGTH_MAX = 300  # of the library's words in a message
 
 # The variables that the library would read from the process, by scheme, and its names for them.
 _VARIABLES = {
@@ -41,16 +42,6 @@ _VARIABLES = {
         "AZURE_STORAGE_ENDPOINT": "endpoint",
     },
 }
-_KEYS_FROM = {
-    "s3": "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the machine's role",
-    "gs": "GOOGLE_APPLICATION_CREDENTIALS, or the pod's Workload Identity",
-    "az": "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY, or the machine's identity",
-}
-_SECRET_VARIABLE = re.compile(r"(AWS|GOOGLE|AZURE)_\w*(KEY|KEY_ID|SECRET|TOKEN)")
-_CODE = re.compile(r"<Code>(\w+)</Code>")
-_STATUS = re.compile(r"status code: (\d{3})")
-_QUERY_OR_LOGIN = re.compile(r"\?\S+|(?<=://)[^/\s]+@")  # of a URL: either may hold a token
-_REASON = re.compile(r'message: "([^"]+)"|(TimedOut|Invalid\w*Certificate\(\s*\w+)|"([^"]*lookup[^"]*)"')
 
 
 class CloudBucket:
@@ -60,17 +51,18 @@ class CloudBucket:
         self.url = str(url)
         self._url = url
         self._environment = os.environ if environment is None else environment
+        self._errors = ErrorNames(url, self._environment)
 
     def put(self, name: str, data: Buffer) -> None:
         """Store an object. It is never sent in parts, which a crash would leave behind."""
-        with self._errors_named(name):
+        with self._errors_named():
             self._store.put(name, data, use_multipart=False)
 
     def create(self, name: str, data: Buffer) -> bool:
         """Store an object unless the name is taken; tell whether the name holds these bytes."""
         from obstore.exceptions import AlreadyExistsError
 
-        with self._errors_named(name):
+        with self._errors_named():
             try:
                 self._store.put(name, data, mode="create", use_multipart=False)
                 return True
@@ -90,7 +82,7 @@ class CloudBucket:
             try:
                 return bytes(self._store.get(name, options={"range": part} if part else None).bytes())
             except Exception as error:
-                if _found(_STATUS, str(error)) == "416":  # the object ends before `at`
+                if is_beyond_end(error):
                     return b""
                 raise
 
@@ -125,70 +117,40 @@ class CloudBucket:
                 f"{self.url}: the endpoint in the environment must begin with https:// or http://"
             )
         kind: Any = {"s3": store.S3Store, "gs": store.GCSStore, "az": store.AzureStore}[scheme]
+        options: dict[str, object] = {
+            "allow_http": endpoint.startswith("http://") or scheme == "gs",  # a key file may name one
+            "timeout": timedelta(seconds=REQUEST_SECONDS),
+            "connect_timeout": timedelta(seconds=CONNECT_SECONDS),
+        }
+        if scheme == "s3" and endpoint.startswith("https://") and (bundle := given.get("AWS_CA_BUNDLE")):
+            options["root_certificate"] = self._authorities_in(bundle)  # the library reads only SSL_CERT_FILE
         try:
             return kind(
                 bucket,
                 prefix=prefix or None,
                 config=config,
-                client_options={
-                    "allow_http": endpoint.startswith("http://") or scheme == "gs",  # a key file may name one
-                    "timeout": timedelta(seconds=REQUEST_SECONDS),
-                    "connect_timeout": timedelta(seconds=CONNECT_SECONDS),
-                },
+                client_options=options,
                 retry_config={"max_retries": RETRIES, "retry_timeout": timedelta(seconds=RETRY_SECONDS)},
             )
         except Exception as error:  # noqa: BLE001 - the library has no common class for its errors
-            why = self._detail(str(error))
-            raise BucketRefused(f"{self.url} cannot be opened ({why}): check {_KEYS_FROM[scheme]}") from None
+            raise self._errors.of_opening(error) from None
+
+    def _authorities_in(self, path: str) -> bytes:
+        try:
+            pem = Path(path).read_bytes()
+            why = "" if b"-----BEGIN CERTIFICATE-----" in pem else "holds no certificate"
+        except OSError as error:
+            why = f"cannot be read ({error.strerror})"
+        if why:
+            raise BucketRefused(f"{self.url}: AWS_CA_BUNDLE={path} {why}: name the authority's PEM file")
+        return pem
 
     @contextmanager
     def _errors_named(self, name: str = "") -> Iterator[None]:
+        """Raise our error for one of the library. `name` is the object that the request needs, if there is one."""
         try:
             yield
         except BucketError:
             raise
         except Exception as error:  # noqa: BLE001 - likewise; no cause is kept, since its text may hold a key
-            raise self._named(error, name) from None
-
-    def _named(self, error: Exception, name: str) -> BucketError:
-        """Return our error for one of the library, which tells most causes by its text only."""
-        text, (scheme, bucket, _) = str(error), self._url
-        code, status = _found(_CODE, text), _found(_STATUS, text)
-        is_missing = isinstance(error, FileNotFoundError) or status == "404"
-        if code in ("NoSuchBucket", "ContainerNotFound") or (is_missing and not name):
-            return BucketRefused(f"{self.url}: there is no bucket {bucket}: create it, or correct the URL")
-        if is_missing:
-            return ObjectMissing(f"{self.url}/{name} is missing")
-        if code in ("PermanentRedirect", "AuthorizationHeaderMalformed") or "redirect without" in text:
-            return BucketRefused(f"{self.url}: the bucket is in another region: set AWS_REGION")
-        if code == "RequestTimeTooSkewed":
-            return BucketRefused(f"{self.url}: the store refuses this machine's time: set its clock")
-        if status in ("401", "403") or code in ("ExpiredToken", "InvalidToken"):
-            return BucketRefused(
-                f"{self.url}: access is denied ({code or status}): check {_KEYS_FROM[scheme]}, "
-                "and the right to list, read, write and delete objects"
-            )
-        if re.search(r"token request|/latest/api/token|computeMetadata|/metadata/identity", text):
-            return BucketUnavailable(f"{self.url}: no keys were found: check {_KEYS_FROM[scheme]}")
-        if status:
-            return BucketUnavailable(
-                f"{self.url}: the store has answered with status {status} {code}".rstrip()
-            )
-        return BucketUnavailable(
-            f"{self.url} cannot be reached ({self._detail(text)}): check the network and the endpoint"
-        )
-
-    def _detail(self, text: str) -> str:
-        """Return the library's first line and its deepest reason, without what may be a key."""
-        detail = text.partition("\n")[0]
-        if reason := _REASON.search(text):
-            detail = f"{' '.join(reason[reason.lastindex or 0].split())}; {detail}"
-        for name, value in self._environment.items():
-            if value.strip() and _SECRET_VARIABLE.fullmatch(name):
-                detail = detail.replace(value.strip(), "***")
-        return _QUERY_OR_LOGIN.sub("", detail)[:DETAIL_LENGTH_MAX]
-
-
-def _found(pattern: re.Pattern[str], text: str) -> str:
-    match = pattern.search(text)
-    return match[1] if match else ""
+            raise self._errors.of_request(error, name) from None

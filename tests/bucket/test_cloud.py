@@ -1,122 +1,377 @@
-"""The library's errors become sentences. A server on loopback gives the answers; all keys are dummies."""
+"""The library's errors become sentences. A proxy on loopback gives all responses; all keys are dummies."""
 
-import base64
-import json
-import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+import ssl
+from contextlib import ExitStack
+from datetime import UTC, datetime
 
 import pytest
+import trustme
 
 from kbroker.bucket import cloud
 from kbroker.bucket.opening import open_bucket
-from kbroker.bucket.store import BucketError, BucketRefused, BucketUnavailable, ObjectMissing
+from kbroker.bucket.store import (
+    BucketError,
+    BucketRefused,
+    BucketUnavailable,
+    Listed,
+    ObjectMissing,
+    ObjectProtected,
+)
+from kbroker.cli.diagnosis.bucket import probe
 from kbroker.config.bucket_url import parse_bucket_url
+from tests.support.cloud_emulators import listing
+from tests.support.memory_bucket import MemoryBucket
 from tests.support.peers import free_ports
+from tests.support.store_proxy import SECRET, TOKEN, Response, StoreProxy, refusal
 
-SECRET = base64.b64encode(b"dummy-secret").decode()
 SCHEMES = ["s3", "gs", "az"]
+REQUESTS = {
+    "get": lambda bucket: bucket.get("points/1"),
+    "create": lambda bucket: bucket.create("points/1", b"ours"),
+    "list": lambda bucket: list(bucket.list()),
+    "delete": lambda bucket: bucket.delete(["points/1"]),
+}
+# The ways to a token: the scheme, whether the token service speaks TLS, and further variables.
+IDENTITIES = {
+    "Google's metadata server": ("gs", False, {}),
+    "Azure's metadata server": ("az", False, {}),
+    "Azure's workload identity": (
+        "az",
+        True,
+        {"AZURE_CLIENT_ID": "dummy", "AZURE_TENANT_ID": "dummy", "AZURE_FEDERATED_TOKEN_FILE": "{file}"},
+    ),
+    "EC2's role": ("s3", False, {}),
+    "EKS's pod identity": (
+        "s3",
+        False,
+        {
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI": "{endpoint}/tokens",
+            "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": "{file}",
+        },
+    ),
+    "AWS's web identity": ("s3", True, {"AWS_ROLE_ARN": "dummy", "AWS_WEB_IDENTITY_TOKEN_FILE": "{file}"}),
+}
 
 
-class Store(BaseHTTPRequestHandler):
-    def do_GET(self):
-        self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self.server.requests.append((self.command, self.path))
-        status, body = self.server.answers.pop(0)
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.send_header("ETag", '"1"')
-        self.send_header("Last-Modified", "Fri, 15 Jan 2027 08:00:00 GMT")
-        self.end_headers()
-        self.wfile.write(body)
-
-    do_PUT = do_GET
-
-    def log_message(self, *_):
-        pass
+def bucket_of(scheme="s3"):
+    return open_bucket(parse_bucket_url(f"{scheme}://backups/prod"))
 
 
-def error(status, code):
-    return status, f"<Error><Code>{code}</Code><StringToSign>{SECRET}</StringToSign></Error>".encode()
+def failure(scheme="s3", request="get"):
+    with pytest.raises(BucketError) as raised:
+        REQUESTS[request](bucket_of(scheme))
+    assert not any(secret in str(raised.value) for secret in (SECRET, TOKEN))
+    return raised.type, str(raised.value)
 
 
-def bucket_at(port, scheme="s3"):
-    endpoint = f"http://127.0.0.1:{port}"
-    account = {"gcs_base_url": endpoint, "disable_oauth": True}
-    account |= dict.fromkeys(("client_email", "private_key", "private_key_id"), "")
-    environment = {
-        "AWS_ACCESS_KEY_ID": "dummy-id",
-        "AWS_SECRET_ACCESS_KEY": SECRET,
-        "AWS_ENDPOINT_URL": endpoint,
-        "AZURE_STORAGE_ACCOUNT_NAME": "dummy",
-        "AZURE_STORAGE_ACCOUNT_KEY": SECRET,
-        "AZURE_STORAGE_ENDPOINT": endpoint,
-        "GOOGLE_SERVICE_ACCOUNT_KEY": json.dumps(account),
-    }
-    return open_bucket(parse_bucket_url(f"{scheme}://backups/prod"), environment)
+@pytest.fixture(scope="module")
+def authority():
+    return trustme.CA()
 
 
 @pytest.fixture
-def store(monkeypatch):
+def new_proxy(monkeypatch, tmp_path, authority):
+    """Start a proxy whose store holds b"stored" under every name. The system trusts only another authority."""
+
+    def start(certificate=None, *, keys=True):
+        tls = None
+        if certificate is not None:
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            certificate.configure_cert(tls)
+        proxy = running.enter_context(StoreProxy(lambda _: Response(200, b"stored"), tls))
+        proxy.lead_to(monkeypatch, tmp_path, keys=keys)
+        return proxy
+
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    trustme.CA(organization_name="public").cert_pem.write_to_path(tmp_path / "system.pem")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "system.pem"))
+    monkeypatch.delenv("SSL_CERT_DIR", raising=False)
     monkeypatch.setattr(cloud, "RETRIES", 0)
-    with ThreadingHTTPServer(("127.0.0.1", 0), Store) as server:
-        server.requests, server.answers = [], []
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        yield server
-        server.shutdown()
+    with ExitStack() as running:
+        yield start
+
+
+@pytest.fixture
+def proxy(new_proxy):
+    return new_proxy()
+
+
+@pytest.fixture(params=IDENTITIES)
+def identity(request, new_proxy, authority, monkeypatch, tmp_path):
+    """The scheme and the proxy of a process without keys."""
+    scheme, has_tls, variables = IDENTITIES[request.param]
+    proxy = new_proxy(authority.issue_cert("127.0.0.1") if has_tls else None, keys=False)
+    (tmp_path / "token").write_text(TOKEN)
+    for name, value in (variables | {"SSL_CERT_FILE": str(tmp_path / "ca.pem")}).items():
+        monkeypatch.setenv(name, value.format(file=tmp_path / "token", endpoint=proxy.endpoint))
+    return scheme, proxy
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)
 @pytest.mark.parametrize(
-    "answer, kind, words",
+    "response, kind, words",
     [
         (
-            error(403, "SignatureDoesNotMatch"),
+            refusal(403, "SignatureDoesNotMatch"),
             BucketRefused,
             "access is denied (SignatureDoesNotMatch): check ",
         ),
-        (error(404, "NoSuchBucket"), BucketRefused, "there is no bucket backups: create it"),
-        (error(404, "NoSuchKey"), ObjectMissing, "://backups/prod/points/1 is missing"),
-        (error(503, "SlowDown"), BucketUnavailable, "status 503 SlowDown"),
+        (
+            refusal(400, "InvalidToken", "a bad token request"),
+            BucketRefused,
+            "access is denied (InvalidToken)",
+        ),
+        (refusal(404, "NoSuchBucket"), BucketRefused, "there is no bucket backups: create it"),
+        (refusal(404, "NoSuchKey"), ObjectMissing, "://backups/prod/points/1 is missing"),
+        (refusal(503, "SlowDown"), BucketUnavailable, "status 503 SlowDown: try again later"),
+        (Response(429), BucketUnavailable, "status 429: try again later"),
     ],
 )
-def test_a_refusal_names_its_cause_and_no_key(store, scheme, answer, kind, words):
-    store.answers = [answer]
+def test_a_refusal_names_its_cause_and_no_key(proxy, scheme, response, kind, words):
+    proxy.faults.append(response)
 
-    with pytest.raises(BucketError) as raised:
-        bucket_at(store.server_port, scheme).get("points/1")
+    raised, text = failure(scheme)
 
-    assert kind is raised.type
-    assert words in str(raised.value)
-    assert SECRET not in str(raised.value)
-    assert [("GET", "/backups/prod/points/1")] == [
-        (verb, path.replace("%2F", "/")) for verb, path in store.requests
-    ]
+    assert kind is raised
+    assert words in text
+    [request] = proxy.requests
+    assert request.target.replace("%2F", "/").endswith("/backups/prod/points/1")
 
 
-def test_an_endpoint_where_nothing_listens_is_named(store):
+@pytest.mark.parametrize("scheme", SCHEMES)
+@pytest.mark.parametrize("request_name", ["create", "list"])
+def test_a_bare_404_blames_the_bucket_if_the_request_needs_no_object(proxy, scheme, request_name):
+    proxy.faults.append(Response(404))
+
+    assert "there is no bucket backups" in failure(scheme, request_name)[1]
+
+
+@pytest.mark.parametrize("status", [400, 403, 404])
+def test_a_refused_identity_is_neither_a_missing_bucket_nor_a_missing_object(identity, status):
+    scheme, proxy = identity
+    proxy.token_fault = Response(status, b"Unable to generate access token")
+
+    for request in REQUESTS:
+        kind, text = failure(scheme, request)
+
+        assert BucketRefused is kind
+        assert f"the identity is refused, with status {status} for its token: check that the" in text
+    assert [] == proxy.requests
+
+
+@pytest.mark.parametrize(
+    "fault, words",
+    [
+        (Response(503), "the token service has answered with status 503"),
+        (lambda _: None, "no keys were found, and no token"),
+    ],
+)
+def test_a_token_service_that_is_down_may_come_back(identity, fault, words):
+    scheme, proxy = identity
+    proxy.token_fault = fault
+
+    kind, text = failure(scheme)
+
+    assert BucketUnavailable is kind
+    assert words in text
+
+
+@pytest.mark.parametrize("scheme", SCHEMES)
+def test_a_bucket_serves_once_its_identity_is_granted(new_proxy, scheme):
+    proxy, bucket = new_proxy(keys=False), bucket_of(scheme)
+    proxy.token_fault = Response(404)
+    with pytest.raises(BucketRefused):
+        bucket.get("points/1")
+
+    proxy.token_fault = None
+
+    assert b"stored" == bucket.get("points/1")
+    assert any(TOKEN in value for value in proxy.requests[0].headers.values())
+
+
+@pytest.mark.parametrize(
+    "scheme, variable", [*((each, "SSL_CERT_FILE") for each in SCHEMES), ("s3", "AWS_CA_BUNDLE")]
+)
+def test_a_private_authority_is_named_and_its_advice_helps(
+    new_proxy, authority, monkeypatch, tmp_path, scheme, variable
+):
+    new_proxy(authority.issue_cert("127.0.0.1"))
+
+    kind, text = failure(scheme)
+    monkeypatch.setenv(variable, str(tmp_path / "ca.pem"))
+
+    assert BucketRefused is kind
+    assert "the store's certificate is of no authority that this machine trusts" in text
+    assert variable in text
+    assert b"stored" == bucket_of(scheme).get("points/1")
+
+
+@pytest.mark.parametrize(
+    "host, dates, words",
+    [
+        ("other.test", {}, "is for another host"),
+        ("127.0.0.1", {"not_after": datetime(2020, 1, 1, tzinfo=UTC)}, "has expired"),
+    ],
+)
+def test_a_wrong_certificate_of_a_trusted_authority_is_named(
+    new_proxy, authority, monkeypatch, tmp_path, host, dates, words
+):
+    new_proxy(authority.issue_cert(host, **dates))
+    monkeypatch.setenv("AWS_CA_BUNDLE", str(tmp_path / "ca.pem"))
+
+    assert f"the store's certificate {words}" in failure()[1]
+
+
+@pytest.mark.parametrize("variable", ["AWS_CA_BUNDLE", "SSL_CERT_FILE"])
+@pytest.mark.parametrize(
+    "content", [None, "no PEM", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"]
+)
+def test_a_file_without_an_authority_is_named_by_its_variable(
+    new_proxy, authority, monkeypatch, tmp_path, variable, content
+):
+    new_proxy(authority.issue_cert("127.0.0.1"))
+    if content is not None:
+        (tmp_path / "wrong.pem").write_text(content)
+    monkeypatch.setenv(variable, str(tmp_path / "wrong.pem"))
+
+    kind, text = failure()
+
+    assert BucketRefused is kind
+    assert variable in text
+
+
+def test_an_endpoint_without_tls_is_named(proxy, monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT_URL", proxy.endpoint.replace("http:", "https:"))
+
+    assert "does not speak TLS: begin the endpoint with http://" in failure()[1]
+
+
+def test_an_endpoint_where_nothing_listens_is_named(proxy, monkeypatch):
     [port] = free_ports(1)
+    monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{port}")
 
     with pytest.raises(BucketUnavailable, match=rf"cannot be reached \(Connection refused.*127.0.0.1:{port}"):
-        bucket_at(port).put("a", b"")
+        bucket_of().put("a", b"")
+
+
+@pytest.mark.parametrize("scheme", SCHEMES)
+def test_a_request_without_a_response_ends_after_its_time(proxy, monkeypatch, scheme):
+    monkeypatch.setattr(cloud, "REQUEST_SECONDS", 0.1)
+    proxy.faults.append(proxy.hang)
+
+    kind, text = failure(scheme)
+
+    assert BucketUnavailable is kind
+    assert "cannot be reached (TimedOut" in text
+
+
+@pytest.mark.parametrize("scheme", SCHEMES)
+def test_a_throttled_request_is_repeated(proxy, monkeypatch, scheme):
+    monkeypatch.setattr(cloud, "RETRIES", 1)
+    proxy.faults.append(Response(429))
+
+    assert b"stored" == bucket_of(scheme).get("points/1")
+
+
+def page(scheme, name, next_token=None):
+    if scheme != "az":
+        return listing({name: 1}, next_token)
+    properties = (
+        "<Last-Modified>Fri, 15 Jan 2027 08:00:00 GMT</Last-Modified>"
+        "<Content-Length>1</Content-Length><Content-Type>a/b</Content-Type>"
+    )
+    blobs = f"<Blobs><Blob><Name>{name}</Name><Properties>{properties}</Properties></Blob></Blobs>"
+    marker = f"<NextMarker>{next_token or ''}</NextMarker>"
+    return Response(200, f"<EnumerationResults>{blobs}{marker}</EnumerationResults>".encode())
+
+
+@pytest.mark.parametrize("scheme", SCHEMES)
+def test_a_listing_has_all_its_pages_or_fails(proxy, scheme):
+    first = page(scheme, "prod/points/1", "further")
+    proxy.faults += [first, page(scheme, "prod/points/2"), first, refusal(503, "SlowDown")]
+
+    assert [Listed("points/1", 1), Listed("points/2", 1)] == list(bucket_of(scheme).list("points"))
+    assert "=further" in proxy.requests[1].target
+    assert BucketUnavailable is failure(scheme, "list")[0]
+
+
+def azure_batch(status_line):
+    part = f"Content-Type: application/http\r\nContent-ID: 0\r\n\r\nHTTP/1.1 {status_line}\r\nx-ms-version: 1\r\n\r\n"
+    return Response(
+        202, f"--b\r\n{part}\r\n--b--\r\n".encode(), {"content-type": "multipart/mixed; boundary=b"}
+    )
+
+
+def s3_batch(code, message):
+    error = f"<Error><Key>prod/points/1</Key><Code>{code}</Code><Message>{message}</Message></Error>"
+    return Response(200, f"<DeleteResult>{error}</DeleteResult>".encode())
+
+
+@pytest.mark.parametrize(
+    "scheme, response, kind",
+    [
+        ("gs", refusal(403, "RetentionPolicyNotMet"), ObjectProtected),
+        ("gs", refusal(403, "AccessDenied"), BucketRefused),
+        (
+            "az",
+            azure_batch("409 This operation is not permitted as the blob is immutable due to a policy."),
+            ObjectProtected,
+        ),
+        ("az", azure_batch("403 This request is not authorized to perform this operation."), BucketRefused),
+        ("az", azure_batch("503 The server is busy."), BucketUnavailable),
+        (
+            "s3",
+            s3_batch("AccessDenied", "Access Denied because object protected by object lock."),
+            ObjectProtected,
+        ),
+        ("s3", s3_batch("AccessDenied", "Access Denied"), BucketRefused),
+        ("s3", s3_batch("SlowDown", "Please reduce your request rate."), BucketUnavailable),
+    ],
+)
+def test_a_refused_deletion_tells_a_protected_object_from_a_missing_right(proxy, scheme, response, kind):
+    proxy.faults.append(response)
+
+    raised, text = failure(scheme, "delete")
+
+    assert kind is raised
+    assert "cannot be reached" not in text
+
+
+def test_the_advice_for_object_lock_adds_the_checksum(proxy, monkeypatch):
+    demand = "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object requests with Object Lock parameters"
+    proxy.faults.append(refusal(400, "InvalidRequest", demand))
+
+    assert "set AWS_CHECKSUM_ALGORITHM=sha256" in failure("s3", "create")[1]
+    monkeypatch.setenv("AWS_CHECKSUM_ALGORITHM", "sha256")
+    bucket_of().put("data/1", b"")
+
+    assert [False, True] == ["x-amz-checksum-sha256" in each.headers for each in proxy.requests]
+
+
+def test_the_probe_only_warns_of_a_retention_policy():
+    def refuse(names):
+        raise ObjectProtected("a retention policy protects an object")
+
+    bucket = MemoryBucket()
+    bucket.delete = refuse
+
+    assert ["ok"] * 4 + ["warning"] == [each.status for each in probe(bucket, "x")]
 
 
 @pytest.mark.parametrize("stored, is_ours", [(b"ours", True), (b"theirs", False)])
-def test_a_create_that_is_refused_reads_whose_object_is_there(store, stored, is_ours):
-    store.answers = [error(412, "PreconditionFailed"), (200, stored)]
+def test_a_create_that_is_refused_reads_whose_object_is_there(proxy, stored, is_ours):
+    proxy.faults += [refusal(412, "PreconditionFailed"), Response(200, stored)]
 
-    assert is_ours == bucket_at(store.server_port).create("points/1", b"ours")
-
-
-def test_a_create_that_met_another_write_which_failed_may_be_repeated(store):
-    store.answers = [error(409, "ConditionalRequestConflict"), error(404, "NoSuchKey")]
-
-    with pytest.raises(BucketUnavailable):
-        bucket_at(store.server_port).create("points/1", b"ours")
+    assert is_ours == bucket_of().create("points/1", b"ours")
 
 
-def test_a_large_object_is_one_request(store):
-    store.answers = [(200, b"")]
+def test_a_create_that_met_another_write_which_failed_may_be_repeated(proxy):
+    proxy.faults += [refusal(409, "ConditionalRequestConflict"), refusal(404, "NoSuchKey")]
 
-    bucket_at(store.server_port).put("data/1", memoryview(bytearray(8 << 20)))
+    assert BucketUnavailable is failure("s3", "create")[0]
 
-    assert [("PUT", "/backups/prod/data/1")] == store.requests
+
+def test_a_large_object_is_one_request(proxy):
+    bucket_of().put("data/1", memoryview(bytearray(8 << 20)))
+
+    assert [("PUT", "/backups/prod/data/1")] == [each[:2] for each in proxy.requests]

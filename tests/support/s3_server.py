@@ -16,10 +16,11 @@ from kbroker.bucket.store import BucketError
 from kbroker.config.bucket_url import parse_bucket_url
 from tests.support import clients
 from tests.support.peers import free_ports
+from tests.support.store_proxy import SECRET
 from tools import conda
 
 BUCKET = "kbroker"
-KEYS = {"AWS_ACCESS_KEY_ID": "dummy-id", "AWS_SECRET_ACCESS_KEY": "dummy-secret"}
+KEYS = {"AWS_ACCESS_KEY_ID": "dummy-id", "AWS_SECRET_ACCESS_KEY": SECRET}
 START_SECONDS_MAX = 90
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
-from kbroker.bucket.store import Bucket, BucketError, Listed
-from kbroker.cli.diagnosis.findings import Finding, failed, ok
+from kbroker.bucket.store import Bucket, BucketError, Listed, ObjectProtected
+from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 
 FOLDER = "probes"  # no backup has it
 _CONTENT = b"written by kbroker doctor; it may be deleted"
@@ -52,6 +52,12 @@ def probe(bucket: Bucket, token: str) -> Iterator[Finding]:
     for number, (check, step, passed, fault) in enumerate(steps):
         try:
             finding = ok(check, passed) if step() else failed(check, fault, _OTHER_STORE)
+        except ObjectProtected:
+            finding = warning(
+                check,
+                f"a retention policy or a hold keeps {bucket.url}/{name}",
+                "set kbroker.bucket.keep.ms above the policy's period, and delete this object after it",
+            )
         except BucketError as error:
             detail, _, cure = str(error).rpartition(": ")
             finding = failed(check, detail or cure, cure if detail else "try again, and see the store's log")
