@@ -5,19 +5,14 @@ KBROKER_FAILOVER_KILLS says how often the long test kills (50), KBROKER_FAULT_SE
 
 import os
 import random
-import subprocess
-import sys
 import time
 
 import pytest
 from confluent_kafka import KafkaException, Producer
 
 from kbroker.bucket import layout
-from kbroker.bucket.opening import open_bucket
-from kbroker.bucket.restore import points
-from kbroker.bucket.store import BucketRefused
-from kbroker.config.bucket_url import parse_bucket_url
 from kbroker.errors import StartError
+from tests.faults.buckets import bucket_of, kbroker, wait_for_point
 from tests.faults.clusters import WAIT_SECONDS, eventually, metadata, partition_of, values
 from tests.faults.stock_copier import GROUP, INPUT, OUTPUT, PARTITIONS, Copier, Source
 from tests.support.bucket_contract import check_contract
@@ -44,32 +39,6 @@ def url(server, monkeypatch, tmp_path):
     for name, value in server.items():
         monkeypatch.setenv(name, value)
     return f"s3://{BUCKET}/{tmp_path.name}"
-
-
-def bucket_of(url):
-    return open_bucket(parse_bucket_url(url))
-
-
-def kbroker(*words, code=0, **variables):
-    command = [sys.executable, "-P", "-m", "kbroker", *map(str, words)]
-    done = subprocess.run(
-        command, capture_output=True, text=True, timeout=WAIT_SECONDS, env=os.environ | variables
-    )
-    assert code == done.returncode, done.stdout + done.stderr
-    return done.stdout + done.stderr
-
-
-def wait_for_point(url):
-    """Wait until a whole point holds all that is committed now."""
-    now_ms, bucket = time.time() * 1000, bucket_of(url)
-
-    def is_there():
-        try:
-            return points.choose(bucket, None).summary.time_ms > now_ms
-        except BucketRefused:
-            return False
-
-    eventually(is_there, "a new whole point")
 
 
 def committed(cluster, topic):
