@@ -12,6 +12,7 @@ from kbroker.bucket.layout import Key
 from kbroker.bucket.leader import STAGES, is_left_out
 from kbroker.bucket.methods import RELEASE, TAKE_MARKS, Mark, Marks, Release, Released, Stage, TakeMarks
 from kbroker.bucket.waits import answers
+from kbroker.cluster import restored_state, snapshot
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.cooperative import Steps, sleep
@@ -153,7 +154,10 @@ class Cutter:
     def _state_bytes(self) -> bytes:
         index = self._cluster.status.index
         if index != self._snapshot[0]:
-            self._snapshot = index, self._state.snapshot(with_backup=False)
+            self._snapshot = (
+                index,
+                snapshot.encode(restored_state.for_point(self._state.saved(), self._settings)),
+            )
         return self._snapshot[1]
 
 

@@ -60,6 +60,7 @@ class Extent(Struct, frozen=True, array_like=True, gc=False):
     base: int
     end: int
     is_dense: bool  # each of these offsets has its record: compaction has removed none
+    max_timestamp: int = -1  # of its records. -1: they have none, or a version before 0.11 has noted none
 
 
 class Index(Struct, frozen=True, array_like=True, gc=False):
@@ -127,7 +128,7 @@ class Point(Struct, frozen=True):
     """A restore point."""
 
     summary: Summary
-    state: bytes  # for `ClusterState.restore`; without the progress of the backup itself
+    state: bytes  # a snapshot of the cluster's state, as `restored_state.for_point` leaves it
     rows: list[Row]
 
 

@@ -39,6 +39,7 @@ class Piece(NamedTuple):
     base: int
     end: int
     is_dense: bool
+    max_timestamp: int = -1
 
 
 class LogReader:
@@ -153,7 +154,8 @@ def _with_region(
     data = buffer[used : used + region.size]
     data = data[: region.file.read_into(data, first)]
     offset, is_dense, stop = piece.end, piece.is_dense, first + region.size
-    for at, _, base, last, epoch, _, _ in scan.check_by(
+    newest = piece.max_timestamp
+    for at, _, base, last, epoch, timestamp, _ in scan.check_by(
         lambda at, size: data[at - first : at - first + size], first, stop, region.size, stop
     ):
         if base < offset <= last and at == first and not used:  # the log starts within this batch
@@ -164,5 +166,8 @@ def _with_region(
             scan.check_place(at, base, last, epoch, expected=offset, end=end, gaps=gaps, epoch_noted=known)
         if gaps and is_dense:
             is_dense = HEADER.unpack_from(data, at - first)[-1] == last + 1 - offset
+        if timestamp > newest:
+            newest = timestamp
         offset = last + 1
-    return Piece(buffer[: used + region.size], crc32c_from(data, piece.crc), piece.base, offset, is_dense)
+    crc = crc32c_from(data, piece.crc)
+    return Piece(buffer[: used + region.size], crc, piece.base, offset, is_dense, newest)

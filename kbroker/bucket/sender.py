@@ -11,6 +11,7 @@ from kbroker.bucket.pieces import Piece
 from kbroker.bucket.store import Bucket
 from kbroker.cooperative import Done, Queue, Resume, Steps, Wait, fan_out, in_thread
 from kbroker.protocol.crc import crc32c
+from kbroker.protocol.records import split_batches
 from kbroker.seams import Buffer, Random, Threads
 
 REQUESTS_MAX = 8
@@ -73,7 +74,7 @@ class Sender:
         """Send a piece as an object of its own."""
         name = layout.data_name(self._number, self._random.getrandbits(64), "chunk")
         yield from self._send(name, piece.data)
-        return Extent(name, 0, len(piece.data), piece.crc, piece.base, piece.end, piece.is_dense)
+        return _extent(piece, name, 0)
 
     def pack(self, piece: Piece) -> Steps[Extent]:
         """Put a small piece into the open pack."""
@@ -86,7 +87,7 @@ class Sender:
             self.unstored.add(name)
         name, buffer = self._pack
         buffer.write(piece.data)
-        return Extent(name, buffer.tell() - size, size, piece.crc, piece.base, piece.end, piece.is_dense)
+        return _extent(piece, name, buffer.tell() - size)
 
     def index(self, extents: tuple[Extent, ...]) -> Steps[Index]:
         """Return the index of some chunks, once it is stored and they are."""
@@ -106,7 +107,8 @@ class Sender:
 
         yield fan_out(map(read, extents), REQUESTS_MAX, self._queue)
         data = b"".join(parts[each] for each in extents)
-        return Piece(memoryview(data), crc32c(data), extents[0].base, extents[-1].end, True)
+        newest = max(_max_timestamp(each, parts[each]) for each in extents)
+        return Piece(memoryview(data), crc32c(data), extents[0].base, extents[-1].end, True, newest)
 
     def finish(self) -> Steps[None]:
         """Store the open pack, and wait for all requests."""
@@ -149,3 +151,15 @@ def _checked(bucket: Bucket, extent: Extent) -> bytes:
     data = bucket.get(extent.name, extent.at, extent.size)
     layout.check(extent, data)
     return data
+
+
+def _max_timestamp(extent: Extent, data: bytes) -> int:
+    """Return an extent's largest timestamp, also if an earlier version has noted none."""
+    if extent.max_timestamp >= 0:
+        return extent.max_timestamp
+    return max((each.max_timestamp for each in split_batches(memoryview(data))), default=-1)
+
+
+def _extent(piece: Piece, name: str, at: int) -> Extent:
+    size = len(piece.data)
+    return Extent(name, at, size, piece.crc, piece.base, piece.end, piece.is_dense, piece.max_timestamp)

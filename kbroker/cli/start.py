@@ -61,6 +61,7 @@ if TYPE_CHECKING:
 @click.option(
     "--allow-partial", is_flag=True, help="Restore also a point that lacks records or tears transactions."
 )
+@click.option("--suspend-retention", is_flag=True, help="Delete no records by age or size in this run.")
 @click.option(
     "--insecure", is_flag=True, help="Listen beyond loopback even without TLS and client authentication."
 )
@@ -75,6 +76,7 @@ def start(
     restore: str | None,
     at: str | None,
     allow_partial: bool,
+    suspend_retention: bool,
     insecure: bool,
 ) -> None:
     """Start a broker and serve until SIGTERM or Ctrl-C."""
@@ -83,6 +85,8 @@ def start(
         log_lines(os.environ)
         overrides = [*assignments, *log_dir_of(data_dir, assignments), *cluster_of(seeds, voters)]
         overrides += restore_of(restore, at, allow_partial)
+        if suspend_retention:
+            overrides.append("kbroker.retention.suspended=true")
         settings = load(port=port, overrides=overrides, config=config)
         settings.check_exposure(insecure)
         serve(settings, announce)

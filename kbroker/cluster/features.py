@@ -13,6 +13,7 @@ from kbroker.cluster.entities import Broker
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config.alter import DELETE
 from kbroker.config.options import DEAD_LETTER_TOPIC, RETRY_BACKOFF, RETRY_BACKOFF_MAX, ResourceType
+from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
 
 CLUSTER = 1  # several brokers; each partition has one replica
@@ -80,6 +81,12 @@ _GROUP_CONFIG_LEVELS = {
     RETRY_BACKOFF: RETRY_PAUSES,
     RETRY_BACKOFF_MAX: RETRY_PAUSES,
 }
+# Configs of topics that an older broker would ignore: it would delete records.
+_TOPIC_CONFIG_LEVELS = {RETENTION_SUSPENDED: TOPIC_RESTORE}
+_CONFIG_LEVELS: dict[int, dict[str, int]] = {
+    ResourceType.GROUP: _GROUP_CONFIG_LEVELS,
+    ResourceType.TOPIC: _TOPIC_CONFIG_LEVELS,
+}
 
 
 def check(command: c.Command, brokers: Iterable[Broker]) -> None:
@@ -101,6 +108,10 @@ def check_level(level: int, brokers: Iterable[Broker]) -> None:
 
 def level_of(command: c.Command) -> int:
     """Return the level that every broker must know before `command` is proposed."""
+    if isinstance(command, c.CreateTopics):
+        names = {name for topic in command.topics for name in topic.configs} & _TOPIC_CONFIG_LEVELS.keys()
+        if names:
+            return max(_TOPIC_CONFIG_LEVELS[name] for name in names)
     if isinstance(command, c.CreateTopics | c.CreatePartitions):
         replicated = any(len(replicas) > 1 for topic in command.topics for replicas in topic.replicas)
         return REPLICATION if replicated else CLUSTER
@@ -115,7 +126,6 @@ def level_of(command: c.Command) -> int:
 
 def level_of_change(change: c.ConfigChange) -> int:
     """Return the level that a change of configs needs."""
-    if change.type != ResourceType.GROUP:
-        return CLUSTER
+    levels = _CONFIG_LEVELS.get(change.type, {})
     names = [op.name for op in change.ops if op.op != DELETE and (op.value or "").strip()]
-    return max([_GROUP_CONFIG_LEVELS.get(name, CLUSTER) for name in names], default=CLUSTER)
+    return max([levels.get(name, CLUSTER) for name in names], default=CLUSTER)

@@ -1,4 +1,4 @@
-"""Fit the state of a restore point to the brokers of a new cluster. Pure."""
+"""The state in a restore point: what it keeps of a cluster's, and how it is fitted to a new cluster. Pure."""
 
 from __future__ import annotations
 
@@ -7,15 +7,28 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.entities import Broker
+from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.cluster.placement import place
 from kbroker.cluster.snapshot import Row, Snapshot
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
+from kbroker.config import Settings
 from kbroker.config.options import ResourceType
+from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.model import NO_BROKER
 
 # The lost cluster has given out producer ids after the point, which clients may still hold.
 PRODUCER_IDS_SKIPPED = 1_000_000
+# The configs that decide which records a topic keeps. A restored topic must not get them from other defaults.
+RETENTION_CONFIGS = (
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+)
 _MIN_INSYNC = "min.insync.replicas"
 _THROTTLED = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
 
@@ -27,6 +40,54 @@ class Fitted(NamedTuple):
     fewer_replicas: list[str]  # topics
     lower_min_insync: list[str]  # topics; "" stands for the default of all brokers
     brokers_with_configs: list[str]  # their own dynamic configs are dropped: those name files and addresses
+
+
+def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
+    """Return a state without the backup's progress and the secrets of configs, and with the defaults of topics.
+
+    The configs of single brokers hold private keys, and no restore takes them. Only the fact that there were some stays.
+    """
+    configs = [
+        (kind, name, _public(name, values, settings) if kind == ResourceType.BROKER else values)
+        for kind, name, values in saved.configs
+    ]
+    return replace(saved, configs=configs, backup=BackupProgress(), topic_defaults=topic_defaults(settings))
+
+
+def _public(broker: str, values: dict[str, str], settings: Settings) -> dict[str, str]:
+    rows = {} if broker else {name: settings.option(name) for name in values}
+    return {name: values[name] for name, row in rows.items() if row is not None and not row.sensitive}
+
+
+def topic_defaults(settings: Settings) -> dict[str, str]:
+    """Return the RETENTION_CONFIGS of a topic that sets none."""
+    config = settings.topic_config({})
+    values = {name: getattr(config, TOPIC_OPTIONS[name].attribute) for name in RETENTION_CONFIGS}
+    return {
+        name: ",".join(sorted(value)) if isinstance(value, frozenset) else str(value)
+        for name, value in values.items()
+    }
+
+
+def configs_of(saved: Snapshot, kind: ResourceType, name: str) -> dict[str, str]:
+    """Return the dynamic configs of one resource."""
+    return next((values for *key, values in saved.configs if key == [kind, name]), {})
+
+
+def other_defaults(saved: Snapshot, defaults: Mapping[str, str]) -> dict[str, str]:
+    """Return those defaults of topics in a point that differ from `defaults`."""
+    return {name: value for name, value in saved.topic_defaults.items() if defaults.get(name) != value}
+
+
+def with_topic_configs(saved: Snapshot, values: dict[str, str]) -> Snapshot:
+    """Return the state with these configs on each topic that does not set them itself."""
+    if not values:
+        return saved
+    configs = {(kind, name): own for kind, name, own in saved.configs}
+    for name, _, _ in saved.topics:
+        if name not in INTERNAL_TOPICS:
+            configs[ResourceType.TOPIC, name] = values | configs.get((ResourceType.TOPIC, name), {})
+    return replace(saved, configs=[(*key, own) for key, own in configs.items()])
 
 
 def fit(saved: Snapshot, brokers: Mapping[int, Broker]) -> Fitted:
@@ -72,6 +133,7 @@ def fit(saved: Snapshot, brokers: Mapping[int, Broker]) -> Fitted:
         crowded=[],
         conditions=[],
         tombstone_bounds=[],
+        topic_defaults={},
     )
     return Fitted(state, fewer, lower, dropped)
 

@@ -51,6 +51,8 @@ class Snapshot(msgspec.Struct, array_like=True):
     backup: BackupProgress = BackupProgress()
     restored: c.Restore | None = None
     lineage: Lineage = ()
+    # Only in a restore point, from 0.11 on: the retention and the cleanup policy of topics without their own.
+    topic_defaults: dict[str, str] = {}
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

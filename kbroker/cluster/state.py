@@ -72,14 +72,16 @@ class ClusterState:
             self.level_in_use = level
         return result, change
 
-    def snapshot(self, *, with_backup: bool = True) -> bytes:
-        """Return the whole state as bytes; equal states give equal bytes. A restore point has it without `backup`."""
+    def snapshot(self) -> bytes:
+        """Return the whole state as bytes; equal states give equal bytes."""
+        return snapshot.encode(self.saved())
+
+    def saved(self) -> Snapshot:
+        """Return the whole state as a snapshot stores it."""
         saved = snapshot.empty(self.level_in_use)
         for part in self._parts:
             part.write_to(saved)
-        if not with_backup:
-            saved.backup = BackupProgress()
-        return snapshot.encode(saved)
+        return saved
 
     @classmethod
     def restore(cls, data: bytes | memoryview) -> ClusterState:

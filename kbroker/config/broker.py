@@ -1045,6 +1045,11 @@ class BrokerOptions:
         "kbroker.restore.partial.enable", BOOLEAN, False,
         doc="Whether a restore may take a partial point, which may lack records and tear transactions (--allow-partial).",
     )  # fmt: skip
+    kbroker_retention_suspended: bool = option(
+        "kbroker.retention.suspended", BOOLEAN, False,
+        doc="Whether retention deletes nothing by age or size (--suspend-retention). Compaction goes on. "
+        "A topic may have this config too.",
+    )  # fmt: skip
     kbroker_fsync_before_ack: bool = option(
         "kbroker.fsync.before.ack", BOOLEAN, True,
         doc="Whether records are synced to disk before they are acknowledged and read. Without, a power cut loses "

@@ -60,7 +60,7 @@ def describe_topic(settings: Settings, overrides: Mapping[str, str]) -> list[Con
     config = vars(settings.topic_config(overrides))
     rows = []
     for name, row in TOPIC_OPTIONS.items():
-        if row.internal:
+        if row.internal and name not in overrides:
             continue
         value = config[row.attribute]
         # a set has no order: the text is that of the option as given

@@ -13,6 +13,7 @@ CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
 TIMESTAMP_TYPES = ("CreateTime", "LogAppendTime")
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 RECORD_BYTES_MAX = (1 << 31) - 9  # Java's longest array
+RETENTION_SUSPENDED = "kbroker.retention.suspended"
 
 
 def check_retention(value: int) -> str | None:
@@ -207,6 +208,10 @@ class TopicConfig:
     remote_log_delete_on_disable: bool = option(
         "remote.log.delete.on.disable", BOOLEAN, False, doc="Part of tiered storage. Has no effect here."
     )
+    kbroker_retention_suspended: bool = option(
+        RETENTION_SUSPENDED, BOOLEAN, False, internal=True, falls_back_to=[(RETENTION_SUSPENDED, 1)],
+        doc="Whether retention.ms and retention.bytes delete nothing, as after a restore with --suspend-retention.",
+    )  # fmt: skip
     internal_segment_bytes: int | None = option(
         "internal.segment.bytes", INT, None, internal=True,
         doc="For tests: takes the place of segment.bytes, without its lower bound.",

@@ -57,7 +57,7 @@ def _deletable(segments: Segments, config: TopicConfig, now_ms: int, offsets: Of
     """Count the oldest segments below `limit` that may go: by `retention.ms`, `retention.bytes`, or the log's start."""
     each = segments.all
     by_start = count_below(each, offsets.start)
-    if "delete" not in config.cleanup_policy:
+    if "delete" not in config.cleanup_policy or config.kbroker_retention_suspended:
         return by_start
     complete = 0
     while complete < len(each) and segments.end_of(complete, offsets.end) <= limit and each[complete].size:

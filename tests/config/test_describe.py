@@ -109,6 +109,7 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.bucket.stop.timeout.ms",
         "kbroker.bucket.sweep.interval.ms",
         "kbroker.restore.url",
+        "kbroker.retention.suspended",
         "kbroker.restore.at",
         "kbroker.restore.partial.enable",
         "leader.replication.throttled.rate",  # Kafka lists these two only while they are set

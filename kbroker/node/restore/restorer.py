@@ -152,7 +152,10 @@ class Restorer:
         brokers = await self._brokers(services, founders, point.summary.brokers)
         if state.restored is not None:
             return
-        fitted, summary = restored_state.fit(saved, brokers), point.summary
+        settings.apply_dynamic("", restored_state.configs_of(saved, ResourceType.BROKER, ""))
+        former = restored_state.other_defaults(saved, restored_state.topic_defaults(settings))
+        fitted = restored_state.fit(restored_state.with_topic_configs(saved, former), brokers)
+        summary = point.summary
         restore = c.Restore(
             url=str(self._url),
             asked_time=settings.kbroker_restore_at or "",
@@ -181,6 +184,7 @@ class Restorer:
             raise StartError(f"the restore cannot begin: {error.message}") from None
         if state.restored is not None and state.restored.point == summary.number:
             _warn_of(choice, fitted)
+            _warn_of_retention(saved, former)
 
     async def _brokers(self, services: Services, founders: int, former: int) -> dict[int, Broker]:
         """Return the brokers that get the replicas, once they have registered. The lost cluster had `former` ones."""
@@ -379,3 +383,14 @@ def _warn_of(choice: points.Choice, fitted: restored_state.Fitted) -> None:
         if names:
             listed = ",".join(name or "(default)" for name in names[:NAMES_LOGGED_MAX])
             logger.warning(event, count=len(names), of=listed)
+
+
+def _warn_of_retention(saved: snapshot.Snapshot, former: dict[str, str]) -> None:
+    if former:
+        listed = ",".join(f"{name}={value}" for name, value in former.items())
+        logger.warning("the lost cluster had other defaults: restored topics keep them", configs=listed)
+    elif not saved.topic_defaults:
+        logger.warning(
+            "the point lacks the lost cluster's defaults of retention: this broker's apply",
+            cure="give it the same log.retention.* and log.cleanup.policy, or --suspend-retention",
+        )
