@@ -1,9 +1,8 @@
-"""`kbroker backup ...`: list and verify the restore points of a bucket. Needs no cluster, and writes nothing."""
+"""`kbroker backup ...`: the group, and its verbs that read a bucket and need no cluster."""
 
 from __future__ import annotations
 
 import json
-import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -12,21 +11,19 @@ from functools import partial
 from typing import Any, TypeVar
 
 import click
-from msgspec.structs import replace
 
-from kbroker.bucket.layout import Point, Row, Summary, extents_of
-from kbroker.bucket.opening import open_bucket
-from kbroker.bucket.points import read_point
-from kbroker.bucket.restore import points, reads
-from kbroker.bucket.restore.reads import Read
-from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
+from kbroker.bucket.layout import Point, Summary
+from kbroker.bucket.restore import points, reads, topics
+from kbroker.bucket.restore.reads import Fault, Read
+from kbroker.bucket.restore.salvage import salvage
+from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectDamaged
 from kbroker.cli.backup_now import now
+from kbroker.cli.buckets import time_of, url_argument
 from kbroker.cli.common import Failure, stdout_written
 from kbroker.cli.output import json_text, printable, size_cell, table
 from kbroker.cli.progress import Progress
-from kbroker.config.bucket_url import parse_bucket_url
+from kbroker.model import uuid_text
 from kbroker.sizes import size_text
-from kbroker.times import parse_time
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -35,25 +32,6 @@ TRIES = 3  # of one read
 SUMMARIES_AT_ONCE = 16
 READS_AT_ONCE = 6  # of up to 8 MiB each
 
-
-def bucket_at(url: str) -> Bucket:
-    """Return the bucket of a URL on the command line."""
-    try:
-        return open_bucket(parse_bucket_url(url))
-    except ValueError as error:
-        raise click.UsageError(f"this is no URL of a bucket: {error}") from None
-    except BucketError as error:
-        raise Failure(printable(str(error))) from None
-
-
-def _time_of(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
-    try:
-        return None if text is None else parse_time(text, time.time_ns() // 1_000_000)
-    except ValueError as error:
-        raise click.BadParameter(str(error), ctx, param) from None
-
-
-_url_argument = click.argument("bucket", metavar="URL", callback=lambda ctx, param, url: bucket_at(url))
 _output_option = click.option(
     "-o",
     "--output",
@@ -72,45 +50,51 @@ backup.add_command(now)
 
 
 @backup.command("list")
-@_url_argument
-@click.option("-t", "--topic", metavar="TOPIC", help="List only the points that have this topic.")
+@url_argument
+@click.option(
+    "-t", "--topic", metavar="TOPIC", help="List only the points that have this topic, with its id and size."
+)
 @_output_option
 def list_points(bucket: Bucket, topic: str | None, output: str) -> None:
-    """List the restore points at URL, the oldest first. `kbroker start --at` takes their times."""
+    """List the restore points at URL, the oldest first. `--at` takes their times."""
     with _failures_told(), Progress("listing") as progress:
         numbers, listed = points.point_numbers(bucket), []
-        for number, found in _side_by_side(partial(_summary, bucket, topic), numbers, SUMMARIES_AT_ONCE):
+        for number, found in _side_by_side(partial(_listed, bucket, topic), numbers, SUMMARIES_AT_ONCE):
             if found is not None:
-                listed.append(_described(number, found))
+                listed.append(found)
             progress.tell(f"point {number} of {numbers[0]} to {numbers[-1]}")
+    if topic is not None:
+        last = {each["topic_id"]: each["point"] for each in listed if each["state"] == "whole"}
+        for each in listed:
+            each["last_of_topic_id"] = each["point"] == last.get(each["topic_id"])
     with stdout_written():
         if output == "json":
             return click.echo(json_text(json.dumps(listed, indent=2, ensure_ascii=False)))
-        table(
-            [">POINT", "TIME", "STATE", ">TOPICS", ">PARTITIONS", ">SIZE", "WHY"],
-            (
-                [
-                    *map(each.get, ("point", "time", "state", "topics", "partitions")),
-                    size_cell(each["bytes"]),
-                    each["why"],
-                ]
-                for each in listed
-            ),
-            folding=["WHY"],
-        )
+        columns = [">POINT", "TIME", "STATE", ">TOPICS", ">PARTITIONS", ">SIZE", "WHY"]
+        of_topic = [] if topic is None else ["TOPIC ID", ">TOPIC SIZE", "LAST"]
+        table([*columns, *of_topic], map(_cells, listed), folding=["WHY"])
 
 
-def _summary(bucket: Bucket, topic: str | None, number: int) -> Summary | ObjectDamaged | None:
-    """Return a point's summary or its damage; None if the point is gone, or lacks `topic`."""
+def _cells(point: dict[str, Any]) -> list[Any]:
+    counts = map(point.get, ("point", "time", "state", "topics", "partitions"))
+    cells = [*counts, size_cell(point["bytes"]), point["why"]]
+    if "topic_id" in point:
+        cells += point["topic_id"], size_cell(point["topic_bytes"]), point["last_of_topic_id"] or None
+    return cells
+
+
+def _listed(bucket: Bucket, topic: str | None, number: int) -> dict[str, Any] | None:
+    """Return what is shown of a point; None if the point is gone, or lacks `topic`."""
     if topic is None:
-        return points.read_summary(bucket, number)
-    try:
-        point = read_point(bucket, number)
-        return point.summary if any(topic == each[0] for each in points.state_of(point).topics) else None
-    except ObjectMissing:
+        summary = points.read_summary(bucket, number)
+        return None if summary is None else _described(number, summary)
+    held = topics.held_in(bucket, topic, number)
+    if held is None:
         return None
-    except ObjectDamaged as damage:
-        return damage
+    if isinstance(held, ObjectDamaged):
+        return _described(number, held) | {"topic_id": None, "topic_bytes": None}
+    of_topic = {"topic_id": uuid_text(held.topic_id), "topic_bytes": held.data_bytes}
+    return _described(number, held.summary) | of_topic
 
 
 def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
@@ -132,22 +116,21 @@ def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
 
 
 @backup.command()
-@_url_argument
+@url_argument
 @click.option(
-    "--at", "at_ms", metavar="TIME", callback=_time_of, help="Check the newest whole point up to this time."
+    "--at", "at_ms", metavar="TIME", callback=time_of, help="Check the newest whole point up to this time."
 )
 @click.option("--allow-partial", is_flag=True, help="Take a partial point too.")
 @_output_option
 def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) -> None:
     """Read all of the point that a restore would take, and check it against its checksums.
 
-    Each missing or damaged object is named, and the exit code is 1 then.
+    Each missing or damaged object is named with the offsets that it held, and the exit code is 1 then.
     """
     with _failures_told():
-        choice = points.choose(bucket, at_ms, allow_partial=allow_partial)
+        choice, point = points.read_chosen(bucket, at_ms, allow_partial=allow_partial)
         if passed := choice.passed_over:
             click.echo(printable(f"newer points passed over: {len(passed)}; {passed[0]}"), err=True)
-        point = read_point(bucket, choice.summary.number)
         records, faults = _check(bucket, point)
     found = _described(choice.summary.number, choice.summary)
     which = f"point {found['point']} of {found['time']}"
@@ -162,71 +145,75 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
             )
         else:
             table(
-                ["PARTITIONS", "FAULT"],
-                ([each["partitions"], each["fault"]] for each in faults),
-                folding=["PARTITIONS", "FAULT"],
+                ["PARTITIONS", "FAULT", "OFFSETS"],
+                (
+                    [each["partitions"], each["fault"], [*map(_offsets_text, each["offsets"])]]
+                    for each in faults
+                ),
+                folding=["PARTITIONS", "FAULT", "OFFSETS"],
             )
     if faults:
         raise Failure(
-            f"{which} cannot be restored: put these objects back, or verify another point with --at"
+            f"{which} cannot be restored whole: put these objects back, or restore the rest with --allow-partial"
         )
 
 
 def _check(bucket: Bucket, point: Point) -> tuple[int, list[dict[str, Any]]]:
-    """Return the number of a point's records, and its faults."""
-    names = {topic_id: name for name, topic_id, _ in points.state_of(point).topics}
-    faults: dict[str, dict[str, None]] = {}
-
-    def note(fault: str, rows: Iterable[Row]) -> None:
-        faults.setdefault(fault, {}).update(
-            {f"{names.get(row.topic_id)}-{row.partition}": None for row in rows}
-        )
-
-    records, done, rows = 0, 0, []
+    """Return the number of a point's sound records, and its faults."""
+    records, done, rows = 0, 0, [(row, row.start) for row in point.rows]
     with Progress("verifying", total_bytes=point.summary.data_bytes) as progress:
-        for row, plain in _side_by_side(
-            partial(_or_fault, _without_indexes, bucket), point.rows, READS_AT_ONCE
-        ):
-            if isinstance(plain, str):
-                note(plain, [row])
-            rows.append(replace(row, indexes=()) if isinstance(plain, str) else plain)
-        planned = reads.plan(bucket, [(row, row.start) for row in rows])
-        for read, found in _side_by_side(partial(_or_fault, _records_in, bucket), planned, READS_AT_ONCE):
-            if isinstance(found, str):
-                note(found, (row for row, _ in read.parts))
-            else:
-                records += found
+        planned, faults = _tried(partial(reads.plan, bucket, indexes={}), rows)
+        check = partial(_tried, partial(_records_in, bucket))
+        for read, (count, found) in _side_by_side(check, planned, READS_AT_ONCE):
+            records += count
+            faults += found
             done += sum(extent.size for _, extent in read.parts)
             progress.show(done, records)
-    return records, [{"fault": fault, "partitions": list(of)} for fault, of in faults.items()]
+    return records, _by_object(point, faults)
 
 
-def _or_fault(work: Callable[[Bucket, T], R], bucket: Bucket, item: T) -> R | str:
-    """Return the result of `work`, or the fault of an object. An outage and damage on the way get further tries."""
+def _by_object(point: Point, faults: list[Fault]) -> list[dict[str, Any]]:
+    names = {topic_id: name for name, topic_id, _ in points.state_of(point).topics}
+    lacking: dict[str, list[dict[str, Any]]] = {}
+    for (topic_id, partition, base, end), why in faults:
+        lacking.setdefault(why, []).append(
+            {"partition": f"{names.get(topic_id)}-{partition}", "first": base, "last": end - 1}
+        )
+    return [
+        {"fault": why, "partitions": list(dict.fromkeys(each["partition"] for each in of)), "offsets": of}
+        for why, of in lacking.items()
+    ]
+
+
+def _offsets_text(offsets: dict[str, Any]) -> str:
+    return "{partition}:{first}-{last}".format_map(offsets)
+
+
+def _tried(work: Callable[[T], R], item: T) -> R:
+    """Return the result of `work`. An outage gets further tries."""
     for _ in range(TRIES - 1):
-        with suppress(BucketUnavailable, ObjectDamaged, ObjectMissing):
-            return work(bucket, item)
-    try:
-        return work(bucket, item)
-    except (ObjectDamaged, ObjectMissing) as fault:
-        return str(fault)
+        with suppress(BucketUnavailable):
+            return work(item)
+    return work(item)
 
 
-def _without_indexes(bucket: Bucket, row: Row) -> Row:
-    return replace(row, indexes=(), extents=tuple(extents_of(row, bucket.get)))
-
-
-def _records_in(bucket: Bucket, read: Read) -> int:
-    """Return the number of records in those batches of a read that reach into their logs."""
+def _records_in(bucket: Bucket, read: Read) -> tuple[int, list[Fault]]:
+    """Return the number of records in the sound batches of a read that reach into their logs, and its faults."""
+    for _ in range(reads.DAMAGED_TRIES):
+        if not (fetched := salvage(bucket, read)).faults:
+            break
     count = 0
-    for (row, extent), view in zip(read.parts, reads.fetch(bucket, read), strict=True):
-        for batch in reads.batches_of(extent, view):
-            if not batch.crc_ok:
-                raise ObjectDamaged(
-                    f"{read.name} is damaged: the batch at offset {batch.base_offset} has a wrong CRC"
-                )
-            count += batch.count if batch.next_offset > row.start and not batch.is_control else 0
-    return count
+    for (row, extent), view in zip(read.parts, fetched.views, strict=True):
+        try:
+            for batch in reads.batches_of(extent, view):
+                if not batch.crc_ok:
+                    raise ObjectDamaged(
+                        f"{read.name} is damaged: the batch at offset {batch.base_offset} has a wrong CRC"
+                    )
+                count += batch.count if batch.next_offset > row.start and not batch.is_control else 0
+        except ObjectDamaged as damage:
+            fetched.faults.extend(reads.faults_of(row, [(extent.base, extent.end)], damage))
+    return count, fetched.faults
 
 
 def _side_by_side(work: Callable[[T], R], items: Iterable[T], at_once: int) -> Iterator[tuple[T, R]]:

@@ -72,7 +72,7 @@ async def doctor(
 async def _probe(url: str, token: str) -> AsyncIterator[Finding]:
     import asyncio
 
-    from kbroker.cli.backup import bucket_at
+    from kbroker.cli.buckets import bucket_at
     from kbroker.cli.diagnosis.bucket import probe
 
     findings = probe(bucket_at(url), token)

@@ -59,7 +59,7 @@ if TYPE_CHECKING:
     "--at", metavar="TIME", help="Restore the newest whole point up to this time [default: the newest]."
 )
 @click.option(
-    "--allow-partial", is_flag=True, help="Restore also a point that lacks records or tears transactions."
+    "--allow-partial", is_flag=True, help="Restore all that a partial point or a damaged backup has."
 )
 @click.option("--suspend-retention", is_flag=True, help="Delete no records by age or size in this run.")
 @click.option(

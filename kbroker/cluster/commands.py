@@ -439,6 +439,25 @@ class ReportRestored(msgspec.Struct, frozen=True, array_like=True, tag="restored
 
     broker: int
     epoch: int  # 0: a single broker, which registers later
+    losses: int = 0  # that it has left out. The report counts only if no more are noted
+
+
+class Loss(NamedTuple):
+    """The offsets from `base` to below `end`, whose records a damaged backup lacks."""
+
+    topic_id: UUID
+    partition: int
+    base: int
+    end: int
+
+
+class NoteLosses(msgspec.Struct, frozen=True, array_like=True, tag="losses"):
+    """Note offsets that a restore leaves out, before any log goes beyond them. Result: None.
+
+    In the restore of a cluster, all brokers must report again: each replica must lack the same records.
+    """
+
+    losses: Sequence[Loss]
 
 
 class UseLevel(msgspec.Struct, frozen=True, array_like=True, tag="level"):
@@ -499,6 +518,7 @@ Command = (
     | SweepPoints
     | BeginRestore
     | ReportRestored
+    | NoteLosses
     | AdoptTopics
     | AlterInSync
     | ElectLeaders

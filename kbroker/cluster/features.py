@@ -13,7 +13,7 @@ from kbroker.cluster.entities import Broker
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config.alter import DELETE
 from kbroker.config.options import DEAD_LETTER_TOPIC, RETRY_BACKOFF, RETRY_BACKOFF_MAX, ResourceType
-from kbroker.config.topics import RETENTION_SUSPENDED
+from kbroker.config.topics import RESTORE_SOURCE, RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
 
 CLUSTER = 1  # several brokers; each partition has one replica
@@ -73,6 +73,7 @@ _LEVELS: dict[type, int] = {
     **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
     **dict.fromkeys((c.RemoveOutdated, c.KeepVoters, c.WishVote), VOTER_CHANGES),
     **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints, c.BeginRestore, c.ReportRestored), BACKUP),
+    c.NoteLosses: TOPIC_RESTORE,
 }
 
 # Configs of groups that an older leader would ignore: it would write no letters, or retry without a pause.
@@ -81,8 +82,8 @@ _GROUP_CONFIG_LEVELS = {
     RETRY_BACKOFF: RETRY_PAUSES,
     RETRY_BACKOFF_MAX: RETRY_PAUSES,
 }
-# Configs of topics that an older broker would ignore: it would delete records.
-_TOPIC_CONFIG_LEVELS = {RETENTION_SUSPENDED: TOPIC_RESTORE}
+# Configs of topics that an older broker would ignore: it would serve a half-restored topic, or delete records.
+_TOPIC_CONFIG_LEVELS = {RESTORE_SOURCE: TOPIC_RESTORE, RETENTION_SUSPENDED: TOPIC_RESTORE}
 _CONFIG_LEVELS: dict[int, dict[str, int]] = {
     ResourceType.GROUP: _GROUP_CONFIG_LEVELS,
     ResourceType.TOPIC: _TOPIC_CONFIG_LEVELS,

@@ -15,7 +15,7 @@ from kbroker.cluster.snapshot import Row, Snapshot
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.config import Settings
 from kbroker.config.options import ResourceType
-from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.config.topics import RESTORE_SOURCE, TOPIC_OPTIONS
 from kbroker.model import NO_BROKER
 
 # The lost cluster has given out producer ids after the point, which clients may still hold.
@@ -46,12 +46,26 @@ def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
     """Return a state without the backup's progress and the secrets of configs, and with the defaults of topics.
 
     The configs of single brokers hold private keys, and no restore takes them. Only the fact that there were some stays.
+    A topic that is being restored is left out: a half of it would hide the last point that has all.
     """
+    if unfinished := {name for _, name, values in saved.configs if RESTORE_SOURCE in values}:
+        saved = _without_topics(saved, unfinished)
     configs = [
         (kind, name, _public(name, values, settings) if kind == ResourceType.BROKER else values)
         for kind, name, values in saved.configs
     ]
     return replace(saved, configs=configs, backup=BackupProgress(), topic_defaults=topic_defaults(settings))
+
+
+def _without_topics(saved: Snapshot, names: set[str]) -> Snapshot:
+    ids = {topic_id for name, topic_id, _ in saved.topics if name in names}
+    by_partition = ("reassignments", "planned", "crowded", "conditions", "tombstone_bounds", "losses")
+    return replace(
+        saved,
+        topics=[each for each in saved.topics if each[0] not in names],
+        configs=[each for each in saved.configs if each[0] != ResourceType.TOPIC or each[1] not in names],
+        **{field: [each for each in getattr(saved, field) if each[0] not in ids] for field in by_partition},
+    )
 
 
 def _public(broker: str, values: dict[str, str], settings: Settings) -> dict[str, str]:
@@ -72,6 +86,13 @@ def topic_defaults(settings: Settings) -> dict[str, str]:
 def configs_of(saved: Snapshot, kind: ResourceType, name: str) -> dict[str, str]:
     """Return the dynamic configs of one resource."""
     return next((values for *key, values in saved.configs if key == [kind, name]), {})
+
+
+def configs_for_copy(saved: Snapshot, topic: str, replicas: int) -> dict[str, str]:
+    """Return the configs of a topic for a copy of it with so many replicas, on any brokers."""
+    own = configs_of(saved, ResourceType.TOPIC, topic)
+    kept = {name: value for name, value in own.items() if name not in _THROTTLED}
+    return kept | ({_MIN_INSYNC: str(replicas)} if int(kept.get(_MIN_INSYNC) or 1) > replicas else {})
 
 
 def other_defaults(saved: Snapshot, defaults: Mapping[str, str]) -> dict[str, str]:
@@ -134,6 +155,7 @@ def fit(saved: Snapshot, brokers: Mapping[int, Broker]) -> Fitted:
         conditions=[],
         tombstone_bounds=[],
         topic_defaults={},
+        losses=[],
     )
     return Fitted(state, fewer, lower, dropped)
 

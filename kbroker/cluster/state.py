@@ -212,6 +212,10 @@ class ClusterState:
         """Return the brokers whose present registration has not reported its restored replicas."""
         return self.parts.backups.restore_awaits()
 
+    def losses_of(self, topic_id: UUID, partition: int) -> tuple[c.Loss, ...]:
+        """Return the offsets that a partition lacks since its restore from a damaged backup, sorted."""
+        return self.parts.backups.losses.get((topic_id, partition), ())
+
     def partitions(self) -> Iterator[tuple[Topic, int, PartitionState]]:
         """Iterate over all partitions, each with its topic and its number."""
         for topic in self.topics.values():

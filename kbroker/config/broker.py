@@ -1043,7 +1043,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_restore_partial_enable: bool = option(
         "kbroker.restore.partial.enable", BOOLEAN, False,
-        doc="Whether a restore may take a partial point, which may lack records and tear transactions (--allow-partial).",
+        doc="Whether a restore may take a partial point, and leave out what a damaged backup lacks (--allow-partial). "
+        "Transactions may be torn then.",
     )  # fmt: skip
     kbroker_retention_suspended: bool = option(
         "kbroker.retention.suspended", BOOLEAN, False,

@@ -13,6 +13,7 @@ CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
 TIMESTAMP_TYPES = ("CreateTime", "LogAppendTime")
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 RECORD_BYTES_MAX = (1 << 31) - 9  # Java's longest array
+RESTORE_SOURCE = "kbroker.restore.source"
 RETENTION_SUSPENDED = "kbroker.retention.suspended"
 
 
@@ -208,6 +209,10 @@ class TopicConfig:
     remote_log_delete_on_disable: bool = option(
         "remote.log.delete.on.disable", BOOLEAN, False, doc="Part of tiered storage. Has no effect here."
     )
+    kbroker_restore_source: str = option(
+        RESTORE_SOURCE, STRING, "", internal=True,
+        doc="Set while `kbroker backup restore` fills the topic. Clients, retention and compaction wait meanwhile.",
+    )  # fmt: skip
     kbroker_retention_suspended: bool = option(
         RETENTION_SUSPENDED, BOOLEAN, False, internal=True, falls_back_to=[(RETENTION_SUSPENDED, 1)],
         doc="Whether retention.ms and retention.bytes delete nothing, as after a restore with --suspend-retention.",

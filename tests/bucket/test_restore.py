@@ -4,21 +4,26 @@ import re
 import shutil
 
 import pytest
+from msgspec.structs import replace
 
 from kbroker.bucket import layout
 from kbroker.bucket.layout import Row
 from kbroker.bucket.restore import points, reads
 from kbroker.bucket.store import BucketRefused
 from kbroker.cluster import commands as c
-from kbroker.cluster import features
+from kbroker.cluster import features, restored_state
+from kbroker.config import Settings
 from kbroker.config.bucket_url import parse_bucket_url
 from kbroker.errors import StartError
 from kbroker.node.restore.own_bucket import objection
+from kbroker.protocol.markers import ABORT, COMMIT
 from kbroker.testing import Broker
 from tests.faults.clusters import contents
+from tests.support import inside
 from tests.support.memory_bucket import MemoryBucket
-from tests.support.points import FIRST_MS, HandMade, batch_at
+from tests.support.points import FIRST_MS, HandMade, batch_at, in_transaction, marker_at
 from tests.support.states import TOPIC_ID
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -33,9 +38,9 @@ def restored(backup, tmp_path):
     )
 
 
-def offsets(broker, partition=0):
+def offsets(broker, partition=0, **options):
     """Return the offsets of the records, which must be those that their values name."""
-    records = broker.records("t", partition)
+    records = broker.records("t", partition, **options)
     assert [each.offset for each in records] == [int(each.value) for each in records]
     return [each.offset for each in records]
 
@@ -259,9 +264,104 @@ def test_a_pack_is_one_request_for_all_its_partitions_and_indexes_are_followed()
     newer = backup.stored(batch_at(2), batch_at(1), batch_at(1))
     rows = [Row(TOPIC_ID, at, 0, 3, 0, (index,) * (at == 0), (older[at], newer[at])) for at in range(3)]
 
-    planned = reads.plan(backup.bucket, [(rows[0], 0), (rows[1], 0), (rows[2], 1)])
+    planned = reads.plan(backup.bucket, [(rows[0], 0), (rows[1], 0), (rows[2], 1)]).reads
 
     assert [[(0, 0)], [(0, 1), (1, 0)], [(0, 2), (1, 1), (2, 1)]] == [
         [(row.partition, extent.base) for row, extent in read.parts] for read in planned
     ]
     assert [batch_at(2), batch_at(1), batch_at(1)] == reads.fetch(backup.bucket, planned[2])
+
+
+def named_losses(caplog):
+    """Return the fields of the log lines that name what a restore lacks."""
+    return [dict(re.findall(r"(\w+)=(\S+)", each)) for each in caplog.messages if "not restored" in each]
+
+
+@pytest.mark.slow
+def test_a_damaged_backup_is_refused_and_then_gives_all_that_it_has(tmp_path, caplog):
+    backup = HandMade(tmp_path / "backup", partitions=5)
+    three = [batch_at(10), batch_at(11, 2) + batch_at(13, 2) + batch_at(15), batch_at(16)]
+    rows = [backup.row(*three, partition=at, start=10) for at in range(5)]
+    index, _ = layout.encode_index(layout.data_name(1, 0, "index"), rows[3].extents[:2])
+    rows[3] = replace(rows[3], indexes=(index,), extents=rows[3].extents[2:])
+    backup.point(*rows)
+    backup.bucket.delete([rows[0].extents[1].name, rows[1].extents[0].name, rows[1].extents[2].name])
+    backup.flip(rows[2].extents[1].name, at=len(batch_at(11, 2)) + 70)
+    options = {"data_dir": tmp_path / "data", "kbroker_restore_url": backup.url}
+
+    assert re.search(
+        r"index is missing. It held the offsets 10-15 of t-3.*--allow-partial", refusal(Broker(**options))
+    )
+
+    with inside.Broker(kbroker_restore_partial_enable=True, **options) as broker:
+        for partition in range(5):
+            broker.produce("t", "17", partition=partition)
+        expected = [
+            [10, 16, 17],
+            [11, 12, 13, 14, 15, 17],
+            [10, 11, 12, 15, 16, 17],
+            [16, 17],
+            [*range(10, 18)],
+        ]
+        assert expected == [offsets(broker, each) for each in range(5)]
+        broker.kill()
+        broker.start()
+        assert expected == [offsets(broker, each) for each in range(5)]
+    assert [("t-0", "11-15"), ("t-1", "10-10"), ("t-1", "16-16"), ("t-2", "13-14"), ("t-3", "10-15")] == [
+        (each["partition"], each["offsets"]) for each in named_losses(caplog)
+    ]
+
+
+def test_records_whose_abort_marker_is_lost_are_committed_by_no_later_marker(backup, tmp_path, caplog):
+    before = in_transaction(0, 1) + marker_at(1, 1, COMMIT) + in_transaction(2, 1) + in_transaction(3, 2)
+    after = in_transaction(6, 1) + marker_at(7, 1, COMMIT) + in_transaction(8, 1) + marker_at(9, 1, COMMIT)
+    row = backup.row(before, marker_at(4, 1, ABORT) + marker_at(5, 2, ABORT), after)
+    backup.point(row)
+    backup.bucket.delete([row.extents[1].name])
+
+    with inside.Broker(kbroker_restore_url=backup.url, kbroker_restore_partial_enable=True) as broker:
+        assert [0, 8] == offsets(broker, isolation="read_committed")
+        assert [0, 2, 3, 6, 8] == offsets(broker)
+
+    assert [{"partition": "t-0", "offsets": "4-5", "transactions_aborted_in": "2-10"}] == named_losses(caplog)
+
+
+@pytest.mark.parametrize("at", [20, -1], ids=["summary", "rows"])
+def test_a_damaged_point_is_passed_over_only_on_request(backup, restored, at):
+    backup.point(backup.row(batch_at(0)))
+    backup.flip(backup.point(backup.row(batch_at(0, 2))), at=at)
+
+    assert re.search("02.point is damaged.*--allow-partial", refusal(restored()))
+
+    with restored(kbroker_restore_partial_enable=True) as broker:
+        assert [0] == offsets(broker)
+
+
+def retain(node):
+    for partition in node.partitions:
+        partition.retain(FIRST_MS)
+
+
+def test_a_topic_keeps_the_retention_that_it_had_from_its_brokers(tmp_path):
+    backup = HandMade(tmp_path / "backup", configs={})
+    backup.topic_defaults = restored_state.topic_defaults(Settings({"log.retention.ms": "-1"}))
+    own = backup.create("own", 2, configs={"retention.ms": "5"})
+    backup.point(backup.row(batch_at(0)), backup.row(batch_at(0), topic_id=own))
+
+    with inside.Broker(kbroker_restore_url=backup.url, log_retention_hours=168) as broker:
+        broker.call(retain)
+
+        eventually(lambda: broker.records("own"), equals=[])
+        assert [0] == offsets(broker)
+        assert {"retention.ms": "-1"} == broker.call(lambda node: node.cluster.state.topic_config("t"))
+
+
+def test_suspended_retention_deletes_nothing_until_a_start_without_it(tmp_path):
+    backup = HandMade(tmp_path / "backup", configs={"retention.ms": "5", "retention.bytes": "0"})
+    backup.point(backup.row(batch_at(0)))
+
+    for is_suspended, left in (True, [0]), (False, []):
+        options = {"kbroker_restore_url": backup.url, "kbroker_retention_suspended": is_suspended}
+        with inside.Broker(data_dir=tmp_path / "data", **options) as broker:
+            broker.call(retain)
+            assert left == offsets(broker)

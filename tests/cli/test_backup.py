@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from kbroker.bucket import layout
 from kbroker.cli.diagnosis.bucket import probe
 from kbroker.cluster import commands as c
+from kbroker.model import uuid_text
 from tests.faults.clusters import contents
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.points import HandMade, batch_at
@@ -33,14 +34,23 @@ def test_list_shows_whole_partial_and_damaged_points(cli, backup):
     ]
 
 
-def test_list_finds_the_points_that_have_a_topic(cli, backup):
+def test_list_finds_the_points_that_have_a_topic_and_tells_it_from_its_successor(cli, backup):
     backup.point()
-    backup.scene.apply(c.CreateTopics([c.NewTopic("orders", UUID(int=2), [(0,)])]))
+    row = backup.row(batch_at(0), topic_id=backup.create("orders", 2))
+    for flaw in ("", "", "broker 1 was away"):
+        backup.point(row, backup.row(batch_at(0, 9)), flaw=flaw)
+    backup.create("orders", 3)
     backup.point()
-    backup.scene.apply(c.DeleteTopics([UUID(int=2)]))
+    backup.scene.apply(c.DeleteTopics([UUID(int=3)]))
     backup.point()
 
-    assert ["2"] == [row[0] for row in cli("backup", "list", backup.url, "--topic", "orders").rows]
+    deleted, size = uuid_text(UUID(int=2)), str(len(batch_at(0)))
+    assert [
+        ["2", deleted, size, "-"],
+        ["3", deleted, size, "yes"],
+        ["4", deleted, size, "-"],
+        ["5", uuid_text(UUID(int=3)), "0", "yes"],
+    ] == [[row[0], *row[7:]] for row in cli("backup", "list", backup.url, "--topic", "orders").rows]
 
 
 def test_the_parent_of_a_prefix_and_too_early_a_time_lead_to_the_right_ones(cli, backup):
@@ -64,7 +74,7 @@ def test_verify_reads_the_point_of_a_listed_time_and_writes_nothing(cli, backup)
     assert before == contents(backup.folder)
 
 
-def test_verify_names_every_faulty_object_with_its_partition(cli, backup):
+def test_verify_names_every_faulty_object_with_its_partition_and_offsets(cli, backup):
     rows = backup.row(batch_at(0), batch_at(1)), backup.row(batch_at(0), partition=1)
     index, _ = layout.encode_index(layout.data_name(1, 0, "index"), rows[0].extents[:1])
     backup.point(replace(rows[0], indexes=(index,), extents=rows[0].extents[1:]), rows[1])
@@ -75,9 +85,9 @@ def test_verify_names_every_faulty_object_with_its_partition(cli, backup):
     done = cli("backup", "verify", backup.url, code=1)
 
     assert [
-        ["t-0", f"{backup.url}/{index.name} is missing"],
-        ["t-0", f"{backup.url}/{missing} is missing"],
-        ["t-1", f"{damaged} is damaged: its checksum is wrong"],
+        ["t-0", f"{backup.url}/{index.name} is missing", "t-0:0-0"],
+        ["t-0", f"{backup.url}/{missing} is missing", "t-0:1-1"],
+        ["t-1", f"{damaged} is damaged: its checksum is wrong", "t-1:0-0"],
     ] == sorted(done.rows)
     assert "point 1 of 2027-01-15T08:00:00.000Z cannot be restored" in done.err
 

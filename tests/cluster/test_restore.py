@@ -5,9 +5,9 @@ from uuid import UUID
 import pytest
 
 from kbroker.cluster import commands as c
-from kbroker.cluster import restored_state, snapshot
+from kbroker.cluster import features, restored_state, snapshot
 from kbroker.cluster.state import ClusterState
-from kbroker.config import ResourceType
+from kbroker.config import ResourceType, Settings
 from kbroker.config.alter import ConfigOp
 from kbroker.model import NO_BROKER
 from tests.support.states import TOPIC_ID, Scene
@@ -114,3 +114,55 @@ def test_only_the_first_restore_of_an_unused_cluster_counts(lost):
     assert [None, None] == [each.begin(lost).state.restored for each in (serving, with_topic)]
     assert ["own"] == list(with_topic.state.topics)
     assert 1 == NewCluster(0).begin(lost).begin(lost, point=2).state.restored.point
+
+
+def test_a_new_loss_makes_every_broker_report_again(lost):
+    new, loss = NewCluster(0, 1).begin(lost), c.Loss(TOPIC_ID, 0, 5, 9)
+    new.report(0)
+    new.apply(c.NoteLosses([loss]))
+    new.report(1)  # it had filled its logs before
+    new.state = ClusterState.restore(new.state.snapshot())
+    assert ([0, 1], (loss,)) == (new.state.restore_awaits(), new.state.losses_of(TOPIC_ID, 0))
+
+    new.apply(c.ReportRestored(0, new.epoch(0), losses=1))
+    new.apply(c.NoteLosses([loss]))
+
+    assert [1] == new.state.restore_awaits()
+
+
+def test_a_point_has_no_config_of_a_single_broker_and_no_password(lost):
+    secrets = {
+        "0": ConfigOp("listener.name.ssl.ssl.keystore.key", 0, "SECRET"),
+        "1": ConfigOp("ssl.keystore.location", 0, "/SECRET"),
+        "": ConfigOp("ssl.key.password", 0, "SECRET"),
+    }
+    lost.apply(c.AlterConfigs([c.ConfigChange(ResourceType.BROKER, id, [op]) for id, op in secrets.items()]))
+
+    saved = restored_state.for_point(lost.saved(), Settings({}))
+
+    assert b"SECRET" in lost.snapshot()
+    assert b"SECRET" not in snapshot.encode(saved)
+    assert {"log.retention.ms": "7"} == restored_state.configs_of(saved, ResourceType.BROKER, "")
+    assert ["0", "1"] == restored_state.fit(saved, lost.brokers).brokers_with_configs
+
+
+def test_a_point_has_the_defaults_of_retention_and_no_topic_that_is_being_restored(lost):
+    lost.apply(c.CreateTopics([c.NewTopic("half", UUID(int=5), [(0,)], {"kbroker.restore.source": "1/a/b"})]))
+    lost.apply(c.Reassign([c.NewReplicas(UUID(int=5), 0, (2,))]))
+    settings = Settings({"log.retention.hours": "2", "log.cleanup.policy": "delete,compact"})
+
+    saved = restored_state.for_point(lost.saved(), settings)
+
+    assert {"retention.ms": "7200000", "cleanup.policy": "compact,delete"} == restored_state.other_defaults(
+        saved, restored_state.topic_defaults(Settings({}))
+    )
+    state = ClusterState.restore(snapshot.encode(saved))
+    assert (["t"], {}) == (list(state.topics), state.topic_config("half"))
+
+
+@pytest.mark.parametrize("name", ["kbroker.restore.source", "kbroker.retention.suspended"])
+def test_a_topic_gets_no_config_of_a_restore_while_an_older_broker_would_ignore_it(name):
+    creation = c.CreateTopics([c.NewTopic("new", UUID(int=5), [(0,)], {name: "true"})])
+    change = c.AlterConfigs([c.ConfigChange(ResourceType.TOPIC, "t", [ConfigOp(name, 0, "true")])])
+
+    assert [features.TOPIC_RESTORE] * 2 == [features.level_of(creation), features.level_of(change)]

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from kbroker.bucket.layout import Extent, Row
+from kbroker.bucket.restore import losses
 from kbroker.bucket.restore.reads import batches_of
+from kbroker.cluster.commands import Loss
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.protocol.records import RecordBatch, build_batch
+from kbroker.protocol.records import HEADER_BYTES, RecordBatch, build_batch
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX
 
 
 class Filling:
@@ -17,6 +20,7 @@ class Filling:
     def __init__(self, log: PartitionLog, row: Row) -> None:
         self.log = log
         self.row = row
+        self._losses: Sequence[Loss] = ()
         self._failure: BaseException | None = None
         self.is_start_saved = True
         log.observe(self)
@@ -34,6 +38,20 @@ class Filling:
         log.lost = False
         self.save_start()
 
+    def leave_out(self, lost: Sequence[Loss]) -> None:
+        """Append no batch of these offsets from now on."""
+        self._losses = lost
+
+    def drop_lost(self) -> None:
+        """Begin the log anew if it has records that another replica could not read. Append once `is_start_saved`."""
+        for loss in self._losses:
+            region = self.log.read(loss.base, up_to=loss.end, max_bytes=INT32_MAX)
+            if (
+                region is not None and region.size > HEADER_BYTES
+            ):  # more than the emptied batch of `reach_end`
+                self.log.restart_at(self.row.start)
+                return self.save_start()
+
     def log_moved(self) -> None:
         """Do nothing: the log has no readers yet."""
 
@@ -48,22 +66,30 @@ class Filling:
 
     def missing(self, extent: Extent, data: memoryview) -> Iterator[RecordBatch]:
         """Yield those batches of an extent that the log lacks."""
-        return (each for each in batches_of(extent, data) if self.log.end < each.next_offset <= self.row.end)
+        batches = losses.without_lost(batches_of(extent, data), self._losses)
+        return (each for each in batches if self.log.end < each.next_offset <= self.row.end)
 
     def append(self, batch: RecordBatch) -> None:
         """Append the next batch."""
         self.check()
         if batch.base_offset < self.log.end and not self.log.size:  # the log starts inside its first batch
             self.log.restart_at(batch.base_offset)
+        if self._losses:
+            batch = losses.with_safe_marker(batch, self.log, self._losses)
+        if batch.epoch < self.log.epochs.last:  # no CRC covers the epochs of a damaged object
+            batch = RecordBatch(memoryview(bytearray(batch.view)))
+            batch.stamp(batch.base_offset, self.log.epochs.last)
         self.log.append_fetched(batch)
 
-    def reach_end(self) -> None:
-        """Let the log end where the row does, also where compaction has removed the last batches."""
-        row = self.row
-        if self.log.end < row.end:
-            epoch = max(row.last_epoch, self.log.epochs.last, 0)
-            emptied = build_batch((), base_offset=row.end - 1, epoch=epoch, last_offset_delta=0)
-            self.append(RecordBatch(memoryview(emptied)))
+    def reach_end(self, time_ms: int) -> None:
+        """Let the log reach the row's end, and abort the transactions whose markers may be lost."""
+        row, log = self.row, self.log
+        epoch = max(row.last_epoch, 0)
+        if log.end < row.end:
+            self.append(emptied(max(log.end, row.end - GAP_IN_SEGMENT_MAX), row.end, epoch))
+        for producer_id in losses.open_producers(log):
+            if losses.is_in_doubt(log, producer_id, self._losses):
+                self.append(losses.last_marker(log, producer_id, commit=False, epoch=epoch, time_ms=time_ms))
 
     def save_start(self) -> None:
         """Hide the records below the row's start, once all are flushed. `is_start_saved` tells the end of it."""
@@ -75,3 +101,9 @@ class Filling:
     def _start_saved(self, error: BaseException | None) -> None:
         self._failure = self._failure or error
         self.is_start_saved = True
+
+
+def emptied(base: int, end: int, epoch: int) -> RecordBatch:
+    """Return a batch without records for the offsets from `base` to below `end`, as compaction leaves one."""
+    data = build_batch((), base_offset=base, epoch=epoch, last_offset_delta=end - base - 1)
+    return RecordBatch(memoryview(bytearray(data)))

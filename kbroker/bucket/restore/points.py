@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_right
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from functools import cache, partial
 from itertools import islice
@@ -13,7 +14,7 @@ import msgspec
 
 from kbroker.bucket import layout
 from kbroker.bucket.layout import Point, Summary
-from kbroker.bucket.points import stored_numbers
+from kbroker.bucket.points import read_point, stored_numbers
 from kbroker.bucket.store import Bucket, BucketRefused, ObjectDamaged, ObjectMissing
 from kbroker.cluster import features, snapshot
 from kbroker.cluster.names import check_topic_name
@@ -86,12 +87,33 @@ def state_of(point: Point) -> Snapshot:
     return saved
 
 
-def choose(bucket: Bucket, at_ms: int | None, *, allow_partial: bool = False) -> Choice:
-    """Return the newest whole point, or the newest one of a time up to `at_ms`.
+def read_chosen(
+    bucket: Bucket, at_ms: int | None, *, allow_partial: bool, among: list[int] | None = None
+) -> tuple[Choice, Point]:
+    """Choose as `choose` does, and read the point. One whose damage lies behind its summary counts as damaged too."""
+    damaged: dict[int, ObjectDamaged] = {}
+    while True:
+        choice = choose(bucket, at_ms, allow_partial=allow_partial, among=among, damaged=damaged)
+        try:
+            return choice, read_point(bucket, choice.summary.number)
+        except ObjectDamaged as damage:
+            damaged[choice.summary.number] = damage
 
-    A damaged point is passed over only with `at_ms`: the user must know that the restore is not of the newest state.
+
+def choose(
+    bucket: Bucket,
+    at_ms: int | None,
+    *,
+    allow_partial: bool = False,
+    among: list[int] | None = None,
+    damaged: Mapping[int, ObjectDamaged] | None = None,
+) -> Choice:
+    """Return the newest whole point, or the newest one of a time up to `at_ms`. `among`: the numbers to choose from.
+
+    A damaged point is passed over only with `at_ms` or `allow_partial`: the user must know that the restore is not of
+    the newest state.
     """
-    numbers, summary_of = point_numbers(bucket), cache(partial(read_summary, bucket))
+    numbers, summary_of = among or point_numbers(bucket), cache(partial(read_summary, bucket))
 
     def time_of(number: int) -> int:
         found = summary_of(number)
@@ -101,7 +123,8 @@ def choose(bucket: Bucket, at_ms: int | None, *, allow_partial: bool = False) ->
     passed_over: list[str] = []
     damage: ObjectDamaged | None = None
     has_partial = False
-    for found in map(summary_of, reversed(numbers[:end])):
+    for number in reversed(numbers[:end]):
+        found = (damaged or {}).get(number) or summary_of(number)
         if isinstance(found, ObjectDamaged):
             damage = damage or found
             passed_over.append(str(found))
@@ -112,9 +135,10 @@ def choose(bucket: Bucket, at_ms: int | None, *, allow_partial: bool = False) ->
         elif not (found.is_whole or allow_partial):
             has_partial = True
             passed_over.append(f"point {found.number} of {time_text(found.time_ms)} is partial: {found.flaw}")
-        elif damage is not None and at_ms is None:
+        elif damage is not None and at_ms is None and not allow_partial:
             raise BucketRefused(
-                f"{bucket.url}: {damage}; --at {time_text(found.time_ms)} takes an earlier point"
+                f"{bucket.url}: {damage}; --at {time_text(found.time_ms)} takes an earlier point, "
+                "and so does --allow-partial"
             )
         else:
             return Choice(found, passed_over)

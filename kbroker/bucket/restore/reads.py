@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import groupby
+from contextlib import suppress
 from typing import NamedTuple
 
 from kbroker.bucket import layout
-from kbroker.bucket.layout import Extent, Row
-from kbroker.bucket.store import Bucket, ObjectDamaged
+from kbroker.bucket.layout import Extent, Index, Row
+from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
+from kbroker.cluster.commands import Loss
 from kbroker.errors import ProtocolError
 from kbroker.protocol.records import RecordBatch, split_batches
+
+DAMAGED_TRIES = 3  # the damage may have happened on the way
 
 
 class Part(NamedTuple):
@@ -29,33 +32,97 @@ class Read(NamedTuple):
     parts: list[Part]
 
 
-def plan(
-    bucket: Bucket, wanted: Iterable[tuple[Row, int]], indexes: dict[str, bytes] | None = None
-) -> list[Read]:
-    """Return the reads for rows, each from an offset on. In this order each row's extents come by offset.
+class Fault(NamedTuple):
+    """Offsets that the backup lacks, and the error that names their object."""
 
-    Extents of one pack share a read where that order allows it. Blocks while it reads the rows' indexes.
+    loss: Loss
+    why: str
+
+
+class Plan(NamedTuple):
+    """The reads, in whose order each row's extents come by offset, and the offsets of lost indexes."""
+
+    reads: list[Read]
+    faults: list[Fault]
+
+    @property
+    def data_bytes(self) -> int:
+        """The bytes of all extents."""
+        return sum(part.extent.size for read in self.reads for part in read.parts)
+
+
+class Fetched(NamedTuple):
+    """The sound batches of each part of a read, and the offsets of the others."""
+
+    read: Read
+    views: list[memoryview]
+    faults: list[Fault]
+
+
+def plan(
+    bucket: Bucket,
+    wanted: Iterable[tuple[Row, int]],
+    indexes: dict[str, tuple[Extent, ...]] | None = None,
+    *,
+    exact: bool = False,
+) -> Plan:
+    """Plan the reads of rows, each from an offset on. Blocks while it reads the rows' indexes.
+
+    Extents of one pack share a read where the order allows it; with `exact`, only if no other bytes lie between them.
     `indexes` keeps those for the next try: a large log has thousands, and any request may fail.
     """
-    ranked, known = [], {} if indexes is None else indexes
+    ranked, faults, known = [], [], {} if indexes is None else indexes
     for row, offset in wanted:
-        for index in row.indexes if offset < row.end else ():
-            if index.name not in known:
-                layout.check(index, data := bucket.get(index.name))
-                known[index.name] = data
+        if offset >= row.end:
+            continue
+        first, extents = max(offset, row.start), list[Extent]()
+        for index in (each for each in row.indexes if each.end > first):
+            try:
+                if index.name not in known:
+                    known[index.name] = _read_index(bucket, index)
+                extents += known[index.name]
+            except (ObjectMissing, ObjectDamaged) as error:
+                faults += faults_of(row, [(index.base, index.end)], error)
         point = turn = 0
-        for extent in layout.extents_of(row, known.__getitem__) if offset < row.end else ():
+        for extent in (each for each in (*extents, *row.extents) if each.end > first):
             number = layout.data_number(extent.name) or 0
             point, turn = (number, 0) if number > point else (point, turn + 1)
-            if extent.end > offset:
-                ranked.append(((point, turn, extent.name, extent.at), Part(row, extent)))
+            ranked.append(((point, turn, extent.name, extent.at), Part(row, extent)))
     ranked.sort(key=lambda each: each[0])
-    reads = []
-    for name, group in groupby((part for _, part in ranked), key=lambda part: part.extent.name):
-        parts = list(group)
-        at = min(part.extent.at for part in parts)
-        reads.append(Read(name, at, max(part.extent.at + part.extent.size for part in parts) - at, parts))
-    return reads
+    return Plan([read_of(parts) for parts in _shared((part for _, part in ranked), exact=exact)], faults)
+
+
+def _read_index(bucket: Bucket, index: Index) -> tuple[Extent, ...]:
+    for _ in range(DAMAGED_TRIES - 1):
+        with suppress(ObjectDamaged):
+            return layout.decode_index(index, bucket.get(index.name))
+    return layout.decode_index(index, bucket.get(index.name))
+
+
+def _shared(parts: Iterable[Part], *, exact: bool) -> list[list[Part]]:
+    """Return the parts in groups that share a request."""
+    groups: list[list[Part]] = []
+    for part in parts:
+        last = groups[-1][-1].extent if groups else None
+        if last and last.name == part.extent.name and (not exact or last.at + last.size == part.extent.at):
+            groups[-1].append(part)
+        else:
+            groups.append([part])
+    return groups
+
+
+def read_of(parts: list[Part]) -> Read:
+    """Return the one request for parts of the same object."""
+    at = min(part.extent.at for part in parts)
+    return Read(
+        parts[0].extent.name, at, max(part.extent.at + part.extent.size for part in parts) - at, parts
+    )
+
+
+def faults_of(row: Row, ranges: Iterable[tuple[int, int]], error: BucketError) -> list[Fault]:
+    """Return a fault for each range of offsets that reaches into a row's log."""
+    within = ((max(base, row.start), min(end, row.end)) for base, end in ranges)
+    return [Fault(Loss(*row.key, base, end), str(error)) for base, end in within if base < end]
 
 
 def fetch(bucket: Bucket, read: Read) -> list[memoryview]:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from kbroker.bucket.restore import reads
-from kbroker.bucket.restore.reads import Read
-from kbroker.bucket.store import Bucket, BucketUnavailable, ObjectDamaged
+from kbroker.bucket.restore.reads import DAMAGED_TRIES, Fetched, Read
+from kbroker.bucket.restore.salvage import salvage
+from kbroker.bucket.store import Bucket, BucketUnavailable, ObjectDamaged, ObjectMissing
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads
 
@@ -26,7 +28,6 @@ PATIENCE_SECONDS = 300.0
 # Before its first answer a wrong address is likelier than an outage.
 FIRST_PATIENCE_SECONDS = 5.0
 PAUSE_SECONDS = 1.0
-DAMAGED_TRIES = 3  # the damage may have happened on the way
 LINE_SECONDS = 5.0  # between two warnings
 
 
@@ -53,8 +54,8 @@ class Source:
         self._attempt(_Call(partial(work, self._bucket), future, self._clock.monotonic()))
         return future
 
-    async def fetched(self, planned: Iterable[Read]) -> AsyncGenerator[tuple[Read, list[memoryview]], None]:
-        """Yield each read with the checked bytes of its parts, in order. Close the generator to end the others."""
+    async def fetched(self, planned: Iterable[Read]) -> AsyncGenerator[Fetched, None]:
+        """Yield each read with the sound batches of its parts, in order. Close the generator to end the others."""
         ahead: deque[tuple[Read, asyncio.Future[list[memoryview]]]] = deque()
         try:
             for read in planned:
@@ -62,14 +63,19 @@ class Source:
                     len(ahead) >= AHEAD_REQUESTS_MAX
                     or sum(each.size for each, _ in ahead) + read.size > AHEAD_BYTES_MAX
                 ):
-                    yield ahead[0][0], await ahead.popleft()[1]
+                    yield await self._sound(*ahead.popleft())
                 ahead.append((read, self.call(partial(reads.fetch, read=read))))
             while ahead:
-                yield ahead[0][0], await ahead.popleft()[1]
+                yield await self._sound(*ahead.popleft())
         finally:
             for _, future in ahead:
                 if not future.cancel() and not future.cancelled():
                     future.exception()  # asyncio would log an error that nobody has looked at
+
+    async def _sound(self, read: Read, views: asyncio.Future[list[memoryview]]) -> Fetched:
+        with suppress(ObjectMissing, ObjectDamaged):
+            return Fetched(read, await views, [])
+        return await self.call(partial(salvage, read=read))
 
     # No closures here: their cycle would hold each object's bytes, since a start runs without the garbage collector.
 

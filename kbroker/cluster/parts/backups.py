@@ -1,8 +1,9 @@
-"""`Backups`: the restore points that the cluster has committed, and the restore that it began with."""
+"""`Backups`: the restore points that the cluster has committed, the restore that it began with, and what restores lack."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from uuid import UUID
 
 from msgspec.structs import replace
 
@@ -24,13 +25,20 @@ class Backups:
         self._adopt = adopt
         self.progress = BackupProgress()
         self.restored: c.Restore | None = None  # the point of a backup that the cluster began with
+        self.losses: dict[tuple[UUID, int], tuple[c.Loss, ...]] = {}  # by topic id and partition, sorted
         self.handlers: Handlers = {
             c.BeginPoint: self._advance_backup,
             c.AdoptPoint: self._advance_backup,
             c.SweepPoints: self._advance_backup,
             c.BeginRestore: self._begin_restore,
             c.ReportRestored: self._report_restored,
+            c.NoteLosses: self._note_losses,
         }
+
+    @property
+    def loss_count(self) -> int:
+        """The number of noted losses. It only rises while a cluster is restored."""
+        return sum(map(len, self.losses.values()))
 
     def restore_awaits(self) -> list[int]:
         """Return the brokers whose present registration has not reported its restored replicas."""
@@ -41,10 +49,15 @@ class Backups:
     def write_to(self, saved: Snapshot) -> None:
         """Set the backup and the restore of a new snapshot."""
         saved.backup, saved.restored = self.progress, self.restored
+        saved.losses = sorted(
+            loss for of in self.losses.values() for loss in of if loss.topic_id in self._state.topics_by_id
+        )
 
     def install(self, saved: Snapshot, change: Change) -> None:
         """Take the backup and the restore of a snapshot."""
         self.progress, self.restored = saved.backup, saved.restored
+        self.losses = {}
+        self._add_losses(saved.losses)
 
     def _advance_backup(self, command: c.BeginPoint | c.AdoptPoint | c.SweepPoints, change: Change) -> bool:
         after = self.progress.after(command)
@@ -59,8 +72,24 @@ class Backups:
     def _report_restored(self, command: c.ReportRestored, change: Change) -> None:
         if self.restored is None or command.broker not in self.restored.awaited:
             return
+        if command.losses != self.loss_count:
+            return
         epoch = max(command.epoch, self.restored.awaited[command.broker])
         self.restored = replace(self.restored, awaited=self.restored.awaited | {command.broker: epoch})
         if not self.restore_awaits():
             self.restored = replace(self.restored, awaited={})
             self._topics.fill_in_sync_sets(change)
+
+    def _note_losses(self, command: c.NoteLosses, change: Change) -> None:
+        before = self.loss_count
+        self._add_losses(command.losses)
+        if self.restored is not None and self.loss_count != before:
+            awaited = dict.fromkeys(self.restored.awaited, c.NOT_RESTORED)
+            self.restored = replace(self.restored, awaited=awaited)
+
+    def _add_losses(self, losses: Iterable[c.Loss]) -> None:
+        added: dict[tuple[UUID, int], set[c.Loss]] = {}
+        for loss in losses:
+            added.setdefault(loss[:2], set()).add(loss)
+        for key, new in added.items():
+            self.losses[key] = tuple(sorted(new.union(self.losses.get(key, ()))))

@@ -6,18 +6,14 @@ the bucket, and says so (`ReportRestored`). No broker is unfenced before all hav
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
-from contextlib import aclosing
+from collections.abc import Awaitable, Callable
 from functools import partial
 from uuid import UUID
 
 from msgspec.structs import replace
 
 from kbroker.bucket import opening
-from kbroker.bucket.layout import Extent, Point, Row
-from kbroker.bucket.points import read_point
-from kbroker.bucket.restore import points, reads
-from kbroker.bucket.restore.filling import Filling
+from kbroker.bucket.restore import points
 from kbroker.bucket.restore.source import Source
 from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
 from kbroker.cluster import commands as c
@@ -25,21 +21,18 @@ from kbroker.cluster import features, lineage, restored_state, snapshot
 from kbroker.cluster.entities import Broker
 from kbroker.config import ResourceType, Settings
 from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
-from kbroker.cooperative import Steps, Work, sleep
 from kbroker.errors import KafkaError, StartError
-from kbroker.model import TopicPartition
 from kbroker.node import startup, waiting
 from kbroker.node.restore import own_bucket
+from kbroker.node.restore.filler import LINE_SECONDS, Filler
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads
 from kbroker.server.services import Services
-from kbroker.sizes import size_text
 from kbroker.storage.directory import Opened
 from kbroker.times import parse_time
 
 logger = logs.get_logger("backup")
 
-LINE_SECONDS = 5.0  # between two log lines of progress
 POLL_SECONDS = 0.05  # while other brokers are waited for
 # Longest wait for as many brokers as the lost cluster had, where no option says how many the new one has.
 FORMER_BROKERS_SECONDS = 30
@@ -67,7 +60,6 @@ class Restorer:
         self._open_bucket = open_bucket or opening.open_bucket
         self._url = _source_of(settings)
         self._at_ms = _time_of(settings, clock)
-        self._line_at = 0.0
 
     def check(self, services: Services, opened: Opened) -> None:
         """Raise StartError if the options ask for a restore, and the cluster has other data."""
@@ -104,7 +96,9 @@ class Restorer:
             if state.restored is None:
                 await self._begin(services, source, propose, founders)
                 self.check(services, opened)  # another broker's proposal may have come first
-            fillings = await self._fill(services, source) if state.is_restoring else []
+            filler = Filler(services, source, propose)
+            while state.is_restoring:
+                await self._fill_as_the_others(services, filler, propose)
         except (ObjectMissing, ObjectDamaged) as error:
             raise StartError(
                 f"the backup cannot be restored: {error}. Put the object back, or {_ON_EMPTY} with another point (--at): "
@@ -115,9 +109,16 @@ class Restorer:
             raise StartError(
                 f"{error}{'. The next start goes on with the restore' if goes_on else ''}"
             ) from None
-        await self._finish(services, propose)
-        folders = {each.log.tp: each.log.topic_id for each in fillings}
-        return opened._replace(partitions=opened.partitions | folders)
+        filler.name_losses()
+        assert state.restored is not None
+        logger.info(
+            "restore complete",
+            point=state.restored.point,
+            time=points.time_text(state.restored.time_ms),
+            topics=len(state.topics),
+            **({"partitions_with_losses": count} if (count := len(state.parts.backups.losses)) else {}),
+        )
+        return opened._replace(partitions=opened.partitions | filler.folders)
 
     # -- the choice of a point
 
@@ -146,8 +147,9 @@ class Restorer:
     ) -> None:
         state, settings = services.cluster.state, self._settings
         allow_partial = settings.kbroker_restore_partial_enable
-        choice = await source.call(partial(points.choose, at_ms=self._at_ms, allow_partial=allow_partial))
-        point = await source.call(partial(read_point, number=choice.summary.number))
+        choice, point = await source.call(
+            partial(points.read_chosen, at_ms=self._at_ms, allow_partial=allow_partial)
+        )
         saved = points.state_of(point)
         brokers = await self._brokers(services, founders, point.summary.brokers)
         if state.restored is not None:
@@ -211,112 +213,21 @@ class Restorer:
             )
         return dict(state.brokers)
 
-    # -- this broker's logs
-
-    async def _fill(self, services: Services, source: Source) -> list[Filling]:
-        restore, directory = services.cluster.state.restored, services.directory
-        assert restore is not None
-        point = await source.call(partial(read_point, number=restore.point))
-        if point.summary.token != restore.token:
-            raise ObjectDamaged(f"point {restore.point} was replaced by that of another cluster")
-        fillings = await self._open_logs(services, point)
-        wanted = [(each.row, each.log.end) for each in fillings.values()]
-        planned = await source.call(partial(reads.plan, wanted=wanted, indexes={}))
-        total = sum(part.extent.size for read in planned for part in read.parts)
-        if total > (free := directory.disk.free_bytes(directory.path)):
-            raise StartError(
-                f"the restore needs {size_text(total)} in {directory.path}, where {size_text(free)} are free: "
-                "give it a larger volume, and the next start goes on"
-            )
-        time = points.time_text(restore.time_ms)
-        logger.info(
-            "restore begins",
-            url=restore.url,
-            point=restore.point,
-            time=time,
-            logs=len(fillings),
-            mib=total >> 20,
-        )
-        done = 0
-        self._line_at = self._clock.monotonic() + LINE_SECONDS
-        async with aclosing(source.fetched(planned)) as fetched:
-            async for read, views in fetched:
-                for (row, extent), view in zip(read.parts, views, strict=True):
-                    filling = fillings[row.topic_id, row.partition]
-                    await waiting.finished(self._append(filling, extent, view), directory.queue)
-                    done += extent.size
-                await waiting.pause(self._clock, 0)
-                if self._is_line_due():
-                    logger.info("restoring", mib=done >> 20, of=total >> 20)
-                    directory.checkpoint()  # a start after a crash reads less
-        await self._make_durable(services, list(fillings.values()))
-        return list(fillings.values())
-
-    async def _open_logs(self, services: Services, point: Point) -> dict[tuple[UUID, int], Filling]:
-        state, directory, settings = services.cluster.state, services.directory, self._settings
-        settings.apply_dynamic("", state.config(ResourceType.BROKER, ""))  # the defaults of topics
-        fillings: dict[tuple[UUID, int], Filling] = {}
-
-        def open_log(row: Row) -> Work[None]:
-            if (topic := state.topics_by_id.get(row.topic_id)) is not None and _is_hosted(services, row):
-                tp = TopicPartition(topic.name, row.partition)
-                config = settings.topic_config(state.topic_config(topic.name))
-                expected = directory.expected(tp, topic.id, config, replaceable=True)
-                log = yield from directory.opening(tp, topic.id, config, expected=expected)
-                fillings[row.key] = Filling(log, row)
-                fillings[row.key].begin()
-
-        await startup.open_each(directory, map(open_log, point.rows), len(point.rows))
-        await self._until_starts_saved(fillings.values())
-        return fillings
-
-    async def _until_starts_saved(self, fillings: Collection[Filling]) -> None:
-        await waiting.until(self._clock, lambda: all(each.is_start_saved for each in fillings))
-        for each in fillings:
-            each.check()
-
-    def _append(self, filling: Filling, extent: Extent, view: memoryview) -> Steps[None]:
-        log = filling.log
-        for batch in filling.missing(extent, view):
-            while log.is_congested(batch.size):
-                log.context.turn.run()  # hands the appended batches to a thread
-                yield sleep(self._clock, waiting.POLL_SECONDS)
-            filling.append(batch)
-            yield 1
-
-    async def _make_durable(self, services: Services, fillings: list[Filling]) -> None:
-        def reach_ends() -> Work[None]:
-            for each in fillings:
-                each.reach_end()
-                yield 50
-
-        directory = services.directory
-        await waiting.finished(reach_ends(), directory.queue)
-        await waiting.flushed(directory)
-        directory.health.check_writable()
-        for each in fillings:
-            each.check()
-            if each.log.flushed != each.row.end:
-                raise StartError(
-                    f"{each.log.tp} was not written to its end: the next start goes on with the restore"
-                )
-            each.save_start()
-        await self._until_starts_saved(fillings)
-        # Every replica will have these records before any is read.
-        directory.checkpoint({each.log.tp: each.row.end for each in fillings})
-
     # -- the other brokers
 
-    async def _finish(self, services: Services, propose: Callable[[c.Command], Awaitable[object]]) -> None:
+    async def _fill_as_the_others(
+        self, services: Services, filler: Filler, propose: Callable[[c.Command], Awaitable[object]]
+    ) -> None:
+        """Fill the logs, and wait until all brokers have, or until one has found a further loss."""
         state, own = services.cluster.state, self._settings.node_id
-        await propose(c.ReportRestored(own, state.brokers[own].epoch if own in state.brokers else 0))
+        backups = state.parts.backups
+        losses = backups.loss_count
+        await filler.fill()
+        await propose(c.ReportRestored(own, state.brokers[own].epoch if own in state.brokers else 0, losses))
         await self._until(
-            lambda: not state.is_restoring,
+            lambda: not state.is_restoring or backups.loss_count != losses,
             lambda: f"broker {', '.join(map(str, state.restore_awaits()))} has not restored its replicas yet",
         )
-        assert state.restored is not None
-        time = points.time_text(state.restored.time_ms)
-        logger.info("restore complete", point=state.restored.point, time=time, topics=len(state.topics))
 
     async def _until(self, there: Callable[[], bool], why: Callable[[], str]) -> None:
         """Wait for other brokers for as long as it takes, as a start waits for a majority."""
@@ -324,21 +235,6 @@ class Restorer:
             await waiting.until(self._clock, there, LINE_SECONDS, poll_seconds=POLL_SECONDS)
             if not there():
                 logger.warning("the restore waits for other brokers", why=why())
-
-    def _is_line_due(self) -> bool:
-        now = self._clock.monotonic()
-        if is_due := now >= self._line_at:
-            self._line_at = now + LINE_SECONDS
-        return is_due
-
-
-def _is_hosted(services: Services, row: Row) -> bool:
-    partitions = services.cluster.state.topics_by_id[row.topic_id].partitions
-    return (
-        row.end > 0
-        and row.partition < len(partitions)
-        and services.node_id in partitions[row.partition].replicas
-    )
 
 
 def _source_of(settings: Settings) -> BucketUrl | None:

@@ -1,0 +1,116 @@
+"""Find the topics of one name in the points of a bucket. A topic that is created again has the name, and another id."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from itertools import pairwise
+from typing import NamedTuple
+from uuid import UUID
+
+from kbroker.bucket.layout import Point, Row, Summary
+from kbroker.bucket.points import read_point
+from kbroker.bucket.restore import points
+from kbroker.bucket.restore.source import Source
+from kbroker.bucket.store import Bucket, ObjectDamaged, ObjectMissing
+from kbroker.cluster.snapshot import Snapshot
+
+
+class SavedTopic(NamedTuple):
+    """A topic in a point."""
+
+    name: str
+    id: UUID
+    replication_factor: int
+    rows: list[Row]  # of all its partitions
+
+    @property
+    def data_bytes(self) -> int:
+        """The bytes of all its batches."""
+        return sum(row.data_bytes for row in self.rows)
+
+
+class Held(NamedTuple):
+    """The facts of a topic in a point that a listing shows."""
+
+    summary: Summary
+    topic_id: UUID
+    data_bytes: int
+
+
+class Life(NamedTuple):
+    """The first and the last point that have a topic."""
+
+    first: Held
+    last: Held
+    numbers: list[int]  # of these points and those between them, and of damaged ones right after them
+
+    @property
+    def topic_id(self) -> UUID:
+        """The topic's id."""
+        return self.last.topic_id
+
+
+def topic_in(point: Point, state: Snapshot, name: str) -> SavedTopic | None:
+    """Return the topic of this name in a point."""
+    for each, topic_id, partitions in state.topics:
+        if each == name:
+            rows = {row.partition: row for row in point.rows if row.topic_id == topic_id}
+            moved = (target for id, index, (_, target) in state.reassignments if (id, index) == (topic_id, 0))
+            return SavedTopic(
+                name,
+                topic_id,
+                len(next(moved, partitions[0][3])),
+                [rows.get(index) or Row(topic_id, index) for index in range(len(partitions))],
+            )
+    return None
+
+
+def held_in(bucket: Bucket, name: str, number: int) -> Held | ObjectDamaged | None:
+    """Return a topic's facts in a point, or the point's damage; None if either is not there. Blocks."""
+    try:
+        point = read_point(bucket, number)
+        topic = topic_in(point, points.state_of(point), name)
+    except ObjectMissing:
+        return None
+    except ObjectDamaged as damage:
+        return damage
+    return None if topic is None else Held(point.summary, topic.id, topic.data_bytes)
+
+
+async def lives_of(source: Source, name: str) -> list[Life]:
+    """Return the topics that have had a name, the oldest first. No point is read between two that have the same id."""
+    numbers = await source.call(points.point_numbers)
+    found: dict[int, Held | ObjectDamaged | None] = {}  # by position in `numbers`
+    unread = sorted({0, len(numbers) - 1})
+    while unread:
+        reads = (source.call(partial(held_in, name=name, number=numbers[at])) for at in unread)
+        found |= zip(unread, await asyncio.gather(*reads), strict=True)
+        unread = [
+            (low + high) // 2
+            for low, high in pairwise(sorted(found))
+            if high - low > 1 and not _have_one_id(found[low], found[high])
+        ]
+    by_id: dict[UUID, list[tuple[int, Held]]] = {}
+    for at in sorted(found):
+        if isinstance(held := found[at], Held):
+            by_id.setdefault(held.topic_id, []).append((at, held))
+    lives = []
+    for seen in by_id.values():
+        (begin, first), (end, last) = seen[0], seen[-1]
+        while isinstance(found.get(end + 1), ObjectDamaged):
+            end += 1
+        lives.append(Life(first, last, numbers[begin : end + 1]))
+    return lives
+
+
+def meant(lives: list[Life], living_id: UUID | None, at_ms: int | None) -> list[Life]:
+    """Return the topics that a restore without an id may mean: that of a time, else the deleted ones with records."""
+    if at_ms is not None:
+        return [each for each in lives if each.first.summary.time_ms <= at_ms][-1:] or lives[:1]
+    filled = [each for each in lives if each.last.data_bytes]
+    return [each for each in filled if each.topic_id != living_id] or filled or lives[-1:]
+
+
+def _have_one_id(one: object, other: object) -> bool:
+    return isinstance(one, Held) and isinstance(other, Held) and one.topic_id == other.topic_id

@@ -1,0 +1,208 @@
+"""`Filler`: fills this broker's replicas from the point that the cluster is restored from. Knows no other broker."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from functools import partial
+from uuid import UUID
+
+from kbroker.bucket.layout import Extent, Key, Point, Row
+from kbroker.bucket.points import read_point
+from kbroker.bucket.restore import losses, points, reads
+from kbroker.bucket.restore.filling import Filling
+from kbroker.bucket.restore.reads import Fault, Plan
+from kbroker.bucket.restore.source import Source
+from kbroker.bucket.store import ObjectDamaged
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.config import ResourceType
+from kbroker.cooperative import Steps, Work, sleep
+from kbroker.errors import KafkaError, StartError
+from kbroker.model import TopicPartition
+from kbroker.node import startup, waiting
+from kbroker.observe import logs
+from kbroker.server.services import Services
+from kbroker.sizes import size_text
+
+logger = logs.get_logger("backup")
+
+LINE_SECONDS = 5.0  # between two log lines of progress
+
+
+class Filler:
+    """Goes on where the logs end. The methods raise BucketError and StartError."""
+
+    def __init__(
+        self, services: Services, source: Source, propose: Callable[[c.Command], Awaitable[object]]
+    ) -> None:
+        self._services = services
+        self._state = services.cluster.state
+        self._directory = services.directory
+        self._clock = services.clock
+        self._source = source
+        self._propose = propose
+        self._point: Point | None = None  # None: the logs are not open yet
+        self._fillings: dict[Key, Filling] = {}
+
+    @property
+    def folders(self) -> dict[TopicPartition, UUID]:
+        """The filled logs, with the ids of their topics."""
+        return {each.log.tp: each.log.topic_id for each in self._fillings.values()}
+
+    async def fill(self) -> None:
+        """Make each log its row without the noted losses, durably. Call it again when further ones are noted."""
+        restore, directory, is_first = self._state.restored, self._directory, self._point is None
+        assert restore is not None
+        if is_first:
+            await self._open_logs(restore)
+        for key, filling in self._fillings.items():
+            filling.leave_out(self._state.losses_of(*key))
+            filling.drop_lost()
+        await self._until_starts_saved()
+        wanted = [(each.row, each.log.end) for each in self._fillings.values()]
+        plan = await self._source.call(partial(reads.plan, wanted=wanted, indexes={}))
+        if plan.data_bytes > (free := directory.disk.free_bytes(directory.path)):
+            raise StartError(
+                f"the restore needs {size_text(plan.data_bytes)} in {directory.path}, where {size_text(free)} are free: "
+                "give it a larger volume, and the next start goes on"
+            )
+        if is_first:
+            logger.info(
+                "restore begins",
+                url=restore.url,
+                point=restore.point,
+                time=points.time_text(restore.time_ms),
+                logs=len(self._fillings),
+                mib=plan.data_bytes >> 20,
+            )
+        await self._note(plan.faults)
+        await self._append_all(plan)
+        await self._make_durable(restore.time_ms)
+
+    def name_losses(self) -> None:
+        """Log all offsets that this broker's logs lack."""
+        for key, filling in self._fillings.items():
+            for gap in losses.gaps_of(filling.log, self._state.losses_of(*key)):
+                fields = {"partition": str(filling.log.tp), "offsets": losses.offsets_text(gap.base, gap.end)}
+                if gap.aborted_end:
+                    fields["transactions_aborted_in"] = losses.offsets_text(gap.aborted_base, gap.aborted_end)
+                logger.error("records not restored", **fields)
+        for row in self._point.rows if self._point is not None else ():
+            if row.lack and self._is_replica(row):
+                partition = str(self._partition_of(row.key))
+                logger.error("records not restored", partition=partition, offsets=f"{row.end}-", why=row.lack)
+
+    async def _open_logs(self, restore: c.Restore) -> None:
+        state, directory, settings = self._state, self._directory, self._services.settings
+        point = self._point = await self._source.call(partial(read_point, number=restore.point))
+        if point.summary.token != restore.token:
+            raise ObjectDamaged(f"point {restore.point} was replaced by that of another cluster")
+        settings.apply_dynamic("", state.config(ResourceType.BROKER, ""))  # the defaults of topics
+
+        def open_log(row: Row) -> Work[None]:
+            if row.end and self._is_replica(row):
+                tp = self._partition_of(row.key)
+                config = settings.topic_config(state.topic_config(tp.topic))
+                expected = directory.expected(tp, row.topic_id, config, replaceable=True)
+                log = yield from directory.opening(tp, row.topic_id, config, expected=expected)
+                self._fillings[row.key] = Filling(log, row)
+                self._fillings[row.key].begin()
+
+        await startup.open_each(directory, map(open_log, point.rows), len(point.rows))
+
+    def _is_replica(self, row: Row) -> bool:
+        topic = self._state.topics_by_id.get(row.topic_id)
+        return (
+            topic is not None
+            and row.partition < len(topic.partitions)
+            and self._services.node_id in topic.partitions[row.partition].replicas
+        )
+
+    def _partition_of(self, key: Key) -> TopicPartition:
+        return TopicPartition(self._state.topics_by_id[key[0]].name, key[1])
+
+    async def _append_all(self, plan: Plan) -> None:
+        done, total = 0, plan.data_bytes
+        line_at = self._clock.monotonic() + LINE_SECONDS
+        async with aclosing(self._source.fetched(plan.reads)) as fetched:
+            async for read, views, faults in fetched:
+                await self._note(faults)
+                for (row, extent), view in zip(read.parts, views, strict=True):
+                    await waiting.finished(self._append(row, extent, view), self._directory.queue)
+                    done += extent.size
+                await waiting.pause(self._clock, 0)
+                if self._clock.monotonic() >= line_at:
+                    line_at = self._clock.monotonic() + LINE_SECONDS
+                    logger.info("restoring", mib=done >> 20, of=total >> 20)
+                    self._directory.checkpoint()  # a start after a crash reads less
+
+    def _append(self, row: Row, extent: Extent, view: memoryview) -> Steps[None]:
+        filling = self._fillings[row.key]
+        filling.leave_out(self._state.losses_of(*row.key))
+        for batch in filling.missing(extent, view):
+            while filling.log.is_congested(batch.size):
+                filling.log.context.turn.run()  # hands the appended batches to a thread
+                yield sleep(self._clock, waiting.POLL_SECONDS)
+            filling.append(batch)
+            yield 1
+
+    async def _note(self, faults: list[Fault]) -> None:
+        """Have the cluster note the new losses among these, if the options allow losses."""
+        new = [
+            each for each in faults if not losses.is_noted(each.loss, self._state.losses_of(*each.loss[:2]))
+        ]
+        if not new:
+            return
+        loss, why = new[0]
+        if not self._services.settings.kbroker_restore_partial_enable:
+            raise StartError(
+                f"the backup cannot be restored: {why}. It held the offsets {losses.offsets_text(*loss[2:])} of "
+                f"{self._partition_of(loss[:2])}. Put the object back, or start again with --allow-partial, which "
+                "restores all that is sound: `kbroker backup verify` names what is not"
+            )
+        command = c.NoteLosses([each.loss for each in new])
+        try:
+            features.check(command, self._state.brokers.values())
+        except KafkaError as error:
+            raise StartError(f"a damaged backup cannot be restored: {error.message}") from None
+        for why in dict.fromkeys(each.why for each in new):
+            logger.error("the restore leaves out what an object lacks", why=why)
+        await self._propose(command)
+
+    async def _until_starts_saved(self) -> None:
+        fillings = self._fillings.values()
+        await waiting.until(self._clock, lambda: all(each.is_start_saved for each in fillings))
+        for each in fillings:
+            each.check()
+
+    async def _make_durable(self, time_ms: int) -> None:
+        directory, fillings = self._directory, self._fillings.values()
+
+        def reach_ends() -> Work[None]:
+            for each in fillings:
+                each.leave_out(self._state.losses_of(*each.row.key))
+                each.reach_end(time_ms)
+                yield 50
+
+        await waiting.finished(reach_ends(), directory.queue)
+        await waiting.flushed(directory)
+        directory.health.check_writable()
+        for each in fillings:
+            each.check()
+            if each.log.flushed < each.row.end:
+                raise StartError(
+                    f"{each.log.tp} was not written to its end: the next start goes on with the restore"
+                )
+            each.save_start()
+        await self._until_starts_saved()
+        await self._until_saved()
+        # Every replica will have these records before any is read.
+        directory.checkpoint({each.log.tp: each.log.end for each in fillings})
+        await (
+            self._until_saved()
+        )  # beyond the recovery point, a gap before a log's last batch counts as damage
+
+    async def _until_saved(self) -> None:
+        directory = self._directory
+        await waiting.until(self._clock, lambda: directory.idle or directory.health.failed is not None)
