@@ -1,10 +1,12 @@
-"""The backup to an S3 server on this machine: a producer's latency beside it, its cost, and the speed of a restore."""
+"""The backup to an S3 server on this machine: a producer's latency beside it, its cost, and the speed of restores."""
 
 from __future__ import annotations
 
 import os
 import re
 import signal
+import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -43,7 +45,7 @@ def bucket(bench: Bench, name: str) -> None:
             mock.patch.dict(os.environ, server.environment),
         ):
             _round(bench, name, server.pid)
-    bench.told(name, *(key for key in bench.values if "bucket" in key or key == "restore"))
+    bench.told(name, *(key for key in bench.values if "bucket" in key or "restore" in key))
 
 
 def _round(bench: Bench, name: str, server_pid: int) -> None:
@@ -66,6 +68,7 @@ def _round(bench: Bench, name: str, server_pid: int) -> None:
             if ends != client.ends(peer.plain, TOPIC, PARTITIONS):
                 raise RuntimeError("the restored logs have other ends")
             bench.put(name, "restore", size / (time.perf_counter() - began) / MB)
+    _restore_topic(bench, name, url, size, ends)
     with running(
         bench.new_peer(name, fsync=True, config=config | {"kbroker.bucket.url": f"{url}-2"})
     ) as peer:
@@ -75,6 +78,17 @@ def _round(bench: Bench, name: str, server_pid: int) -> None:
         stop.join()
         bench.put(name, "silent_bucket_memory", (_peak_bytes(peer) - peak) / MB)
         os.kill(server_pid, signal.SIGCONT)
+
+
+def _restore_topic(bench: Bench, name: str, url: str, size: int, ends: list[int]) -> None:
+    os.sync()
+    with bench.page_cache(), running(bench.new_peer(name, fsync=True)) as peer:
+        words = ["backup", "restore", url, "--topic", TOPIC, "-b", f"127.0.0.1:{peer.plain.port}"]
+        began = time.perf_counter()
+        subprocess.run([sys.executable, "-m", "kbroker", *words], check=True, capture_output=True)
+        bench.put(name, "topic_restore", size / (time.perf_counter() - began) / MB)
+        if ends != client.ends(peer.plain, TOPIC, PARTITIONS):
+            raise RuntimeError("the restored topic has other ends")
 
 
 def _load(bench: Bench, peer: Peer, key: str) -> int:

@@ -360,6 +360,12 @@ METRICS = (
     _less("bucket_memory", "the same: further memory at the peak", "MB", limit=60.0),
     *_bare("bucket"),
     _more("restore", "restore of one broker, with its start", "MB/s", limit=50.0),
+    _more(
+        "topic_restore",
+        "restore of one topic into a running broker, with the command's start",
+        "MB/s",
+        limit=50.0,
+    ),
     _less("silent_bucket_p50", "the same load while the S3 server stops answering, median", "ms", digits=1),
     _less("silent_bucket_p99", "the same: 99th percentile", "ms", 1.2, digits=1, against="no_bucket_p99"),
     _less("silent_bucket_memory", "the same: further memory at the peak", "MB", limit=60.0),

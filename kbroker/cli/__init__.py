@@ -76,7 +76,11 @@ VERBS = {
         "completion",
         "Print what makes a shell complete verbs, options and topics.",
     ),
-    "backup": Verb("kbroker.cli.backup", "backup", "Make, list and verify the restore points in a bucket."),
+    "backup": Verb(
+        "kbroker.cli.backup",
+        "backup",
+        "Make, list and verify restore points in a bucket, and restore a topic.",
+    ),
     "recover": Verb(
         "kbroker.cli.recover",
         "recover",

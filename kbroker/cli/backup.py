@@ -22,6 +22,7 @@ from kbroker.cli.buckets import time_of, url_argument
 from kbroker.cli.common import Failure, stdout_written
 from kbroker.cli.output import json_text, printable, size_cell, table
 from kbroker.cli.progress import Progress
+from kbroker.cli.restore.command import restore
 from kbroker.model import uuid_text
 from kbroker.sizes import size_text
 
@@ -43,10 +44,11 @@ _output_option = click.option(
 
 @click.group()
 def backup() -> None:
-    """Make, list and verify the restore points in a bucket."""
+    """Make, list and verify restore points in a bucket, and restore a topic."""
 
 
 backup.add_command(now)
+backup.add_command(restore)
 
 
 @backup.command("list")

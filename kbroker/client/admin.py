@@ -37,6 +37,7 @@ from kbroker.protocol.messages.topics import (
     CreateTopicsRequest,
     DeletableTopicResult,
     DeleteTopicsRequest,
+    DeleteTopicState,
 )
 
 Place = tuple[str, int]  # topic and partition
@@ -100,6 +101,18 @@ async def delete_topics(cluster: Cluster, names: list[str]) -> list[DeletableTop
     controller = await cluster.controller()
     answer = await controller.ask(DeleteTopicsRequest(topic_names=names, timeout_ms=TIMEOUT_MS), newest=5)
     return list(answer.responses)
+
+
+async def delete_topic_by_id(cluster: Cluster, topic_id: bytes) -> None:
+    """Delete a topic unless it is gone. A later one of its name stays."""
+    request = DeleteTopicsRequest(topics=[DeleteTopicState(topic_id=topic_id)], timeout_ms=TIMEOUT_MS)
+
+    async def delete() -> None:
+        [result] = (await (await cluster.controller()).ask(request, oldest=6)).responses
+        if result.error_code != ErrorCode.UNKNOWN_TOPIC_ID:
+            raise_error(result)
+
+    await cluster.retry(delete)
 
 
 async def add_partitions(cluster: Cluster, name: str, count: int) -> None:

@@ -143,14 +143,21 @@ async def committed(
 
 
 async def commit(
-    cluster: Cluster, group: str, offsets: Mapping[Place, int], *, generation: int = -1, member_id: str = ""
+    cluster: Cluster,
+    group: str,
+    offsets: Mapping[Place, int],
+    *,
+    generation: int = -1,
+    member_id: str = "",
+    metadata: Mapping[Place, str] | None = None,
 ) -> None:
     """Commit offsets, as a member or, to a group that has none, from outside. A share group takes them as start offsets."""
     topics: dict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
     for (topic, partition), offset in offsets.items():
+        text = "" if metadata is None else metadata[topic, partition]
         topics[topic].append(
             OffsetCommitRequestPartition(
-                partition_index=partition, committed_offset=offset, committed_metadata=""
+                partition_index=partition, committed_offset=offset, committed_metadata=text
             )
         )
     request = OffsetCommitRequest(

@@ -36,6 +36,7 @@ _LENGTH_AT: Final = Struct(">i")  # at byte 8
 _CRC_AT: Final = Struct(">I")  # at byte 17
 _ATTRIBUTES_AT: Final = Struct(">h")  # at byte 21
 _MAX_TIMESTAMP_AT: Final = Struct(">q")  # at byte 35
+_PRODUCER_ID_AT: Final = Struct(">q")  # at byte 43
 _PLACE: Final = Struct(">qii")  # at byte 0: base offset, batch length (as it is), leader epoch
 _CRC_PART: Final = Struct(">hiqqqhii")
 _BEFORE_CRC: Final = Struct(">qiibI")
@@ -169,6 +170,12 @@ class RecordBatch:
         """Correct the header's maximum timestamp, and update the CRC."""
         self.max_timestamp = timestamp
         _MAX_TIMESTAMP_AT.pack_into(self.view, 35, timestamp)
+        self._stamp_crc()
+
+    def stamp_producer_id(self, producer_id: int) -> None:
+        """Give the batch to another producer, and update the CRC."""
+        self.producer_id = producer_id
+        _PRODUCER_ID_AT.pack_into(self.view, 43, producer_id)
         self._stamp_crc()
 
     def clear_append_time(self) -> None:

@@ -125,6 +125,7 @@ class Partition:
         "internal",
         "is_held",
         "is_leader",
+        "is_restoring",
         "leader",
         "leader_epoch",
         "leading",
@@ -173,6 +174,9 @@ class Partition:
         self.has_deadlines = False  # `Replicas` watches the deadlines of this partition's waiters
         self.is_held = False  # the high watermark does not rise: a backup takes its cut
         self.is_leader = False
+        self.is_restoring = bool(
+            config.kbroker_restore_source
+        )  # only `append_restored` writes, and no client reads
         self.leader: BrokerId = NO_BROKER
         self.leader_epoch: int = NO_EPOCH
         # One of the two is set where the partition has other replicas.
@@ -189,6 +193,7 @@ class Partition:
     def configure(self, config: TopicConfig) -> None:
         """Apply a new config of the topic."""
         self.config = config
+        self.is_restoring = bool(config.kbroker_restore_source)
         self.log.configure(config)
 
     # -- role
@@ -281,6 +286,8 @@ class Partition:
             raise KafkaError(self.gone)
         if not self.is_leader and not (or_follower and self.following is not None and self.following.in_sync):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if self.is_restoring:  # the one error that every client retries in every request
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER, self._why_closed())
         if asked >= 0 and asked != self.leader_epoch:
             older = asked < self.leader_epoch
             raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH if older else ErrorCode.UNKNOWN_LEADER_EPOCH)
@@ -297,7 +304,7 @@ class Partition:
         `now_ms`: the time, if the caller has read it for many batches.
         """
         config = self.config
-        if not self.is_leader or self.leading is not None:
+        if not self.is_leader or self.leading is not None or self.is_restoring:
             config = self._check_may_append(acks)
         if not now_ms:
             now_ms = self._wall_ms()
@@ -368,7 +375,29 @@ class Partition:
         base = self.log.append(RecordBatch(memoryview(bytearray(batch))), self.leader_epoch)
         return Appended(self._history, base, base + 1, -1)
 
+    def append_restored(self, batch: RecordBatch) -> None:
+        """Append a batch of a backup at its own offsets, in this leader's epoch, as with acks=all."""
+        self._check_leads(COMMITTED)
+        batch.stamp(batch.base_offset, self.leader_epoch)
+        self.log.append_fetched(batch)
+        self.traffic.appended(batch.size, batch.count)
+
+    def restart_restored(self, offset: int) -> None:
+        """Let an empty log begin where its backup does. Followers begin there too, as behind any deleted records."""
+        self._check_leads(COMMITTED)
+        assert not self.log.size, f"{self.tp} has records"
+        self.log.restart_at(offset)
+        self.truncated()
+
     def _check_may_append(self, acks: int) -> TopicConfig:
+        if self.is_restoring and self.is_leader:
+            raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, self._why_closed())
+        return self._check_leads(acks)
+
+    def _why_closed(self) -> str:
+        return f"{self.tp} is being restored from a backup: wait for the end of `kbroker backup restore`"
+
+    def _check_leads(self, acks: int) -> TopicConfig:
         if not self.is_leader:
             raise KafkaError(self.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if acks == COMMITTED and self.leading is not None and self.leading.shortage is not None:
@@ -491,7 +520,7 @@ class Partition:
         """
         log, start = self.log, self.log.start
         urgent = disk_full or (self.leading is not None and self.leading.shortage is not None)
-        limit = self.high_watermark if self.following is None else start
+        limit = self.high_watermark if self.following is None and not self.is_restoring else start
         if log.retain(now_ms, limit, urgent=urgent) or log.start != start:
             self.log_moved()
             self.call_watchers()
@@ -600,7 +629,7 @@ class Partition:
         self.call_watchers()
 
     def truncated(self) -> None:
-        """Keep a follower's watermark within its log, which was cut or has begun anew."""
+        """Keep the watermark within the log, which was cut or has begun anew."""
         self.high_watermark = max(self.log.start, min(self.high_watermark, self.log.flushed))
         self.call_watchers()
 

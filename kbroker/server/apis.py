@@ -259,6 +259,7 @@ OWN_APIS: dict[int, Api] = {
     27503: _read("handlers.backup.handle_describe_backup", 0, 0, on_cluster(Op.DESCRIBE)),
     27504: _read("handlers.history.handle_describe_history", 0, 0, NOTHING),
     27505: _api("handlers.backup.handle_create_restore_point", 0, 0, on_cluster(Op.ALTER, audited=True)),
+    27506: _api("handlers.restore.handle_restore_records", 0, 0, on_cluster(Op.ALTER)),
     27510: _read(
         "handlers.dead_letters.handle_describe_dead_letters", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)
     ),

@@ -90,6 +90,7 @@ APIS: dict[int, tuple[str, str]] = {
     27503: ("own", "DescribeBackup"),
     27504: ("own", "DescribeHistory"),
     27505: ("own", "CreateRestorePoint"),
+    27506: ("own", "RestoreRecords"),
     27510: ("own", "DescribeDeadLetters"),
     27511: ("own", "DescribeRetries"),
 }

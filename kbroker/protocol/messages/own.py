@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from kbroker.protocol.wire import (
     INT32,
+    INT64,
     STRING,
     Message,
+    Records,
     Struct,
     array,
     boolean,
@@ -13,7 +15,9 @@ from kbroker.protocol.wire import (
     int16,
     int32,
     int64,
+    records,
     string,
+    uuid,
 )
 
 
@@ -157,6 +161,45 @@ class CreateRestorePointResponse(Message, key=27505, valid="0", flexible=0):
     url: str = string()
     point: int = int64()
     point_time_ms: int = int64()
+
+
+class LostOffsets(Struct):
+    base: int = int64()
+    end: int = int64()  # the offset after the last
+
+
+class RestoreRecordsRequest(Message, key=27506, valid="0", flexible=0):
+    """Batches of a backup for a partition that is being restored. Without any it asks how far the partition is."""
+
+    topic: str = string()
+    topic_id: bytes = uuid()
+    partition: int = int32()  # -1: only check the permissions and the feature level
+    source: str = string()  # the topic's kbroker.restore.source
+    start_offset: int = int64()  # of the log in the backup
+    end_offset: int = int64()  # likewise
+    reached_offset: int = int64()  # the log has all below it, by an earlier response
+    lost: list[LostOffsets] = array(LostOffsets)
+    records: Records | None = records(nullable="0+")
+    is_last: bool = boolean()  # the log is to reach its end, and no transaction is to stay open
+    committed_producer_ids: list[int] = array(INT64)  # the open transactions of others are aborted then
+
+
+class RestoredGap(Struct):
+    base: int = int64()
+    end: int = int64()
+    aborted_base: int = int64()  # transactions that may have ended in the gap are aborted in this stretch
+    aborted_end: int = int64()
+
+
+class RestoreRecordsResponse(Message, key=27506, valid="0", flexible=0):
+    """The partition's state, once the in-sync set has all of its log."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)
+    end_offset: int = int64()
+    open_producer_ids: list[int] = array(INT64)  # as in the backup
+    gaps: list[RestoredGap] = array(RestoredGap)  # only for the last request
 
 
 class DescribeDeadLettersRequest(Message, key=27510, valid="0", flexible=0):

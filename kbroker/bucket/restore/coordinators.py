@@ -1,0 +1,159 @@
+"""Read what the coordinators' topics of a point say of one topic: the offsets of groups, and decided transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import aclosing
+from functools import partial
+from itertools import zip_longest
+from typing import NamedTuple
+
+from kbroker.bucket.layout import Point, Row
+from kbroker.bucket.restore import reads
+from kbroker.bucket.restore.reads import Fault, Part, Plan
+from kbroker.bucket.restore.source import Source
+from kbroker.bucket.restore.topics import SavedTopic, topic_in
+from kbroker.bucket.store import ObjectDamaged
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.cluster.snapshot import Snapshot
+from kbroker.coordination.newest_records import NO_PRODUCER, KeyRules, NewestRecords
+from kbroker.coordination.plain_batches import take_plain
+from kbroker.coordination.shards import spread
+from kbroker.errors import KafkaError, ProtocolError
+from kbroker.groups import records as group_records
+from kbroker.model import TopicPartition
+from kbroker.protocol.messages.group_records import OFFSET_COMMIT
+from kbroker.protocol.records import RecordBatch, decode_records, split_batches
+from kbroker.protocol.wire import ZERO_UUID
+from kbroker.share import records as share_records
+from kbroker.transactions.machine import Status, Transaction
+from kbroker.transactions.records import read_state
+
+_OFFSET_KEY = OFFSET_COMMIT.to_bytes(2, "big")
+
+
+class GroupOffsets(NamedTuple):
+    """A group's positions in one topic, by partition."""
+
+    is_share_group: bool
+    offsets: dict[int, int]
+    metadata: dict[int, str]
+
+
+class Coordinators:
+    """The internal topics of one point. `on_faults` gets a topic's name and what it lacks, and may raise."""
+
+    def __init__(
+        self, source: Source, point: Point, state: Snapshot, on_faults: Callable[[str, list[Fault]], None]
+    ) -> None:
+        self._source = source
+        self._point = point
+        self._state = state
+        self._on_faults = on_faults
+
+    async def offsets(self, topic: SavedTopic, groups: Collection[str]) -> dict[str, GroupOffsets]:
+        """Return the offsets of these groups in a topic; without any, those of all groups."""
+        try:
+            found = await self._committed(topic, groups) | await self._share_starts(topic)
+        except (ProtocolError, KafkaError) as error:
+            raise ObjectDamaged(f"the offsets of groups cannot be read: {error}") from None
+        return {group: found[group] for group in sorted(found) if not groups or group in groups}
+
+    async def decided_commits(self, producer_ids: Iterable[int]) -> dict[int, frozenset[TopicPartition]]:
+        """Return the partitions of those open transactions that are committed, and only lack markers.
+
+        Reads backwards, and only until it has met each producer.
+        """
+        wanted, states = set(producer_ids), dict[int, Transaction]()
+        by_shard: dict[int, list[Part]] = {}
+        for read in (
+            await self._plan(TRANSACTIONS_TOPIC, self._rows(TRANSACTIONS_TOPIC) if wanted else [])
+        ).reads:
+            for part in read.parts:
+                by_shard.setdefault(part.row.partition, []).append(part)
+        for newest in zip_longest(*map(reversed, by_shard.values())):
+            planned = [reads.read_of([part]) for part in newest if part is not None]
+            async with aclosing(self._source.fetched(planned)) as fetched:
+                async for _, [view], faults in fetched:
+                    self._on_faults(TRANSACTIONS_TOPIC, faults)
+                    states = {each.producer_id: each for each in _states_in(view)} | states
+            if wanted <= states.keys():
+                break
+        decided = (states[each] for each in wanted & states.keys())
+        return {each.producer_id: each.partitions for each in decided if each.status is Status.PREPARE_COMMIT}
+
+    async def _committed(self, topic: SavedTopic, groups: Collection[str]) -> dict[str, GroupOffsets]:
+        rows = self._rows(GROUPS_TOPIC)
+        if groups and rows:
+            rows = [
+                rows[at]
+                for at in {spread(each) % (self._state.group_partitions or len(rows)) for each in groups}
+            ]
+        entries = []
+        for key, value, producer_id in await self._newest(GROUPS_TOPIC, rows, group_records.KEY_RULES):
+            entry = group_records.read_record(key, value) if key.startswith(_OFFSET_KEY) else None
+            if isinstance(entry, group_records.OffsetEntry) and entry.topic == topic.name:
+                entries.append((entry, producer_id))
+        decided = await self.decided_commits(each for _, each in entries if each != NO_PRODUCER)
+        found: dict[str, GroupOffsets] = {}
+        for (group, _, partition, offset), producer_id in entries:
+            counts = producer_id == NO_PRODUCER or producer_id in decided
+            if counts and offset is not None and offset.topic_id in (ZERO_UUID, topic.id.bytes):
+                of = found.setdefault(group, GroupOffsets(False, {}, {}))
+                of.offsets[partition], of.metadata[partition] = offset.offset, offset.metadata
+        return found
+
+    async def _share_starts(self, topic: SavedTopic) -> dict[str, GroupOffsets]:
+        found: dict[str, GroupOffsets] = {}
+        rows = self._rows(SHARE_STATE_TOPIC)
+        for key, value, _ in await self._newest(SHARE_STATE_TOPIC, rows, share_records.KEY_RULES):
+            (group, topic_id, partition), state = share_records.read_record(key, value)
+            if topic_id == topic.id.bytes and state is not None and state.start >= 0:
+                offsets = found.setdefault(group, GroupOffsets(True, {}, {})).offsets
+                offsets[partition] = max(state.start, offsets.get(partition, 0))
+        return found
+
+    async def _newest(
+        self, name: str, rows: list[Row], rules: KeyRules
+    ) -> Iterator[tuple[bytes, bytes | None, int]]:
+        """Return the records that compaction would leave of these logs, with the producers of open transactions."""
+        newest = {row.partition: NewestRecords(rules) for row in rows}
+        async with aclosing(self._source.fetched((await self._plan(name, rows)).reads)) as fetched:
+            async for read, views, faults in fetched:
+                self._on_faults(name, faults)
+                for part, view in zip(read.parts, views, strict=True):
+                    _take_all(bytes(view), newest[part.row.partition])
+        return (record for each in newest.values() for record in each.drain())
+
+    async def _plan(self, name: str, rows: list[Row]) -> Plan:
+        wanted = [(row, row.start) for row in rows]
+        plan = await self._source.call(partial(reads.plan, wanted=wanted, indexes={}, exact=True))
+        self._on_faults(name, plan.faults)
+        return plan
+
+    def _rows(self, name: str) -> list[Row]:
+        topic = topic_in(self._point, self._state, name)
+        return [] if topic is None else topic.rows
+
+
+def _states_in(view: memoryview) -> Iterator[Transaction]:
+    try:
+        for batch in split_batches(view):
+            for record in decode_records(batch):
+                found = read_state(record.key or b"", record.value)
+                if found is not None and found[1] is not None:
+                    yield found[1]
+    except (ProtocolError, KafkaError) as error:
+        raise ObjectDamaged(f"the states of transactions cannot be read: {error}") from None
+
+
+def _take_all(data: bytes, newest: NewestRecords) -> None:
+    at = 0
+    while at < len(data):
+        if (after := take_plain(data, at, newest)) == at:  # markers are always plain
+            after += RecordBatch(memoryview(data)[at:]).size
+            batch = RecordBatch(memoryview(data)[at:after])
+            for record in decode_records(batch):
+                producer_id = batch.producer_id if batch.is_transactional else NO_PRODUCER
+                newest.take(record.key or b"", record.value, producer_id)
+        at = after

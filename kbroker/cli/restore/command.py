@@ -1,0 +1,115 @@
+"""The options of `kbroker backup restore`. The restore itself is imported when it runs."""
+
+from __future__ import annotations
+
+from typing import Any
+from uuid import UUID
+
+import click
+
+from kbroker.bucket.store import Bucket
+from kbroker.cli.buckets import time_of, url_argument
+from kbroker.cli.common import CONNECTION_OPTIONS, Session, remote
+from kbroker.cli.restore.wish import Wish
+from kbroker.cluster.names import INTERNAL_TOPICS, check_topic_name
+from kbroker.errors import KafkaError
+from kbroker.model import uuid_of
+
+
+def _topic_name(ctx: click.Context, param: click.Parameter, name: str | None) -> str | None:
+    if name in INTERNAL_TOPICS:
+        raise click.BadParameter(f"{name} belongs to the brokers: --offsets restores the offsets in a topic")
+    try:
+        if name is not None:
+            check_topic_name(name)
+    except KafkaError as error:
+        raise click.BadParameter(error.message or "") from None
+    return name
+
+
+def _topic_id(ctx: click.Context, param: click.Parameter, text: str | None) -> UUID | None:
+    try:
+        return None if text is None else uuid_of(text)
+    except ValueError:
+        raise click.BadParameter("give a topic id as `kbroker backup list --topic` shows it") from None
+
+
+@click.command()
+@url_argument
+@click.option(
+    "-t", "--topic", required=True, metavar="TOPIC", callback=_topic_name, help="The topic in the backup."
+)
+@click.option("--as", "target", metavar="NAME", callback=_topic_name, help="Restore it under another name.")
+@click.option(
+    "--id",
+    "topic_id",
+    metavar="ID",
+    callback=_topic_id,
+    help="Choose among several topics that have had the name.",
+)
+@click.option(
+    "--at",
+    "at_ms",
+    metavar="TIME",
+    callback=time_of,
+    help="Take the topic as it was at this time [default: its last whole point].",
+)
+@click.option("--offsets", is_flag=True, help="Restore the offsets of all groups in the topic too.")
+@click.option(
+    "-g",
+    "--group",
+    "groups",
+    multiple=True,
+    metavar="GROUP",
+    help="Restore this group's offsets. Repeatable.",
+)
+@click.option(
+    "-r",
+    "--replication-factor",
+    type=click.IntRange(1, 32767),
+    metavar="N",
+    help="Replicas [default: as in the backup].",
+)
+@click.option("--suspend-retention", is_flag=True, help="Let retention delete nothing of the restored topic.")
+@click.option(
+    "--allow-partial", is_flag=True, help="Restore all that a partial point or a damaged backup has."
+)
+@remote
+async def restore(
+    session: Session,
+    bucket: Bucket,
+    topic: str,
+    target: str | None,
+    offsets: bool,
+    groups: tuple[str, ...],
+    **options: Any,
+) -> None:
+    """Bring a topic back from the backup at URL into a running cluster, with its offsets and configs.
+
+    A topic that has records is never overwritten. After an interruption, run the same command again.
+    """
+    from kbroker.cli.restore.run import run
+
+    wish = Wish(
+        url=bucket.url,
+        topic=topic,
+        target=target or topic,
+        offsets=offsets or bool(groups),
+        groups=groups,
+        connection=_connection_words(click.get_current_context()),
+        **options,
+    )
+    await run(session, bucket, wish)
+
+
+def _connection_words(ctx: click.Context) -> tuple[str, ...]:
+    words: list[str] = []
+    for param in ctx.command.params:
+        name = param.name or ""
+        if (
+            name in CONNECTION_OPTIONS
+            and ctx.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
+        ):
+            value = ctx.params[name]
+            words += [param.opts[0]] if value is True else [param.opts[0], str(value)]
+    return tuple(words)

@@ -1,0 +1,129 @@
+"""`Copying`: sends the batches of a topic in a point to the leaders of the target, from where their logs end."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Collection
+from contextlib import aclosing
+from functools import partial
+from typing import Any
+
+from kbroker.bucket.layout import Row
+from kbroker.bucket.restore import reads
+from kbroker.bucket.restore.reads import Fault, Plan
+from kbroker.bucket.restore.source import Source
+from kbroker.cli.restore.target import Target
+from kbroker.client.cluster import Cluster
+from kbroker.client.tasks import all_of
+from kbroker.protocol.messages.own import LostOffsets, RestoreRecordsResponse
+
+# Requests that are unanswered, or wait for the one before them in their partition. The bucket is read no faster.
+SENDING_BYTES_MAX = 32 << 20
+SENDING_REQUESTS_MAX = 64
+
+
+class Copying:
+    """One run. `on_faults` gets what the backup lacks before any log goes beyond that, and may raise."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        source: Source,
+        target: Target,
+        rows: list[Row],
+        on_faults: Callable[[list[Fault]], None],
+    ) -> None:
+        self._cluster = cluster
+        self._source = source
+        self._target = target
+        self._rows = rows
+        self._on_faults = on_faults
+        self._answers: dict[int, RestoreRecordsResponse] = {}  # the last one of each partition
+        self._sending: deque[tuple[int, asyncio.Task[None]]] = deque()  # with the bytes of each
+        self._last: dict[int, asyncio.Task[None]] = {}  # by partition
+        self._on_progress: Callable[[int], None] = lambda size: None
+
+    @property
+    def open_producer_ids(self) -> set[int]:
+        """The producers that have an open transaction in some partition."""
+        return {each for answer in self._answers.values() for each in answer.open_producer_ids}
+
+    async def plan(self) -> Plan:
+        """Ask the leaders how far they are, and return the reads for the rest."""
+        await self._ask_all(lambda row: {})
+        wanted = [(row, self._answers[row.partition].end_offset) for row in self._rows]
+        return await self._source.call(partial(reads.plan, wanted=wanted, indexes={}, exact=True))
+
+    async def copy(self, plan: Plan, on_progress: Callable[[int], None]) -> None:
+        """Send all batches. `on_progress` gets the bytes of each request that is committed."""
+        self._on_progress = on_progress
+        try:
+            self._on_faults(plan.faults)
+            for fault in plan.faults:
+                await self._send_soon(self._rows[fault.loss.partition], None, [fault], 0)
+            async with aclosing(self._source.fetched(plan.reads)) as fetched:
+                async for read, views, faults in fetched:
+                    self._on_faults(faults)
+                    for (row, extent), view in zip(read.parts, views, strict=True):
+                        own = [each for each in faults if each.loss.partition == row.partition]
+                        await self._send_soon(row, view, own, extent.size)
+            while self._sending:
+                await self._until_oldest_ends()
+        finally:
+            for _, task in self._sending:
+                task.cancel()
+            await asyncio.gather(*(task for _, task in self._sending), return_exceptions=True)
+
+    async def finish(self, committed_in: Callable[[Row], Collection[int]]) -> list[RestoreRecordsResponse]:
+        """End all logs. `committed_in` returns the producers whose open transactions are committed."""
+        await self._ask_all(lambda row: {"is_last": True, "committed_producer_ids": list(committed_in(row))})
+        return [self._answers[row.partition] for row in self._rows]
+
+    async def _ask_all(self, fields_of: Callable[[Row], dict[str, Any]]) -> None:
+        for at in range(0, len(self._rows), SENDING_REQUESTS_MAX):
+            await all_of(
+                self._ask(row, **fields_of(row)) for row in self._rows[at : at + SENDING_REQUESTS_MAX]
+            )
+
+    async def _send_soon(self, row: Row, view: memoryview | None, faults: list[Fault], size: int) -> None:
+        sending = self._sending
+        while sending and (
+            len(sending) >= SENDING_REQUESTS_MAX
+            or sum(each for each, _ in sending) + size > SENDING_BYTES_MAX
+        ):
+            await self._until_oldest_ends()
+        lost = [LostOffsets(base=each.loss.base, end=each.loss.end) for each in faults]
+        before = self._last.get(row.partition)
+        task = self._last[row.partition] = asyncio.create_task(
+            self._send_after(before, row, view, lost, size)
+        )
+        sending.append((size, task))
+
+    async def _until_oldest_ends(self) -> None:
+        await self._sending[0][1]
+        self._sending.popleft()
+
+    async def _send_after(
+        self,
+        before: asyncio.Task[None] | None,
+        row: Row,
+        view: memoryview | None,
+        lost: list[LostOffsets],
+        size: int,
+    ) -> None:
+        if before is not None:
+            await before
+        await self._ask(row, records=view, lost=lost)
+        self._on_progress(size)
+
+    async def _ask(self, row: Row, **fields: Any) -> None:
+        before = self._answers.get(row.partition)
+        self._answers[row.partition] = await self._target.send(
+            self._cluster,
+            row.partition,
+            start_offset=row.start,
+            end_offset=row.end,
+            reached_offset=0 if before is None else before.end_offset,
+            **fields,
+        )

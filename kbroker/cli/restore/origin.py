@@ -1,0 +1,101 @@
+"""Choose the point and the topic that a restore takes."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import NamedTuple
+from uuid import UUID
+
+from kbroker.bucket.layout import Point
+from kbroker.bucket.points import read_point
+from kbroker.bucket.restore import points, topics
+from kbroker.bucket.restore.source import Source
+from kbroker.bucket.restore.topics import Life, SavedTopic
+from kbroker.bucket.store import ObjectMissing
+from kbroker.cli.common import Failure
+from kbroker.cli.output import printable
+from kbroker.cli.restore.wish import Wish, notice
+from kbroker.cluster.snapshot import Snapshot
+from kbroker.model import uuid_text
+from kbroker.sizes import size_text
+
+
+class Origin(NamedTuple):
+    """A topic in a point."""
+
+    point: Point
+    state: Snapshot
+    topic: SavedTopic
+
+    @property
+    def mark(self) -> str:
+        """The value of `kbroker.restore.source`: the point's number, a part of its token, and the topic's id."""
+        summary = self.point.summary
+        return f"{summary.number}/{summary.token.hex()[:16]}/{uuid_text(self.topic.id)}"
+
+    def __str__(self) -> str:
+        summary = self.point.summary
+        return f"point {summary.number} of {points.time_text(summary.time_ms)}"
+
+
+async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
+    """Return the last point of the topic that is meant. `living_id`: of the cluster's topic of that name."""
+    lives = await topics.lives_of(source, wish.topic)
+    if not lives:
+        raise Failure(
+            f"no point of {wish.url} has a topic {wish.topic}: check the name. A deleted topic stays there for "
+            "kbroker.bucket.keep.ms"
+        )
+    meant = [each for each in lives if each.topic_id == wish.topic_id]
+    if wish.topic_id is None:
+        meant = topics.meant(lives, living_id, wish.at_ms)
+    if len(meant) != 1:
+        why = "several topics have had the name" if meant else "no topic of this id has had the name"
+        ways = (
+            f"  {_described(each)}:\n    {wish.command(each.topic_id, wish.target)}"
+            for each in meant or lives
+        )
+        raise Failure("\n".join([f"{why} {wish.topic}. Choose one:", *ways]))
+    [life] = meant
+    choice, point = await source.call(
+        partial(points.read_chosen, at_ms=wish.at_ms, allow_partial=wish.allow_partial, among=life.numbers)
+    )
+    if passed := choice.passed_over:
+        notice(f"newer points passed over: {len(passed)}; {passed[0]}")
+    for other in (each for each in lives if each is not life):
+        notice(f"not taken: the topic {uuid_text(other.topic_id)} of the same name, {_described(other)}")
+    origin = _origin(point, wish)
+    assert origin is not None
+    return origin
+
+
+async def resumed(source: Source, wish: Wish, mark: str) -> Origin:
+    """Return the origin of an unfinished restore, unless the options ask for another."""
+    number, origin = mark.partition("/")[0], None
+    try:
+        if number.isascii() and number.isdigit():
+            origin = _origin(await source.call(partial(read_point, number=int(number))), wish)
+    except ObjectMissing:
+        pass  # swept since, or of another bucket
+    if (
+        origin is None
+        or origin.mark != mark
+        or wish.topic_id not in (None, origin.topic.id)
+        or (wish.at_ms is not None and wish.at_ms < origin.point.summary.time_ms)
+    ):
+        raise Failure(
+            f"{wish.target} is an unfinished restore of another point or topic ({printable(mark)}), or its point is "
+            f"gone. Go on with the first command, or begin anew after: {wish.other('topic', 'delete', wish.target)}"
+        )
+    return origin
+
+
+def _origin(point: Point, wish: Wish) -> Origin | None:
+    state = points.state_of(point)
+    topic = topics.topic_in(point, state, wish.topic)
+    return None if topic is None else Origin(point, state, topic)
+
+
+def _described(life: Life) -> str:
+    first, last = (points.time_text(each.summary.time_ms) for each in (life.first, life.last))
+    return f"{size_text(life.last.data_bytes)}, in the points from {first} to {last}"

@@ -1,0 +1,256 @@
+"""The steps of `kbroker backup restore`, and its output. Each step can be repeated after an interruption."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+import click
+
+from kbroker.bucket.layout import Row
+from kbroker.bucket.restore.coordinators import Coordinators, GroupOffsets
+from kbroker.bucket.restore.losses import offsets_text
+from kbroker.bucket.restore.points import time_text
+from kbroker.bucket.restore.reads import Fault, Plan
+from kbroker.bucket.restore.source import Source
+from kbroker.bucket.store import Bucket, BucketError
+from kbroker.cli.common import Failure, Session
+from kbroker.cli.output import printable, table
+from kbroker.cli.progress import Progress
+from kbroker.cli.restore import origin as origins
+from kbroker.cli.restore import target as targets
+from kbroker.cli.restore.copying import Copying
+from kbroker.cli.restore.origin import Origin
+from kbroker.cli.restore.target import Target
+from kbroker.cli.restore.wish import Wish, notice
+from kbroker.client import groups, share_offsets
+from kbroker.client.cluster import Cluster
+from kbroker.client.resets import obstacle_to_reset
+from kbroker.config.topics import RETENTION_SUSPENDED
+from kbroker.model import TopicPartition, uuid_text
+from kbroker.net.loop import LoopClock, LoopNet
+from kbroker.net.threads import LoopThreads
+from kbroker.protocol.messages.own import RestoreRecordsResponse
+from kbroker.sizes import size_text
+from kbroker.turn import Turn
+
+LINE_SECONDS = 5.0  # between two lines of progress, where stderr is no terminal
+
+
+async def run(session: Session, bucket: Bucket, wish: Wish) -> None:
+    """Restore a topic, or go on with its restore."""
+    with _source_of(bucket) as source:
+        async with session.cluster() as cluster:
+            await targets.check_allowed(cluster, wish.target)
+            there = await targets.find(cluster, wish.target)
+            if there is not None and there.is_unfinished:
+                origin = await origins.resumed(source, wish, there.mark)
+            else:
+                origin = await origins.chosen(source, wish, await targets.id_of(cluster, wish.topic))
+            await targets.check_unused(cluster, there, origin, wish)
+            result = await _Restore(cluster, source, origin, wish).run(there)
+    if session.json:
+        session.document(result)
+    else:
+        _print(result, wish)
+
+
+@contextmanager
+def _source_of(bucket: Bucket) -> Iterator[Source]:
+    loop = asyncio.get_running_loop()
+    threads = LoopThreads(LoopNet(loop, Turn()))
+    try:
+        yield Source(bucket, clock=LoopClock(loop), threads=threads)
+    except BucketError as error:
+        raise Failure(printable(str(error))) from None
+    finally:
+        threads.stop()
+
+
+class _Restore:
+    """The restore of a chosen topic."""
+
+    def __init__(self, cluster: Cluster, source: Source, origin: Origin, wish: Wish) -> None:
+        self._cluster = cluster
+        self._source = source
+        self._origin = origin
+        self._wish = wish
+        self._coordinators = Coordinators(source, origin.point, origin.state, self._check_faults)
+
+    async def run(self, there: Target | None) -> dict[str, Any]:
+        """Return the result as a document."""
+        cluster, origin, wish, topic = self._cluster, self._origin, self._wish, self._origin.topic
+        goes_on = there is not None and there.is_unfinished
+        notice(
+            f"{'going on with' if goes_on else 'restoring'} {topic.name} ({uuid_text(topic.id)}) from {origin}: "
+            f"{len(topic.rows):,} partitions, {size_text(topic.data_bytes)}"
+        )
+        if not origin.point.summary.is_whole:
+            notice(f"the point is partial, so transactions may be torn: {origin.point.summary.flaw}")
+        if any(row.is_left_out for row in topic.rows):
+            notice("the backup has none of its records: the topic had remote.log.copy.disable=true")
+        offsets = await self._saved_offsets() if wish.offsets else {}
+        target = there if there is not None and goes_on else await targets.create(cluster, origin, wish)
+        try:
+            configs = await targets.keep_retention(cluster, target, origin, wish)
+            answers = await self._fill(target, configs)
+            for group, saved in offsets.items():
+                await self._commit(group, saved)
+            await targets.open_to_clients(cluster, target.name)
+        except BaseException:
+            notice(
+                f"{target.name} is unfinished, and closed to clients. The same command goes on where this one has "
+                f"stopped; {wish.other('topic', 'delete', target.name)} gives it up."
+            )
+            raise
+        return self._result(
+            target, answers, list(offsets), is_suspended=configs.get(RETENTION_SUSPENDED) == "true"
+        )
+
+    def _check_faults(self, topic: str, faults: list[Fault]) -> None:
+        for loss, why in faults:
+            held = f"{why}. It held the offsets {offsets_text(*loss[2:])} of {topic}-{loss.partition}"
+            if not self._wish.allow_partial:
+                raise Failure(
+                    printable(
+                        f"{held}. Put the object back, or restore all that is sound with --allow-partial"
+                    )
+                )
+            notice(held)
+
+    async def _saved_offsets(self) -> dict[str, GroupOffsets]:
+        wish = self._wish
+        found = await self._coordinators.offsets(self._origin.topic, wish.groups)
+        if unknown := sorted(set(wish.groups) - found.keys()):
+            raise Failure(printable(f"group {unknown[0]} has no offsets in {wish.topic} at {self._origin}"))
+        for group in found:
+            if (obstacle := await obstacle_to_reset(self._cluster, group)) is not None:
+                notice(f"before the records are copied: {obstacle}")
+        return found
+
+    async def _commit(self, group: str, saved: GroupOffsets) -> None:
+        if (obstacle := await obstacle_to_reset(self._cluster, group)) is not None:
+            raise Failure(printable(f"{obstacle}, or name only other groups with --group"))
+        name, rows = self._wish.target, self._origin.topic.rows
+        # Only a partial point has a group beyond a log's end.
+        offsets = {
+            (name, at): min(offset, rows[at].end) for at, offset in saved.offsets.items() if at < len(rows)
+        }
+        if saved.is_share_group:
+            await share_offsets.set_start_offsets(self._cluster, group, offsets)
+        else:
+            metadata = {(name, at): text for at, text in saved.metadata.items()}
+            await groups.commit(self._cluster, group, offsets, metadata=metadata)
+
+    async def _fill(self, target: Target, configs: Mapping[str, str]) -> list[RestoreRecordsResponse]:
+        topic = self._origin.topic
+        copying = Copying(
+            self._cluster, self._source, target, topic.rows, partial(self._check_faults, topic.name)
+        )
+        plan = await copying.plan()
+        _warn_of_retention(plan, configs)
+        with Progress("restoring", total_bytes=plan.data_bytes) as progress:
+            await copying.copy(plan, _Meter(progress, plan.data_bytes).add)
+        decided = await self._coordinators.decided_commits(copying.open_producer_ids)
+
+        def committed_in(row: Row) -> list[int]:
+            """A row that lacks its end may lack the marker of an earlier transaction."""
+            partition = TopicPartition(topic.name, row.partition)
+            return [] if row.lack else [each for each, named in decided.items() if partition in named]
+
+        return await copying.finish(committed_in)
+
+    def _result(
+        self,
+        target: Target,
+        answers: list[RestoreRecordsResponse],
+        restored_groups: list[str],
+        *,
+        is_suspended: bool,
+    ) -> dict[str, Any]:
+        topic, summary = self._origin.topic, self._origin.point.summary
+        missing: list[dict[str, Any]] = []
+        for row, answer in zip(topic.rows, answers, strict=True):
+            for gap in answer.gaps:
+                aborted = [gap.aborted_base, gap.aborted_end - 1] if gap.aborted_end else None
+                missing.append(
+                    {"partition": row.partition, "first": gap.base, "last": gap.end - 1, "aborted": aborted}
+                )
+            if row.lack:
+                missing.append({"partition": row.partition, "first": row.end, "last": None, "aborted": None})
+        return {
+            "topic": target.name,
+            "topic_id": uuid_text(target.id),
+            "former_topic_id": uuid_text(topic.id),
+            "point": summary.number,
+            "time": time_text(summary.time_ms),
+            "bytes": topic.data_bytes,
+            "partitions": [
+                {"partition": row.partition, "start": row.start, "end": answer.end_offset}
+                for row, answer in zip(topic.rows, answers, strict=True)
+            ],
+            "groups": restored_groups,
+            "missing": missing,
+            "retention_suspended": is_suspended,
+        }
+
+
+class _Meter:
+    """The progress of a copy: a bar on a terminal, and lines elsewhere."""
+
+    def __init__(self, progress: Progress, total_bytes: int) -> None:
+        self._progress = progress
+        self._total_bytes = total_bytes
+        self._done_bytes = 0
+        self._began = time.monotonic()
+        self._line_at = float("inf") if sys.stderr.isatty() else self._began + LINE_SECONDS
+
+    def add(self, size: int) -> None:
+        self._done_bytes += size
+        now = time.monotonic()
+        rate = self._done_bytes / 1e6 / max(now - self._began, 0.001)
+        words = f"{size_text(self._done_bytes)} of {size_text(self._total_bytes)}, {rate:,.0f} MB/s"
+        self._progress.tell(words, self._done_bytes)
+        if now >= self._line_at:
+            self._line_at = now + LINE_SECONDS
+            notice(words)
+
+
+def _warn_of_retention(plan: Plan, configs: Mapping[str, str]) -> None:
+    retention_ms = int(configs["retention.ms"])
+    if (
+        retention_ms < 0
+        or "delete" not in configs["cleanup.policy"]
+        or configs.get(RETENTION_SUSPENDED) == "true"
+    ):
+        return
+    oldest_ms = time.time_ns() // 1_000_000 - retention_ms
+    extents = (part.extent for read in plan.reads for part in read.parts)
+    if old_bytes := sum(each.size for each in extents if 0 <= each.max_timestamp < oldest_ms):
+        notice(
+            f"{size_text(old_bytes)} are older than retention.ms={retention_ms}, and may be deleted right after the "
+            "restore: --suspend-retention keeps them"
+        )
+
+
+def _print(result: dict[str, Any], wish: Wish) -> None:
+    name, missing = result["topic"], result["missing"]
+    lacks = ", without the offsets below" if missing else ""
+    click.echo(f"restored {name} as of {result['time']}{lacks}")
+    if wish.offsets:
+        click.echo(printable(f"groups with restored offsets: {', '.join(result['groups']) or 'none'}"))
+    if result["retention_suspended"]:
+        resume = wish.other("config", "set", "topic", name, "--unset", RETENTION_SUSPENDED)
+        click.echo(f"retention is suspended until: {resume}")
+    if missing:
+        table([">PARTITION", "MISSING OFFSETS", "TRANSACTIONS ABORTED IN"], map(_cells, missing))
+
+
+def _cells(gap: dict[str, Any]) -> list[Any]:
+    last = "" if gap["last"] is None else gap["last"]
+    return [gap["partition"], f"{gap['first']}-{last}", gap["aborted"] and "{}-{}".format(*gap["aborted"])]

@@ -1,0 +1,213 @@
+"""The topic that a restore fills. Its config `kbroker.restore.source` keeps clients out from its creation to the end."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+from uuid import UUID
+
+from kbroker.cli.common import Failure
+from kbroker.cli.restore.origin import Origin
+from kbroker.cli.restore.wish import Wish, notice
+from kbroker.client import admin
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import TooOld, TopicError, raise_error
+from kbroker.client.tasks import all_of
+from kbroker.cluster import restored_state
+from kbroker.config.alter import members_of
+from kbroker.config.topics import RESTORE_SOURCE, RETENTION_SUSPENDED
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.own import RestoreRecordsRequest, RestoreRecordsResponse
+
+# The mark of an empty topic that is about to be replaced. It keeps producers out between the check and the deletion.
+REPLACED = "replaced"
+# A client may create the topic again between that deletion and the creation. So many tries are made.
+CREATIONS_MAX = 10
+_JUST_CREATED = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
+
+
+class Target(NamedTuple):
+    """A topic of the cluster."""
+
+    name: str
+    id: UUID
+    partitions: int
+    mark: str  # its kbroker.restore.source; empty if clients may use it
+
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether a restore has begun to fill it."""
+        return self.mark not in ("", REPLACED)
+
+    async def send(self, cluster: Cluster, partition: int, **fields: Any) -> RestoreRecordsResponse:
+        """Send a request to a partition's leader, also to the next one if that fails."""
+        request = RestoreRecordsRequest(
+            topic=self.name, topic_id=self.id.bytes, partition=partition, source=self.mark, **fields
+        )
+
+        async def ask() -> RestoreRecordsResponse:
+            answer: RestoreRecordsResponse = await (await cluster.leader(self.name, partition)).ask(request)
+            raise_error(answer)
+            return answer
+
+        return await cluster.retry(ask)
+
+
+async def check_allowed(cluster: Cluster, name: str) -> None:
+    """Raise the error that would stop a restore after it has created its topic."""
+    connection = await cluster.any()
+    if not connection.offers(RestoreRecordsRequest):
+        raise TooOld(
+            f"the broker at {connection.address} restores no topics: that needs kbroker 0.11 or later"
+        )
+    raise_error(await connection.ask(RestoreRecordsRequest(topic=name, partition=-1)))
+
+
+async def id_of(cluster: Cluster, name: str) -> UUID | None:
+    """Return the id of a topic; None if there is none, or the user may not know."""
+    [topic] = (await cluster.metadata([name])).topics
+    return None if topic.error_code else UUID(bytes=topic.topic_id)
+
+
+async def find(cluster: Cluster, name: str) -> Target | None:
+    """Return the cluster's topic of this name."""
+    try:
+        topic, configs = await cluster.topic(name), await _configs(cluster, name)
+    except KafkaError as error:
+        if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise
+        return None
+    return Target(name, UUID(bytes=topic.topic_id), len(topic.partitions), configs.get(RESTORE_SOURCE, ""))
+
+
+async def check_unused(cluster: Cluster, there: Target | None, origin: Origin, wish: Wish) -> None:
+    """Refuse a topic that has ever had a record, and name the ways out."""
+    if there is None or there.mark:
+        return
+    latest = {(there.name, index): admin.LATEST for index in range(there.partitions)}
+    ends = [found.offset for _, found in sorted((await admin.offsets_at(cluster, latest)).items())]
+    if any(ends):
+        raise _refusal(there, ends, origin, wish)
+
+
+async def create(cluster: Cluster, origin: Origin, wish: Wish) -> Target:
+    """Create the topic, in place of an empty one if there is one."""
+    for _ in range(CREATIONS_MAX):
+        there = await find(cluster, wish.target)
+        if there is not None and there.mark == origin.mark:  # the response to a creation was lost
+            return there
+        if there is not None:
+            await check_unused(cluster, there, origin, wish)
+            await _delete_if_empty(cluster, there, origin, wish)
+        try:
+            return await _create(cluster, origin, wish)
+        except KafkaError as error:
+            if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
+    raise Failure(
+        f"clients create {wish.target} again and again: stop them, or choose another name with --as"
+    )
+
+
+async def keep_retention(cluster: Cluster, target: Target, origin: Origin, wish: Wish) -> Mapping[str, str]:
+    """Set those configs of retention that the topic had from other defaults. Return all its configs."""
+    present = await _configs(cluster, target.name)
+    own = restored_state.configs_for_copy(origin.state, origin.topic.name, origin.topic.replication_factor)
+    setting = {
+        name: value
+        for name, value in origin.state.topic_defaults.items()
+        if name not in own and set(members_of(value)) != set(members_of(present.get(name, "")))
+    }
+    if setting:
+        listed = ", ".join(f"{name}={value}" for name, value in setting.items())
+        notice(f"this cluster has other defaults: {target.name} gets its former {listed}")
+    elif not origin.state.topic_defaults:
+        notice(f"{origin} lacks the defaults of retention: this cluster's apply")
+    if wish.suspend_retention:
+        setting[RETENTION_SUSPENDED] = "true"
+    # Also without a change: this shows now whether the user may open the topic at the end.
+    await _alter(cluster, target.name, setting or {RESTORE_SOURCE: target.mark})
+    return present | setting
+
+
+async def open_to_clients(cluster: Cluster, name: str) -> None:
+    """Remove the mark."""
+    await cluster.retry(
+        lambda: admin.alter_configs(cluster, admin.TOPIC, name, setting={}, deleting=[RESTORE_SOURCE])
+    )
+
+
+async def _configs(cluster: Cluster, name: str) -> dict[str, str]:
+    return {each.name: each.value or "" for each in await admin.describe_configs(cluster, admin.TOPIC, name)}
+
+
+async def _alter(cluster: Cluster, name: str, setting: Mapping[str, str]) -> None:
+    await cluster.retry(lambda: admin.alter_configs(cluster, admin.TOPIC, name, setting=setting, deleting=()))
+
+
+async def _delete_if_empty(cluster: Cluster, there: Target, origin: Origin, wish: Wish) -> None:
+    if there.is_unfinished:
+        raise Failure(
+            f"another restore has begun to fill {there.name}: wait for it, or choose another name with --as"
+        )
+    await _alter(cluster, there.name, {RESTORE_SOURCE: REPLACED})
+    try:
+        held = there._replace(mark=REPLACED)
+        ends = [
+            each.end_offset for each in await all_of(held.send(cluster, at) for at in range(held.partitions))
+        ]
+        if any(ends):
+            raise _refusal(there, ends, origin, wish)
+        await admin.delete_topic_by_id(cluster, there.id.bytes)
+    except BaseException:
+        await open_to_clients(cluster, there.name)
+        raise
+    notice(f"the empty topic {there.name} is replaced")
+
+
+async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> Target:
+    topic = origin.topic
+
+    async def with_replicas(count: int) -> bytes:
+        configs = restored_state.configs_for_copy(origin.state, topic.name, count) | {
+            RESTORE_SOURCE: origin.mark
+        }
+        created = await admin.create_topic(
+            cluster, wish.target, partitions=len(topic.rows), replicas=count, configs=configs
+        )
+        return created.topic_id
+
+    async def is_known() -> None:
+        if (await cluster.topic(wish.target)).topic_id != topic_id:
+            raise TopicError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{wish.target} was deleted", wish.target)
+
+    try:
+        topic_id = await with_replicas(wish.replication_factor or topic.replication_factor)
+    except KafkaError as error:
+        is_lowered = wish.replication_factor is None and len(cluster.brokers) < topic.replication_factor
+        if not (error.code is ErrorCode.INVALID_REPLICATION_FACTOR and is_lowered):
+            raise
+        notice(f"the replication factor falls from {topic.replication_factor} to the number of brokers")
+        topic_id = await with_replicas(len(cluster.brokers))
+    await cluster.retry(is_known, also=_JUST_CREATED)
+    return Target(wish.target, UUID(bytes=topic_id), len(topic.rows), origin.mark)
+
+
+def _refusal(there: Target, ends: list[int], origin: Origin, wish: Wish) -> Failure:
+    topic, name = origin.topic, there.name
+    lines = [f"the topic {name} has records, and a restore overwrites none."]
+    beside = f"    {wish.command(topic.id, f'{name}-restored')}"
+    if there.id == topic.id:
+        return Failure("\n".join([*lines, "  Restore the backup under another name:", beside]))
+    if len(ends) == len(topic.rows) and all(
+        end >= row.end for end, row in zip(ends, topic.rows, strict=True)
+    ):
+        lines.append("  If an earlier run has restored it, nothing is left to do.")
+    lines += [
+        f"  Either restore the topic of {origin} under another name:",
+        beside,
+        f"  Or stop the producers of {name}, and delete it with its records:",
+        f"    {wish.other('topic', 'delete', name)}",
+        f"    {wish.command(topic.id, name)}",
+    ]
+    return Failure("\n".join(lines))

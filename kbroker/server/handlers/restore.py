@@ -1,0 +1,237 @@
+"""RestoreRecords: the leader of a topic that is being restored appends the batches of a backup at their offsets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from uuid import UUID
+
+from kbroker.bucket.restore import losses
+from kbroker.bucket.restore.filling import emptied
+from kbroker.cluster import features
+from kbroker.cluster.commands import Loss, NoteLosses
+from kbroker.cluster.names import INTERNAL_TOPICS
+from kbroker.config.topics import RESTORE_SOURCE
+from kbroker.cooperative import Steps
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError, resume_with_code
+from kbroker.net.responses import Slot
+from kbroker.protocol.messages.own import RestoredGap, RestoreRecordsRequest, RestoreRecordsResponse
+from kbroker.protocol.records import RecordBatch, split_batches
+from kbroker.replication.partition import Partition, Waiter
+from kbroker.security.acls import Operation, Resource
+from kbroker.server.call import Call
+from kbroker.server.handlers.pending import PendingResponse
+from kbroker.server.handlers.proposals import catch_up, outcome_of
+from kbroker.server.large_requests import Awaited
+from kbroker.server.needs import denial
+from kbroker.server.services import Services
+from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX
+
+# Set in the producer ids of restored batches. No cluster gives out such ids. With its old id, a producer that still runs
+# would meet its sequence numbers of the point, and have new records refused or dropped as duplicates.
+RESTORED_PRODUCER = 1 << 61
+OFFSET_MAX = 1 << 62
+# Emptied batches for one gap. Each may need a segment of its own, and a longer gap stays partly open.
+BRIDGES_MAX = 8
+# Longest wait for the disk or the followers. The client then sends the request again.
+WAIT_MS = 10_000
+# Bytes of batches that count as one item of a step.
+ITEM_BYTES = 1024
+
+
+def handle_restore_records(
+    services: Services, call: Call, request: RestoreRecordsRequest
+) -> Steps[RestoreRecordsResponse | Slot]:
+    """RestoreRecords: v0.
+
+    Needs WRITE on the topic too. Only a topic whose `kbroker.restore.source` is the request's takes batches. Those that
+    the log has are skipped, so a request may come twice. Answers once the in-sync set has the whole log.
+    """
+    try:
+        if not call.holds(Operation.WRITE, Resource.TOPIC, request.topic, report=True):
+            raise denial(Resource.TOPIC)
+        services.gate.check(features.TOPIC_RESTORE)
+        if request.partition < 0:
+            return RestoreRecordsResponse()
+        batches = _batches_of(call, request)
+        restoring = _Restoring(services, request, (yield from _partition_of(services, request)))
+        yield from restoring.note_losses()
+        yield from restoring.append(batches)
+        if request.is_last:
+            yield from restoring.finish()
+        return restoring.answer()
+    except KafkaError as error:
+        return RestoreRecordsResponse(error_code=error.code, error_message=error.message)
+
+
+def _batches_of(call: Call, request: RestoreRecordsRequest) -> list[RecordBatch]:
+    """Return the batches in a buffer that outlasts this step."""
+    start, end = request.start_offset, request.end_offset
+    if not 0 <= start <= end < OFFSET_MAX or not all(
+        start <= each.base < each.end <= end for each in request.lost
+    ):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "The offsets are out of order.")
+    data, request.records = request.records, None
+    if not isinstance(data, memoryview):
+        return []
+    try:
+        return split_batches(data if call.pause(1).keeps_frame else memoryview(bytearray(data)))
+    except ProtocolError as error:
+        raise KafkaError(ErrorCode.INVALID_RECORD, str(error)) from None
+
+
+def _partition_of(services: Services, request: RestoreRecordsRequest) -> Steps[Partition]:
+    if not _is_restored_by(services, request) and (behind := (yield from catch_up(services))) is not None:
+        raise behind
+    _check_restored_by(services, request)
+    return services.partitions.hosted(request.topic_id, request.partition)
+
+
+def _is_restored_by(services: Services, request: RestoreRecordsRequest) -> bool:
+    state = services.cluster.state
+    topic = state.topics.get(request.topic)
+    return (
+        topic is not None
+        and topic.id.bytes == request.topic_id
+        and topic.name not in INTERNAL_TOPICS
+        and state.topic_config(topic.name).get(RESTORE_SOURCE) == request.source != ""
+    )
+
+
+def _check_restored_by(services: Services, request: RestoreRecordsRequest) -> None:
+    if not _is_restored_by(services, request):
+        why = f"The topic {request.topic} was deleted, or is not being restored from this point any more."
+        raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+
+
+class _Restoring:
+    """One request at its partition's leader. After each pause it checks that it may go on."""
+
+    def __init__(self, services: Services, request: RestoreRecordsRequest, partition: Partition) -> None:
+        self._services = services
+        self._request = request
+        self._partition = partition
+        self._log = partition.log
+        self._epoch = partition.leader_epoch
+        self._check(0)
+        if self._log.end < request.reached_offset:
+            why = f"{partition.tp} has lost restored records with its leader: run the command again."
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, why)
+        self._reached = request.reached_offset  # a failed write may take the log back below it
+
+    @property
+    def _losses(self) -> Sequence[Loss]:
+        return self._services.cluster.state.losses_of(self._partition.topic_id, self._request.partition)
+
+    def note_losses(self) -> Steps[None]:
+        """Have the cluster note the offsets that the backup lacks. A later leader, or a later run, must know them."""
+        request = self._request
+        lost = [
+            Loss(UUID(bytes=request.topic_id), request.partition, each.base, each.end)
+            for each in request.lost
+        ]
+        new = [each for each in lost if not losses.is_noted(each, self._losses)]
+        if new and (error := (yield from outcome_of(self._services, NoteLosses(new)))) is not None:
+            raise error
+
+    def append(self, batches: list[RecordBatch]) -> Steps[None]:
+        """Append those batches that the log lacks."""
+        request, log, lost = self._request, self._log, self._losses
+        within = (each for each in batches if request.start_offset < each.next_offset <= request.end_offset)
+        for batch in losses.without_lost(within, lost):
+            if batch.base_offset < 0 or batch.last_offset_delta < 0 or not batch.crc_ok:
+                why = f"The batch at offset {batch.base_offset} of {log.tp} is damaged."
+                raise KafkaError(ErrorCode.INVALID_RECORD, why)
+            if not log.size:
+                yield from self._begin_at(min(batch.base_offset, request.start_offset))
+            while self._partition.is_congested(batch.size):
+                yield from _until(self._partition.when_less_congested)
+            self._check(self._reached)
+            if batch.next_offset > log.end:
+                if 0 <= batch.producer_id < RESTORED_PRODUCER:
+                    batch.stamp_producer_id(batch.producer_id | RESTORED_PRODUCER)
+                self._append(losses.with_safe_marker(batch, log, lost) if lost else batch)
+            self._reached = batch.next_offset
+            yield 1 + batch.size // ITEM_BYTES
+
+    def finish(self) -> Steps[None]:
+        """Let the log start and end as in the backup, and end its open transactions."""
+        request, log = self._request, self._log
+        if not log.size:
+            yield from self._begin_at(request.start_offset)
+        self._check(self._reached)
+        self._bridge_to(request.end_offset)
+        committed = {each | RESTORED_PRODUCER for each in request.committed_producer_ids}
+        now_ms = self._services.clock.wall_ms()
+        for producer_id in losses.open_producers(log):
+            commit = producer_id in committed and not losses.is_in_doubt(log, producer_id, self._losses)
+            self._append(
+                losses.last_marker(log, producer_id, commit=commit, epoch=self._epoch, time_ms=now_ms)
+            )
+        self._reached = log.end
+        if log.may_have_gaps:
+            log.roll()  # a Fetch expects no emptied batches in the last segment of this epoch
+        if log.size and request.start_offset:
+            yield from _until(self._partition.when_readable)
+            self._check(self._reached)
+            yield from self._start_saved(request.start_offset)  # it may lie within the first batch
+
+    def answer(self) -> RestoreRecordsResponse | Slot:
+        """Return the response, or the slot that gets it when the log is committed."""
+        log = self._log
+        self._check(self._reached)
+        response = RestoreRecordsResponse(
+            end_offset=log.end,
+            open_producer_ids=[each & ~RESTORED_PRODUCER for each in losses.open_producers(log)],
+        )
+        if self._request.is_last:
+            response.gaps = [RestoredGap(**each._asdict()) for each in losses.gaps_of(log, self._losses)]
+        pending = PendingResponse(partial(_with_outcome, response), 0)
+        self._partition.when_readable(WAIT_MS, pending)
+        return pending.outcome()
+
+    def _begin_at(self, offset: int) -> Steps[None]:
+        """Move the start of an empty log. Records above an older start on a disk would look like a lost segment."""
+        self._check(self._reached)
+        if self._log.end < offset:
+            self._partition.restart_restored(offset)
+        if self._log.start:
+            yield from self._start_saved(self._log.start)
+
+    def _start_saved(self, offset: int) -> Steps[None]:
+        saved: Awaited[int] = Awaited()
+        self._partition.delete_records(offset, saved.resume, WAIT_MS)
+        yield from saved
+
+    def _append(self, batch: RecordBatch) -> None:
+        if batch.base_offset < self._log.end:
+            why = f"The batch at offset {batch.base_offset} overlaps the log of {self._log.tp}."
+            raise KafkaError(ErrorCode.INVALID_RECORD, why)
+        self._bridge_to(batch.base_offset)
+        self._partition.append_restored(batch)
+
+    def _bridge_to(self, offset: int) -> None:
+        """Cover a gap with emptied batches. After a crash, an in-sync replica that ends behind a gap counts as damaged."""
+        first = max(self._log.end, offset - BRIDGES_MAX * GAP_IN_SEGMENT_MAX)
+        for base in range(first, offset, GAP_IN_SEGMENT_MAX):
+            self._partition.append_restored(
+                emptied(base, min(base + GAP_IN_SEGMENT_MAX, offset), self._epoch)
+            )
+
+    def _check(self, reached: int) -> None:
+        partition = self._partition
+        if not (partition.is_leader and partition.leader_epoch == self._epoch):
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if partition.config.kbroker_restore_source != self._request.source:
+            _check_restored_by(self._services, self._request)
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)  # a start holds the change back
+        if self._log.end < reached:
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"A write to {partition.tp} has failed.")
+
+
+def _until(when: Callable[[int, Waiter], None]) -> Steps[None]:
+    yield lambda resume: when(WAIT_MS, partial(resume_with_code, resume))
+
+
+def _with_outcome(response: RestoreRecordsResponse, error: ErrorCode, version: int) -> RestoreRecordsResponse:
+    return RestoreRecordsResponse(error_code=error) if error else response

@@ -1,0 +1,480 @@
+"""`kbroker backup restore`, from points that are written by hand into one broker. tests/faults has a whole cluster."""
+
+import re
+import shlex
+from uuid import UUID
+
+import pytest
+from msgspec.structs import replace
+
+from kbroker.bucket import layout
+from kbroker.bucket.store import BucketRefused
+from kbroker.cli import buckets
+from kbroker.cli.restore import target
+from kbroker.cluster import commands as c
+from kbroker.cluster import restored_state
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.config import Settings
+from kbroker.errors import ErrorCode
+from kbroker.groups.events import Offset
+from kbroker.groups.records import OffsetKeys, offset_value
+from kbroker.model import TopicPartition, uuid_text
+from kbroker.protocol.markers import ABORT, COMMIT
+from kbroker.protocol.messages.own import LostOffsets, RestoreRecordsRequest
+from kbroker.protocol.records import build_batch, record
+from kbroker.share import records as share_records
+from kbroker.share.stored import ShareKey, StoredState
+from kbroker.transactions.machine import Status, Transaction
+from kbroker.transactions.records import state_key, state_value
+from tests.support.acls import AUTHORIZER, PASSWORD
+from tests.support.inside import Broker
+from tests.support.memory_bucket import MemoryBucket
+from tests.support.points import FIRST_MS, NEVER_DELETED, HandMade, batch_at, in_transaction, marker_at
+from tests.support.raw_client import RawClient, address_of, error_codes, fetch_request, produce_request
+from tests.support.states import TOPIC_ID
+from tests.support.waiting import eventually
+
+URL = "s3://memory/backup"
+HUGE = 1 << 40  # more offsets than one batch or one segment can span
+
+
+@pytest.fixture
+def broker():
+    with Broker(num_partitions=1, log_retention_hours=168) as running:
+        yield running
+
+
+@pytest.fixture
+def client(broker):
+    with RawClient(address_of(broker.bootstrap_servers)) as connected:
+        yield connected
+
+
+@pytest.fixture
+def backup(monkeypatch):
+    made = HandMade(bucket=MemoryBucket(URL), partitions=2)
+    monkeypatch.setattr(buckets, "open_bucket", lambda url: made.bucket)
+    return made
+
+
+@pytest.fixture
+def restore(cli, backup):
+    return lambda *words, **expected: cli("backup", "restore", URL, "--topic", "t", *words, **expected)
+
+
+def offsets(broker, partition=0, topic="t", **options):
+    """Return the offsets of the records, which must be those that their values name."""
+    records = broker.records(topic, partition, **options)
+    assert [each.offset for each in records] == [int(each.value) for each in records]
+    return [each.offset for each in records]
+
+
+def overrides(broker, topic="t"):
+    return broker.call(lambda node: node.cluster.state.topic_config(topic))
+
+
+def retain(node):
+    for partition in node.partitions:
+        partition.retain(FIRST_MS)
+
+
+def commands_in(done):
+    """Return the words of the commands that a refusal proposes."""
+    return [shlex.split(each) for each in re.findall(r"(?m)^ +kbroker (.*)$", done.err)]
+
+
+def refuse_reads_of(backup, name):
+    def before(operation, asked):
+        if asked == name:
+            raise BucketRefused("access is denied")
+
+    backup.bucket.before = before
+
+
+def test_each_log_has_its_start_its_gaps_and_its_end_also_after_a_crash(broker, backup, restore):
+    configs = {"retention.ms": "-1", "max.message.bytes": "500000"}
+    id = backup.create(
+        "t", 2, 6, configs | {"min.insync.replicas": "2", "leader.replication.throttled.replicas": "*"}
+    )
+    backup.point(
+        backup.row(batch_at(0, 2), batch_at(2, padding=300_000) + batch_at(3, padding=20_000), topic_id=id),
+        backup.row(
+            batch_at(100, 2), batch_at(102, 2) + batch_at(104, 3), topic_id=id, partition=1, start=105
+        ),
+        backup.row(batch_at(7) + batch_at(20), topic_id=id, partition=2, start=5, end=30),  # compacted
+        backup.row(topic_id=id, partition=3, start=40, end=40, is_left_out=True),
+        backup.row(topic_id=id, partition=4, start=0, end=HUGE),  # compaction has left nothing
+    )
+
+    result = restore("-o", "json").json
+
+    assert [(0, 4), (105, 107), (5, 30), (40, 40), (0, HUGE), (0, 0)] == [
+        (each["start"], each["end"]) for each in result["partitions"]
+    ]
+    assert configs | {"min.insync.replicas": "1"} == overrides(broker)
+    for partition, end in enumerate([4, 107, 30, 40, HUGE, 0]):
+        broker.produce("t", str(end), partition=partition)
+    expected = [[0, 1, 2, 3, 4], [105, 106, 107], [7, 20, 30], [40], [HUGE], [0]]
+    assert expected == [offsets(broker, each) for each in range(6)]
+    broker.kill()
+    broker.start()
+    assert expected == [offsets(broker, each) for each in range(6)]
+    assert {"get", "list"} == {operation for operation, _ in backup.bucket.requests} - {"put"}
+
+
+def test_a_consumer_gets_no_emptied_batch_of_a_compacted_topic(backup, restore, client):
+    backup.point(backup.row(batch_at(0), build_batch((), base_offset=1, last_offset_delta=3) + batch_at(5)))
+
+    restore()
+
+    assert batch_at(0) + batch_at(5) == bytes(
+        client.ask(fetch_request("t"), 12).responses[0].partitions[0].records
+    )
+
+
+def coordinator_row(backup, topic, number, *batches):
+    """Return the row of an internal topic, with a chunk for each batch of keys and values, or of these and a producer."""
+    pieces = []
+    for offset, (key, value, *producer) in enumerate(batches):
+        of = {"producer_id": producer[0], "producer_epoch": 0, "transactional": True} if producer else {}
+        pieces.append(build_batch([record(value, key=key)], base_offset=offset, epoch=0, **of))
+    return backup.row(*pieces, topic_id=backup.create(topic, number))
+
+
+def transaction(producer_id, status, *partitions):
+    named = frozenset(TopicPartition("t", each) for each in partitions)
+    return state_key(f"id-{producer_id}"), state_value(Transaction(producer_id, 0, 1000, status, named, 0, 0))
+
+
+def commit(group, offset, *, topic="t", partition=0, topic_id=TOPIC_ID, metadata=""):
+    return OffsetKeys(group).key(topic, partition), offset_value(
+        Offset(offset, 7, metadata, 1, -1, topic_id.bytes)
+    )
+
+
+def test_a_transaction_is_visible_in_all_partitions_or_in_none(broker, backup, restore):
+    ended = in_transaction(0, 1) + in_transaction(1, 2) + marker_at(2, 1, ABORT) + marker_at(3, 2, COMMIT)
+    states = coordinator_row(
+        backup,
+        TRANSACTIONS_TOPIC,
+        9,
+        transaction(1, Status.COMPLETE_ABORT),
+        transaction(3, Status.PREPARE_COMMIT, 0),
+        transaction(3, Status.ONGOING, 0),
+        transaction(4, Status.PREPARE_COMMIT, 0, 1),
+    )
+    pending = coordinator_row(
+        backup, GROUPS_TOPIC, 8, commit("g", 1), (*commit("g", 4), 4), (*commit("g", 5), 3)
+    )
+    backup.point(
+        backup.row(ended, in_transaction(4, 3) + in_transaction(5, 4)),
+        backup.row(in_transaction(0, 4) + marker_at(1, 4, COMMIT), partition=1),
+        states,
+        pending,
+    )
+
+    restore("--offsets")
+
+    broker.produce("t", "8")
+    assert [[1, 5, 8], [0]] == [offsets(broker, each, isolation="read_committed") for each in range(2)]
+    assert {("t", 0): 4} == broker.committed_offsets("g")
+    assert ("get", states.extents[1].name) not in backup.bucket.requests
+
+
+def test_groups_get_their_offsets_in_this_topic_only_and_only_on_request(cli, broker, backup, restore):
+    commits = coordinator_row(
+        backup,
+        GROUPS_TOPIC,
+        8,
+        commit("billing", 1),
+        commit("billing", 2, metadata="its own words"),
+        commit("billing", 3, topic="other"),
+        commit("audit", 1, partition=1),
+        commit("of-an-earlier-t", 1, topic_id=UUID(int=7)),
+        commit("deleted", 1),
+        (commit("deleted", 1)[0], None),
+    )
+    key, state = ShareKey("workers", TOPIC_ID.bytes, 0), StoredState(0, 0, 1, [])
+    starts = [
+        share_records.snapshot_record(key, state, 1),
+        share_records.update_record(key, state._replace(start=3), []),
+    ]
+    shares = coordinator_row(backup, SHARE_STATE_TOPIC, 7, *starts)
+    backup.point(backup.row(batch_at(0, 5)), backup.row(batch_at(0), partition=1), commits, shares)
+
+    assert [] == restore("--as", "none", "-o", "json").json["groups"]
+    assert ["audit"] == restore("--as", "one", "--group", "audit", "-o", "json").json["groups"]
+    assert "groups with restored offsets: audit, billing, workers" in restore("--offsets").out
+    assert "group typo has no offsets in t" in restore("--as", "never", "--group", "typo", code=1).err
+
+    assert {("one", 1): 1, ("t", 1): 1} == broker.committed_offsets("audit")
+    assert {("t", 0): 2} == broker.committed_offsets("billing")
+    [(_, _, stored)] = broker.call(
+        lambda node: [*node.groups.shards.serving("billing").groups["billing"].offsets.committed.all()]
+    )
+    assert ("its own words", -1) == (stored.metadata, stored.leader_epoch)
+    assert ["t", "0", "3"] == cli("group", "describe", "workers").rows[0][:3]
+    assert ["none", "one", "t"] == sorted(broker.topics())
+
+
+def test_a_restore_reads_only_its_topic_and_few_points(broker, backup, restore, monkeypatch):
+    other, extents = backup.create("other", 2), {0: [], 1: [], "other": []}
+    for offset in range(40):
+        own, foreign = batch_at(offset, padding=100), batch_at(offset, padding=5000)
+        for key, extent in zip((0, "other", 1), backup.stored(own, foreign, own), strict=True):
+            extents[key].append(extent)
+        rows = [
+            replace(backup.row(partition=at, end=offset + 1), extents=tuple(extents[at])) for at in (0, 1)
+        ]
+        backup.point(
+            *rows, replace(backup.row(topic_id=other, end=offset + 1), extents=tuple(extents["other"]))
+        )
+    read, get = [], backup.bucket.get
+    monkeypatch.setattr(
+        backup.bucket, "get", lambda name, *at: read.append((name, get(name, *at))) or get(name, *at)
+    )
+
+    restore()
+
+    assert [[*range(40)]] * 2 == [offsets(broker, each) for each in range(2)]
+    assert sum(len(data) for name, data in read if name.startswith("data/")) <= 1.2 * sum(
+        each.data_bytes for each in rows
+    )
+    assert {layout.point_name(1), layout.point_name(40)} == {
+        name for name, _ in read if name.startswith("points/")
+    }
+
+
+@pytest.mark.slow
+def test_an_interrupted_restore_keeps_clients_out_and_goes_on_with_its_point(broker, backup, restore, client):
+    id = backup.create("t", 2, configs={"retention.ms": "5"})
+    row = backup.row(*(batch_at(each, padding=9 << 20) for each in range(6)), topic_id=id)
+    backup.point(row)
+    refuse_reads_of(backup, row.extents[5].name)
+
+    assert "t is unfinished, and closed to clients" in restore(code=1).err
+
+    broker.call(retain)
+    assert [ErrorCode.NOT_ENOUGH_REPLICAS] == error_codes(
+        client.ask(produce_request("t", batch_at(0), acks=1), 9)
+    )
+    assert ErrorCode.NOT_LEADER_OR_FOLLOWER in error_codes(client.ask(fetch_request("t"), 12))
+    broker.kill()
+    broker.start()
+    backup.point(backup.row(batch_at(0, 50), topic_id=id))
+    refuse_reads_of(backup, row.extents[0].name)
+    assert "unfinished restore of another point" in restore("--id", uuid_text(TOPIC_ID), code=1).err
+
+    assert "going on with t" in restore("--suspend-retention").err
+
+    assert [0, 1, 2, 3, 4, 5] == offsets(broker)
+
+
+def test_a_producer_of_the_deleted_topic_loses_no_record_to_its_old_sequence_numbers(
+    broker, backup, restore, client
+):
+    backup.point(backup.row(batch_at(0, producer_id=5, producer_epoch=0, base_sequence=0)))
+    restore()
+
+    again = build_batch([record(b"1")], producer_id=5, producer_epoch=0, base_sequence=0)
+    assert [0] == error_codes(client.ask(produce_request("t", again), 9))
+
+    assert [0, 1] == offsets(broker)
+
+
+def test_a_topic_with_records_is_refused_and_both_printed_ways_bring_the_deleted_one_back(
+    cli, broker, backup, restore
+):
+    backup.point(backup.row(batch_at(0, 3)))
+    broker.produce("t", "the successor's")
+    successor = broker.call(lambda node: node.cluster.state.topics["t"].id)
+    backup.point(backup.row(batch_at(0), topic_id=backup.create("t", successor.int)))
+
+    beside, deletion, in_place = commands_in(restore(code=1))
+
+    assert [b"the successor's"] == [each.value for each in broker.records("t")]
+    cli(*beside)
+    cli(*deletion)
+    assert [in_place] == commands_in(restore(code=1))[:1], "both are deleted now, so the user chooses"
+    cli(*in_place)
+    assert [[0, 1, 2]] * 2 == [offsets(broker, topic=each) for each in ("t", "t-restored")]
+    assert "If an earlier run has restored it" in cli(*in_place, code=1).err
+
+
+def test_a_living_topic_is_copied_as_of_a_time_and_its_deletion_is_not_proposed(broker, backup, restore):
+    broker.produce("t", "0", "1", "2")
+    id = backup.create("t", broker.call(lambda node: node.cluster.state.topics["t"].id).int)
+    for count in (1, 2, 3):
+        backup.point(backup.row(batch_at(0, count), topic_id=id))
+
+    assert ["restore"] == [words[1] for words in commands_in(restore(code=1))]
+    restore("--as", "earlier", "--at", "2027-01-15T08:01:30Z")
+
+    assert [0, 1] == offsets(broker, topic="earlier")
+
+
+def test_the_last_whole_point_before_the_deletion_is_found_among_empty_successors(broker, backup, restore):
+    for count in range(1, 8):
+        backup.point(backup.row(batch_at(0, count)), flaw="broker 1 was away" * (count == 7))
+    for number in (2, 3):
+        backup.create("t", number)
+        backup.point()
+    backup.scene.apply(c.DeleteTopics([UUID(int=3)]))
+    backup.point()
+    broker.create_topic("t", 5)
+
+    said = restore().err
+
+    assert re.search(r"(?s)point 7 .* is partial.*from point 6.*the empty topic t is replaced", said)
+    assert ([*range(6)], 2) == (
+        offsets(broker),
+        broker.call(lambda node: len(node.cluster.state.topics["t"].partitions)),
+    )
+    assert "no point of s3://memory/backup has a topic typo" in restore("--topic", "typo", code=1).err
+
+
+def test_a_record_that_arrives_in_an_empty_topic_after_its_check_is_not_overwritten(
+    broker, backup, restore, monkeypatch
+):
+    backup.point(backup.row(batch_at(0, 3)))
+    broker.create_topic("t")
+    delete_if_empty = target._delete_if_empty
+
+    async def produce_first(*arguments):
+        broker.produce("t", "0")
+        await delete_if_empty(*arguments)
+
+    monkeypatch.setattr(target, "_delete_if_empty", produce_first)
+
+    assert "the topic t has records" in restore(code=1).err
+
+    broker.produce("t", "1")
+    assert [0, 1] == offsets(broker)
+
+
+def test_a_topic_keeps_the_retention_that_it_had_from_its_brokers(broker, backup, restore):
+    backup.topic_defaults = restored_state.topic_defaults(Settings({"log.retention.ms": "-1"}))
+    backup.point(backup.row(batch_at(0), topic_id=backup.create("t", 2, configs={})))
+
+    assert "t gets its former retention.ms=-1" in restore().err
+
+    broker.call(retain)
+    assert ([0], NEVER_DELETED) == (offsets(broker), overrides(broker))
+
+
+def test_old_records_are_warned_of_and_stay_while_retention_is_suspended(cli, broker, backup, restore):
+    backup.point(backup.row(batch_at(0), topic_id=backup.create("t", 2, configs={"retention.ms": "5"})))
+    assert "older than retention.ms=5" in restore("--as", "short").err
+
+    resume = restore("--suspend-retention").out.partition("suspended until: kbroker ")[2]
+
+    broker.call(retain)
+    assert ([], [0]) == (offsets(broker, topic="short"), offsets(broker))
+    cli(*shlex.split(resume))
+    broker.call(retain)
+    eventually(lambda: offsets(broker), equals=[])
+
+
+def test_a_damaged_topic_is_refused_and_then_restored_without_what_is_named(broker, backup, restore):
+    before = in_transaction(0, 1) + marker_at(1, 1, COMMIT) + in_transaction(2, 1)
+    after = in_transaction(4, 1) + marker_at(5, 1, COMMIT) + in_transaction(6, 1) + marker_at(7, 1, COMMIT)
+    first = backup.row(before, marker_at(3, 1, ABORT), after)
+    second = backup.row(batch_at(0), batch_at(1) + batch_at(2) + batch_at(3), batch_at(4), partition=1)
+    index, _ = layout.encode_index(layout.data_name(1, 0, "index"), second.extents[:1])
+    backup.point(first, replace(second, indexes=(index,), extents=second.extents[1:]))
+    backup.bucket.delete([first.extents[1].name])
+    backup.flip(second.extents[1].name, at=len(batch_at(1)) + 65)
+
+    assert re.search("It held the offsets 0-0 of t-1.*--allow-partial", restore(code=1).err)
+    done = restore("--allow-partial")
+
+    assert [["0", "3-3", "2-5"], ["1", "0-0", "-"], ["1", "2-2", "-"]] == done.rows[1:]
+    assert [[0, 6], [1, 3, 4]] == [offsets(broker, each, isolation="read_committed") for each in range(2)]
+
+
+def test_a_partial_or_damaged_point_is_taken_or_passed_over_only_on_request(broker, backup, restore):
+    backup.point(backup.row(batch_at(0), lack="it has no leader"), flaw="t-0 lacks records")
+    backup.flip(backup.point(backup.row(batch_at(0, 2))))
+
+    assert "--allow-partial" in restore(code=1).err
+    assert [] == broker.topics()
+
+    assert [["0", "1-", "-"]] == restore("--allow-partial").rows[1:]
+    assert [0] == offsets(broker)
+
+
+@pytest.mark.parametrize(
+    "words", [["--topic", GROUPS_TOPIC], ["--as", TRANSACTIONS_TOPIC], ["--as", "a/b"], ["--id", "orders"]]
+)
+def test_a_wrong_name_or_id_is_a_usage_error(restore, words):
+    assert "Invalid value" in restore(*words, code=2).err
+
+
+def test_a_broker_takes_batches_only_in_order_for_a_topic_that_is_being_restored(broker, client):
+    broker.create_topic("t", config={"kbroker.restore.source": "here"})
+    ids = {
+        "open": client.create("open"),
+        "t": broker.call(lambda node: node.cluster.state.topics["t"].id.bytes),
+    }
+
+    def error_of(records=None, topic="t", **fields):
+        fields = {"source": "here", "end_offset": 9, "topic_id": ids[topic]} | fields
+        request = RestoreRecordsRequest(topic=topic, records=records and memoryview(records), **fields)
+        return ErrorCode(client.ask(request, 0).error_code)
+
+    assert [ErrorCode.NONE] * 2 == [error_of(batch_at(0, 2)), error_of(batch_at(0, 2) + batch_at(2))]
+    assert {ErrorCode.INVALID_REQUEST} == {
+        error_of(batch_at(0), "open"),
+        error_of(batch_at(0), "open", source=""),
+        error_of(batch_at(3), topic_id=ids["open"]),
+        error_of(batch_at(3), source="elsewhere"),
+        error_of(start_offset=10),
+        error_of(lost=[LostOffsets(base=5, end=4)]),
+    }
+    wrong = [batch_at(2, 2), batch_at(3)[:-1], batch_at(3)[:-1] + b"!"]
+    assert [ErrorCode.INVALID_RECORD] * 3 == [error_of(each) for each in wrong]
+    assert ErrorCode.OFFSET_OUT_OF_RANGE == error_of(batch_at(5), reached_offset=5)
+    assert [3, 0] == broker.call(
+        lambda node: [node.partitions.hosted(each, 0).log.end for each in ("t", "open")]
+    )
+
+
+class TestWithAcls:
+    @pytest.fixture
+    def broker(self):
+        options = {
+            "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+            "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+            "kbroker.sasl.users": f"admin={PASSWORD},anne={PASSWORD}",
+            "super.users": "User:admin",
+            "kbroker.audit.log": "off",
+        }
+        with Broker(config=AUTHORIZER | options) as running:
+            yield running
+
+    @pytest.mark.slow
+    def test_a_restore_needs_alter_on_the_cluster_and_the_manuals_rights_on_its_topic(
+        self, cli, broker, backup, restore, monkeypatch
+    ):
+        monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
+        backup.point(backup.row(batch_at(0)), coordinator_row(backup, GROUPS_TOPIC, 8, commit("g", 1)))
+
+        def allow(*words):
+            cli("acl", "allow", "anne", *words, "--sasl-user", "admin")
+
+        def restored(**expected):
+            return restore("--offsets", "--sasl-user", "anne", **expected)
+
+        allow("create,alter-configs", "--topic", "t")
+        assert "CLUSTER_AUTHORIZATION_FAILED" in restored(code=1).err
+        allow("alter", "--cluster")
+        assert "TOPIC_AUTHORIZATION_FAILED" in restored(code=1).err
+        allow("read,write", "--topic", "t")
+        assert "GROUP_AUTHORIZATION_FAILED" in restored(code=1).err
+        assert [] == broker.topics()
+        allow("read", "--group", "g")
+
+        restored()
+
+        assert ([0], {("t", 0): 1}) == (offsets(broker), broker.committed_offsets("g"))
+        assert "--sasl-user anne" in restored(code=1).err

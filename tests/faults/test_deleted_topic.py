@@ -1,0 +1,167 @@
+"""The commands of docs/deleted-topic.md on three brokers, while stock clients use the topic."""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+import threading
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, Producer
+
+from kbroker.bucket.opening import open_bucket
+from kbroker.bucket.restore import points, topics
+from kbroker.bucket.store import BucketRefused
+from kbroker.config.bucket_url import parse_bucket_url
+from tests.faults.clusters import WAIT_SECONDS, eventually, partition_of
+from tests.support.points import HandMade, batch_at
+from tests.support.shown_commands import as_pattern, commands_in
+
+pytestmark = pytest.mark.faults
+
+PAGE = Path(__file__).parents[2] / "docs" / "deleted-topic.md"
+SHOWN_URL = "s3://backups/prod"
+(COMMAND, RESTORED), (_, REFUSED) = commands_in(PAGE.read_text())
+
+
+def started(cluster, command):
+    words = [sys.executable, "-P", "-m", *shlex.split(command)]
+    variables = os.environ | {"KBROKER_BOOTSTRAP": cluster.bootstrap_servers}
+    return subprocess.Popen(words, env=variables, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+
+
+def output(process, code=0):
+    try:
+        said = process.communicate(timeout=WAIT_SECONDS)[0]
+    finally:
+        process.kill()
+    assert code == process.returncode, said
+    return said
+
+
+@contextmanager
+def producing(cluster):
+    """Yield the records that an idempotent producer has had acknowledged, while it writes on."""
+    options = {"bootstrap.servers": cluster.bootstrap_servers, "topic.metadata.refresh.interval.ms": 200}
+    producer, stopped, acknowledged = Producer(options | {"enable.idempotence": True}), threading.Event(), []
+
+    def produce():
+        while not stopped.wait(0.01):
+            producer.produce(
+                "orders",
+                b"late",
+                partition=0,
+                on_delivery=lambda error, sent: error or acknowledged.append(sent),
+            )
+            producer.poll(0)
+
+    thread = threading.Thread(target=produce)
+    thread.start()
+    try:
+        yield acknowledged
+    finally:
+        stopped.set()
+        thread.join()
+        producer.purge()
+        producer.flush(WAIT_SECONDS)
+
+
+def consumed(cluster, topic, count):
+    """Return the next values of the group billing, which commits them."""
+    options = {
+        "bootstrap.servers": cluster.bootstrap_servers,
+        "group.id": "billing",
+        "enable.auto.commit": False,
+    }
+    consumer = Consumer(options | {"auto.offset.reset": "earliest"})
+    try:
+        consumer.subscribe([topic])
+        found = consumer.consume(count, WAIT_SECONDS)
+        consumer.commit(found[-1], asynchronous=False)
+        return [each.value() for each in found]
+    finally:
+        consumer.close()
+
+
+def wait_for_point(url, has):
+    """Wait until the newest whole point's row of orders-0 satisfies `has`."""
+    bucket = open_bucket(parse_bucket_url(url))
+
+    def row():
+        point = points.read_chosen(bucket, None, allow_partial=False)[1]
+        topic = topics.topic_in(point, points.state_of(point), "orders")
+        return topic and topic.rows[0]
+
+    return eventually(row, "a point", such_that=lambda found: found and has(found), despite=BucketRefused)
+
+
+def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets_in_both_ways(
+    new_cluster, tmp_path
+):
+    url = (tmp_path / "bucket").as_uri()
+    cluster = new_cluster(3, kbroker_bucket_url=url, kbroker_bucket_interval_ms=300).start()
+    cluster.create_topic("orders", 2)
+    cluster.produce("orders", *map(str, range(100)))
+    assert [b"0", b"1", b"2"] == consumed(cluster, "orders", 3)
+    with producing(cluster):
+        deleted = wait_for_point(url, lambda row: row.end > 100)
+        cluster.delete_topic("orders")
+        wait_for_point(url, lambda row: row.topic_id != deleted.topic_id and row.end)
+
+        refused = output(started(cluster, COMMAND.replace(SHOWN_URL, url)), code=1)
+        assert re.fullmatch(as_pattern(REFUSED.replace(SHOWN_URL, url)), refused, re.DOTALL), refused
+        beside, deletion, in_place = re.findall(r"(?m)^ +(kbroker .*)$", refused)
+        output(started(cluster, beside))
+    output(started(cluster, deletion))
+    restored = output(started(cluster, in_place))
+
+    assert re.search(as_pattern(RESTORED), restored, re.DOTALL), restored
+    records = [
+        [(each.offset, each.value) for each in cluster.records(name)]
+        for name in ("orders", "orders-restored")
+    ]
+    assert (
+        records[0]
+        == records[1]
+        == [*enumerate([b"%d" % each for each in range(100)] + [b"late"] * len(records[0][100:]))]
+    )
+    assert deleted.end <= len(records[0])
+    assert [[b"3"], [b"3"]] == [consumed(cluster, name, 1) for name in ("orders", "orders-restored")]
+    assert 3 == len(partition_of(cluster[0], "orders").isr_nodes)
+
+
+@pytest.mark.long
+def test_a_restore_outlasts_a_killed_leader_and_a_killed_command_while_a_producer_waits(
+    new_cluster, tmp_path
+):
+    backup = HandMade(tmp_path / "backup")
+    backup.scene.state.topics["t"].name = "orders"
+    backup.scene.state.configs[2, "orders"] = backup.scene.state.configs.pop((2, "t"))
+    backup.point(backup.row(*(batch_at(at, padding=50_000) for at in range(7, 1507)), start=7))
+    cluster, command = new_cluster(3).start(), f"kbroker backup restore {backup.url} --topic orders"
+
+    def stored_bytes():
+        return max(
+            (each.stat().st_size for id in range(3) for each in cluster[id].data_dir.glob("orders-0/*.log")),
+            default=0,
+        )
+
+    first = started(cluster, command)
+    eventually(lambda: stored_bytes() > 5e6, "the first records")
+    first.kill()
+    output(first, code=-9)
+    with producing(cluster) as acknowledged:
+        second, before = started(cluster, command), stored_bytes()
+        eventually(lambda: stored_bytes() > before + 5e6, "further records")
+        cluster.kill(cluster.leader_of("orders"))
+        assert second.poll() is None
+        assert "going on with orders" in output(second)
+        eventually(lambda: acknowledged, "the producer goes on")
+
+    assert 1507 == acknowledged[0].offset()
+    assert [(at, at) for at in range(7, 1507)] == [
+        (each.offset, int(each.value)) for each in cluster.records("orders")[:1500]
+    ]

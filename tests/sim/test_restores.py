@@ -1,0 +1,187 @@
+"""Restores in simulated clusters: one topic under faults, and a damaged backup that brokers see differently."""
+
+from random import Random
+
+import pytest
+
+from kbroker.bucket.restore.source import Source
+from kbroker.cli.restore.copying import Copying
+from kbroker.cluster import commands as c
+from kbroker.config import ResourceType
+from kbroker.config.alter import DELETE, ConfigOp
+from kbroker.config.topics import RESTORE_SOURCE
+from kbroker.protocol.markers import ABORT, COMMIT
+from kbroker.protocol.messages.own import RestoreRecordsRequest
+from tests.bucket.test_source import AtOnce
+from tests.sim.checks.points import Saved, point_numbers
+from tests.sim.client import EARLIEST
+from tests.sim.cluster import SimCluster
+from tests.sim.transactional import read_committed
+from tests.sim.world.bucket import URL
+from tests.support.memory_bucket import MemoryBucket
+from tests.support.points import NEVER_DELETED, HandMade, batch_at, in_transaction, marker_at
+
+OPTIONS = {
+    "broker.session.timeout.ms": "2000",
+    "log.retention.check.interval.ms": "500",
+    "log.cleaner.backoff.ms": "300",
+}
+
+
+class SimTarget:
+    """The topic "t" of a simulated cluster, as `Copying` calls it. `before` is awaited before each request."""
+
+    def __init__(self, sim, **config):
+        self._client = sim.client
+        created = sim.client.create_topic("t", 3, 3, config={RESTORE_SOURCE: "here"} | NEVER_DELETED | config)
+        self._id = sim.wait(created).topic_id
+        self.before = lambda partition: None
+
+    async def send(self, cluster, partition, **fields):
+        self.before(partition)
+        request = RestoreRecordsRequest(
+            topic="t", topic_id=self._id, partition=partition, source="here", **fields
+        )
+        return await self._client.call(
+            request, lambda each: each, None, lambda: self._client.leader("t", partition)
+        )
+
+
+def three_rows(backup):
+    """Return rows with transactions behind a late start, with gaps, and without records; and their committed offsets."""
+    fates = [COMMIT if at % 3 else ABORT for at in range(6)]
+    ended = [
+        piece
+        for at, fate in enumerate(fates)
+        for piece in (in_transaction(102 + 2 * at, 1), marker_at(103 + 2 * at, 1, fate))
+    ]
+    rows = [
+        backup.row(batch_at(100, 2), *ended, in_transaction(114, 1), start=101),
+        backup.row(*(batch_at(at) for at in range(7, 60, 5)), partition=1, start=5, end=70),
+        backup.row(partition=2, start=40, end=40),
+    ]
+    return rows, [[101, 104, 106, 110, 112], [*range(7, 60, 5)], []]
+
+
+async def copied(target, backup, rows):
+    world = AtOnce()
+    copying = Copying(
+        None, Source(backup.bucket, clock=world, threads=world), target, rows, lambda faults: None
+    )
+    await copying.copy(await copying.plan(), lambda size: None)
+    return await copying.finish(lambda row: [])
+
+
+def opened(sim):
+    change = c.ConfigChange(ResourceType.TOPIC, "t", [ConfigOp(RESTORE_SOURCE, DELETE)])
+    sim.propose(sim.controller(), c.AlterConfigs([change]))
+
+
+def committed_offsets(sim, partition):
+    start = sim.wait(sim.client.list_offset("t", partition, EARLIEST))
+    records = sim.wait(read_committed(sim.client, "t", partition, start=start))
+    assert [each.offset for each in records] == [int(each.value) for each in records]
+    return [each.offset for each in records]
+
+
+def check_replicas_are_equal(sim):
+    def logs(partition):
+        replicas = sim.newest.state.topics["t"].partitions[partition].replicas
+        found = [sim[each].node.partitions.hosted("t", partition).log for each in replicas]
+        return [
+            (log.start, log.end, sim[id].records("t", partition))
+            for id, log in zip(replicas, found, strict=True)
+        ]
+
+    count = len(sim.newest.state.topics["t"].partitions)
+    sim.until(
+        lambda: all(each == logs(at)[0] for at in range(count) for each in logs(at)), what="equal replicas"
+    )
+    assert not [line.text for line in sim.log.lines if "Traceback" in line.text or "log damaged" in line.text]
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(3), *(pytest.param(each, marks=pytest.mark.long) for each in range(3, 60))]
+)
+def test_a_topic_is_restored_whole_on_all_replicas_though_its_leaders_crash(seed):
+    random, backup = Random(seed), HandMade(bucket=MemoryBucket())
+    rows, expected = three_rows(backup)
+    with SimCluster(random.choice((3, 5)), seed=seed, voters=3, options=OPTIONS) as sim:
+        sim.start()
+        target, asked = SimTarget(sim), []
+        target.before = asked.append
+        copy = sim.spawn(copied(target, backup, rows))
+        for requests in sorted(random.sample(range(4, 33), 3)):
+            sim.until(lambda requests=requests: copy.done() or len(asked) >= requests)
+            sim.run(random.uniform(0, 0.01))
+            victim = sim.leader_of("t", asked[-1]) if random.random() < 0.7 else None
+            victim = victim or random.choice(sim.brokers)
+            random.choice((victim.kill, victim.power_cut))()
+            sim.run(random.choice((0, 4)))
+            sim.start(victim)
+        assert [116, 70, 40] == [each.end_offset for each in sim.wait(copy)]
+
+        opened(sim)
+
+        assert expected == [committed_offsets(sim, each) for each in range(3)]
+        assert [116, 70, 40] == [sim.wait(sim.client.produce("t", each, b"new")) for each in range(3)]
+        check_replicas_are_equal(sim)
+
+
+def test_an_unfinished_topic_is_in_no_point_and_nothing_ends_its_transactions_or_compacts_it():
+    backup = HandMade(bucket=MemoryBucket())
+    first = in_transaction(0, 1) + batch_at(1)
+    whole = backup.row(first, marker_at(2, 1, COMMIT))
+    options = OPTIONS | {"kbroker.bucket.url": URL, "kbroker.bucket.interval.ms": "1000"}
+    with SimCluster(3, options=options) as sim:
+        sim.start()
+        target = SimTarget(sim, **{"cleanup.policy": "compact", "max.compaction.lag.ms": "1"})
+        sim.wait(target.send(None, 0, end_offset=3, records=memoryview(first)))
+
+        sim.run(20)
+
+        point = Saved(sim.store.objects)
+        assert ({}, True) == (point.state.topics, point.point.summary.is_whole)
+        assert [] == sim[0].lines("compacted")
+        sim.wait(copied(target, backup, [whole]))
+        opened(sim)
+        assert [0, 1] == committed_offsets(sim, 0)
+        before = point_numbers(sim.store.objects)
+        sim.until(
+            lambda: (
+                before != point_numbers(sim.store.objects) and Saved(sim.store.objects).point.summary.is_whole
+            )
+        )
+        assert [b"0", b"1"] == Saved(sim.store.objects).values("t")
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.long) for each in range(1, 30))])
+def test_all_replicas_lack_what_one_broker_could_not_read_also_after_a_crash(seed):
+    random, backup = Random(seed), HandMade(bucket=MemoryBucket(), partitions=3)
+    rows, expected = three_rows(backup)
+    backup.point(*rows)
+    lost = {
+        rows[0].extents[2].name,
+        rows[1].extents[-1].name,
+    }  # the abort marker at 103, and the record at 57
+    options = OPTIONS | {"kbroker.restore.url": URL, "kbroker.restore.partial.enable": "true"}
+    with SimCluster(3, seed=seed, options=options) as sim:
+        sim.store.objects.update(backup.bucket.objects)
+
+        def hide_from_one(broker, operation, name):
+            if name in lost:
+                sim.store.objects[name] = b"" if broker == sim[1].name else backup.bucket.objects[name]
+
+        sim.store.on_request.append(hide_from_one)
+        for broker in sim.brokers:
+            broker.start()
+        sim.until(lambda: sim[1].lines("leaves out"))
+        sim.run(random.uniform(0, 0.05))
+        victim = random.choice(sim.brokers)
+        random.choice((victim.kill, victim.power_cut))()
+        sim.start()
+
+        assert [[101, 106, 110, 112], expected[1][:-1], []] == [
+            committed_offsets(sim, each) for each in range(3)
+        ]
+        check_replicas_are_equal(sim)
