@@ -37,7 +37,7 @@ ITEM_BYTES: Final = 1024
 # The count that ends any step.
 PAUSE: Final = 1 << 29
 
-QUEUES: Final = ("requests", "replication", "coordinators", "background")
+QUEUES: Final = ("requests", "replication", "shards", "groups", "transactions", "background")
 
 
 def is_large(items: int) -> bool:
@@ -130,7 +130,7 @@ class Clock(Protocol):
 class Scheduler:
     """The paused jobs of one broker. In each iteration of the loop they take steps until one budget is spent.
 
-    The queue that has waited longest goes first, so each gets at least every fourth iteration.
+    The queue that has waited longest goes first, so the jobs of one queue cannot keep those of another waiting.
     `broken` gets the name of a queue and an error that nobody else takes; the other jobs go on.
     """
 
@@ -142,7 +142,9 @@ class Scheduler:
         self.items = 0  # of all steps so far
         self.seconds = 0.0
         self.queues = [Queue(name, self) for name in QUEUES]  # in the order of their next turns
-        self.requests, self.replication, self.coordinators, self.background = self.queues
+        self.requests, self.replication, self.shards, self.groups, self.transactions, self.background = (
+            self.queues
+        )
 
     def wake(self) -> None:
         """Take steps in the next iteration of the loop."""

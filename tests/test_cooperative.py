@@ -86,15 +86,15 @@ def test_a_step_ends_after_a_slice_of_items_or_after_its_time(work):
     assert [["b2", "b3"]] == work.iterations()
 
 
-def test_all_queues_share_one_budget_and_each_gets_every_fourth_iteration(work):
+def test_all_queues_share_one_budget_and_take_turns_however_many_jobs_they_have(work):
     for number in range(10):
         work.enqueue(work.requests, work.steps(f"request{number}-", 2))
-    for queue in (work.replication, work.coordinators, work.background):
+    for queue in (work.replication, work.groups, work.background):
         work.enqueue(queue, work.steps(queue.name, 3))
 
     assert [
-        *(["request0-0"], ["replication0"], ["coordinators0"], ["background0"]),
-        *(["request1-0"], ["replication1"], ["coordinators1"], ["background1"]),
+        *(["request0-0"], ["replication0"], ["groups0"], ["background0"]),
+        *(["request1-0"], ["replication1"], ["groups1"], ["background1"]),
     ] == work.iterations()[:8]
 
 
@@ -119,18 +119,18 @@ def test_work_that_raises_does_not_block_other_work(work):
         yield PAUSE
         raise error
 
-    work.coordinators.add(broken())
+    work.groups.add(broken())
     Job(broken(), work.background).start()
-    work.coordinators.add(work.steps("a", 3))
+    work.groups.add(work.steps("a", 3))
     work.iterations()
 
-    assert (["a0", "a1", "a2"], [("coordinators", error), ("background", error)]) == (work.done, work.raised)
+    assert (["a0", "a1", "a2"], [("groups", error), ("background", error)]) == (work.done, work.raised)
 
 
 def test_a_queue_counts_the_seconds_of_its_steps_without_those_of_jobs_that_they_start(work):
     def request():
         work.clock.now_ms += 1000
-        work.coordinators.add(work.steps("a", 2, ms=3000))
+        work.groups.add(work.steps("a", 2, ms=3000))
         yield PAUSE
         work.clock.now_ms += 1000
 
@@ -139,7 +139,14 @@ def test_a_queue_counts_the_seconds_of_its_steps_without_those_of_jobs_that_they
     work.iterations()
 
     seconds = {queue.name: queue.seconds for queue in work.queues}
-    assert {"requests": 2, "replication": 0, "coordinators": 6, "background": 0} == seconds
+    assert {
+        "requests": 2,
+        "replication": 0,
+        "shards": 0,
+        "groups": 6,
+        "transactions": 0,
+        "background": 0,
+    } == seconds
 
 
 def test_a_pause_is_no_item(work):
@@ -160,11 +167,11 @@ def test_a_job_that_is_cancelled_in_the_queue_takes_no_further_step(work):
 
 
 def test_a_place_goes_to_the_next_job_that_is_not_cancelled(work):
-    places = Places(1, work.coordinators)
-    jobs = [Job(places.holding(work.steps(name, 2)), work.coordinators) for name in "abcd"]
+    places = Places(1, work.groups)
+    jobs = [Job(places.holding(work.steps(name, 2)), work.groups) for name in "abcd"]
     for job in jobs:
         job.start()
-    assert (["a0"], 1) == (work.done, len(work.coordinators.waiting))
+    assert (["a0"], 1) == (work.done, len(work.groups.waiting))
 
     jobs[1].cancel()
     jobs[0].cancel()

@@ -222,7 +222,7 @@ class Leader:
         marks: list[Mark] = []
         Job(
             self._mark_all(request.stage, cut, marks),
-            self._queue,
+            self._queue.scheduler.transactions,  # which are held meanwhile
             lambda error: answer(Marks(f"has failed: {error!r}" if error else "", marks)),
         ).start()
 

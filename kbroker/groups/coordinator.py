@@ -18,7 +18,7 @@ from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import Job, Places, Queue, Steps, Work, run_now
+from kbroker.cooperative import Job, Places, Scheduler, Steps, Work, run_now
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.shards import Shards, spread
@@ -78,7 +78,7 @@ class GroupCoordinator:
         state: ClusterState,
         partitions: Replicas,
         turn: Turn,
-        queue: Queue,
+        scheduler: Scheduler,
         clock: Clock,
         threads: Threads,
         random: Random,
@@ -110,13 +110,13 @@ class GroupCoordinator:
             turn=turn,
             threads=threads,
             clock=clock,
-            alarms=Alarms(clock, queue, _tick_group),
+            alarms=Alarms(clock, scheduler.groups, _tick_group),
             env=self.env,
             feature_level=lambda: max(state.feature_level, state.level_in_use),
             require_level=require_level,
             commit_timeout_ms=lambda: settings.offsets_commit_timeout_ms,
-            loaders=Places(1, queue),
-            queue=queue,
+            loaders=Places(1, scheduler.shards),
+            queue=scheduler.groups,
             codec=settings.offsets_topic_compression_codec,
             id_of=self._id_of,
             was_deleted=lambda topic_id: UUID(bytes=topic_id) in state.deleted,

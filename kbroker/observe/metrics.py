@@ -369,8 +369,8 @@ LOOP_DELAY = _process.add(
 )
 LOOP_SECONDS = _process.add(
     Counter, "kbroker_scheduler_seconds_total", "queue",
-    help="Time that the event loop has spent on long work, by queue: requests, replication, coordinators or "
-    "background. Short requests and replicated records are not in it.",
+    help="Time that the event loop has spent on long work, by queue: requests, replication, shards, groups, "
+    "transactions or background. Short requests and replicated records are not in it.",
 )
 OWN_MEMORY = _process.add(
     Gauge, "kbroker_memory_anonymous_bytes",

@@ -84,8 +84,8 @@ class Shares:
         self._clock = clock
         self._random = random
         self._threads = threads
-        self._alarms = Alarms(clock, scheduler.coordinators, _expire)
-        self._loaders = Places(1, scheduler.coordinators)
+        self._alarms = Alarms(clock, scheduler.groups, _expire)
+        self._loaders = Places(1, scheduler.shards)
         self._led: dict[str, dict[ShareKey, SharePartition]] = {}  # by group, none empty
         self._changing: list[str] = []  # a group id for each admin request that changes start offsets
         self.shards: Shards[StateShard] = Shards(
@@ -124,9 +124,7 @@ class Shares:
         """Follow a change of the cluster state. `Replicas` and the groups must have applied it before."""
         self.shards.load_led(change)
         if change.topics_deleted:
-            self._scheduler.coordinators.add(
-                self._drop_states({topic.id.bytes for topic in change.topics_deleted})
-            )
+            self._scheduler.groups.add(self._drop_states({topic.id.bytes for topic in change.topics_deleted}))
         if change.configs_changed:
             for group_id, led in list(self._led.items()):
                 config = self._groups.config_of(group_id)

@@ -13,7 +13,7 @@ from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.names import TRANSACTIONS_TOPIC
 from kbroker.cluster.state import Change
 from kbroker.config import Settings
-from kbroker.cooperative import Places, Queue, Work
+from kbroker.cooperative import Places, Scheduler, Work
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.catch_up import CatchUp
@@ -57,7 +57,7 @@ class TransactionCoordinator:
         write_to_groups: WriteToGroups,
         new_producer_id: NewId,
         turn: Turn,
-        queue: Queue,
+        scheduler: Scheduler,
         clock: Clock,
         threads: Threads,
         leased: Callable[[], bool] = lambda: True,
@@ -69,9 +69,9 @@ class TransactionCoordinator:
         self._turn = turn
         self._clock = clock
         self._threads = threads
-        self._alarms = Alarms(clock, queue, _advance)
-        self._queue = queue
-        self._loaders = Places(1, queue)
+        self._alarms = Alarms(clock, scheduler.transactions, _advance)
+        self._queue = scheduler.transactions
+        self._loaders = Places(1, scheduler.shards)
         self._markers = MarkerSender(calls, state, clock)
         self._timer: Timer | None = None
         self.outcomes = Counter(dict.fromkeys(OUTCOMES, 0))
@@ -79,7 +79,7 @@ class TransactionCoordinator:
             TRANSACTIONS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased
         )
         self.permits = Permits(calls, state)
-        self.marker_writer = MarkerWriter(partitions, write_to_groups, queue)
+        self.marker_writer = MarkerWriter(partitions, write_to_groups, self._queue)
         self.left_open = LeftOpen(
             partitions, cluster, gate=gate, calls=calls, writer=self.marker_writer, clock=clock
         )

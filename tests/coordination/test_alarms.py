@@ -18,7 +18,7 @@ class AlarmsOnClock:
         self.clock = ManualClock()
         self.start = self.clock.monotonic()
         self.rung = []
-        self.alarms = Alarms(self.clock, scheduler_on(self.clock).coordinators, self.rung.append)
+        self.alarms = Alarms(self.clock, scheduler_on(self.clock).groups, self.rung.append)
 
     def set(self, owner, seconds):
         self.alarms.set(owner, self.start + seconds)
@@ -57,7 +57,7 @@ def test_an_alarm_may_be_set_again_while_it_rings():
     owner = AlarmOwner()
     setup.alarms = Alarms(
         setup.clock,
-        scheduler_on(setup.clock).coordinators,
+        scheduler_on(setup.clock).groups,
         lambda who: (setup.rung.append(who), setup.set(who, 9)),
     )
     setup.set(owner, 1)
@@ -107,7 +107,7 @@ def test_many_alarms_that_are_due_together_ring_in_several_turns_and_in_order():
         rung.append(owner)
         clock.now_ms += 2
 
-    alarms, owners = Alarms(clock, scheduler_on(clock).coordinators, ring), [AlarmOwner() for _ in range(10)]
+    alarms, owners = Alarms(clock, scheduler_on(clock).groups, ring), [AlarmOwner() for _ in range(10)]
     for owner in owners:
         alarms.set(owner, clock.monotonic())
 

@@ -72,7 +72,7 @@ class Bench:
             threads=self.stand.broker.threads,
             clock=self.stand.clock,
             timeout_ms=lambda: 5000,
-            loaders=Places(1, self.stand.broker.scheduler.coordinators),
+            loaders=Places(1, self.stand.broker.scheduler.shards),
             codec=codec,
         )
         if load:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kbroker.cooperative import PAUSE
 from kbroker.errors import ErrorCode
 from kbroker.groups import group_shard
 from kbroker.groups.events import (
@@ -210,6 +211,26 @@ def test_many_offsets_of_one_group_are_removed_slice_by_slice(house):
     assert {} == house.again().committed("g")
 
 
+def test_a_load_takes_no_longer_beside_many_long_jobs_of_groups_than_beside_one(monkeypatch):
+    monkeypatch.setattr("kbroker.cooperative.SLICE", SLICE)
+
+    def iterations_beside(jobs: int) -> int:
+        house = GroupHouse()
+        committed(house, 10)
+        again = house.again(start=False)
+        for _ in range(jobs):
+            again.broker.scheduler.groups.add(PAUSE for _ in range(1000))
+        again.groups.start()
+        for iteration in range(1000):
+            if not again.groups.shards.loading:
+                return iteration
+            again.broker.settle()
+            again.clock.advance(0)
+        raise AssertionError("it never loads")
+
+    assert 2 < iterations_beside(1) == iterations_beside(50)
+
+
 def test_a_removal_that_a_reload_interrupts_is_done_after_it(house):
     committed(house, 10)
     house.delete_topic("t")
@@ -381,7 +402,7 @@ def test_a_large_commit_that_cannot_be_written_is_refused(house):
 
     answers = house.commit("g", offsets)
 
-    assert ([ErrorCode.UNKNOWN_SERVER_ERROR], ["coordinators"]) == (answers, broken)
+    assert ([ErrorCode.UNKNOWN_SERVER_ERROR], ["groups"]) == (answers, broken)
     assert {} == house.committed("g")
 
 

@@ -87,7 +87,7 @@ class GroupHouse:
             state=self.state,
             partitions=self.partitions,
             turn=self.broker.turn,
-            queue=self.broker.scheduler.coordinators,
+            scheduler=self.broker.scheduler,
             clock=self.clock,
             threads=self.broker.threads,
             random=random.Random(1),

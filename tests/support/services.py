@@ -240,7 +240,7 @@ class House:
                 state=self.state,
                 partitions=self.partitions,
                 turn=broker.turn,
-                queue=broker.scheduler.coordinators,
+                scheduler=broker.scheduler,
                 clock=broker.clock,
                 threads=broker.threads,
                 random=self.random,

@@ -24,7 +24,7 @@ def test_only_calls_of_the_same_producer_wait_for_a_wide_transaction():
         marker = EndMarker(producer_id, 0, True, 0, False)
         writer.write_all(marker, partitions, lambda errors: answered.append((topic, len(errors))))
 
-    writer = MarkerWriter(SimpleNamespace(hosted=hosted), None, scheduler_on(clock).coordinators)
+    writer = MarkerWriter(SimpleNamespace(hosted=hosted), None, scheduler_on(clock).transactions)
     write("wide", 1, 3 * MARKERS_PER_STEP)
     write("repeated", 1, 1)
     write("other", 2, 1)
