@@ -295,19 +295,22 @@ class Job(Generic[T]):
 
     def _go_on(self, yielded: int | Wait, began: float) -> bool:
         """Count items until a wait, and begin it. False: the step is over before, and the next one is in the queue."""
-        steps, scheduler = self._steps, self._queue.scheduler
+        steps, scheduler, items = self._steps, self._queue.scheduler, self.items
         now, until = scheduler.now, began + STEP_SECONDS - (self.seconds - self._seconds_before)
-        while isinstance(yielded, int) and not self.ended:
-            if self.items + yielded >= self._items_before + SLICE or now() >= until:
-                self.items += yielded % PAUSE
-                self._items_before, self._seconds_before = self.items, self.seconds + now() - began
-                self._outcome = None, None
-                scheduler.items += SLICE
-                self._queue.later(self.step)
-                return False
-            self.items += yielded
-            scheduler.items += yielded
-            yielded = next(steps)
+        items_max = self._items_before + SLICE
+        try:
+            while isinstance(yielded, int) and not self.ended:
+                items += yielded
+                if items >= items_max or now() >= until:
+                    items = self._items_before = items - (PAUSE if yielded == PAUSE else 0)
+                    self._outcome, self._seconds_before = (None, None), self.seconds + now() - began
+                    scheduler.items += SLICE
+                    self._queue.later(self.step)
+                    return False
+                yielded = next(steps)
+        finally:
+            scheduler.items += items - self.items
+            self.items = items
         if not (isinstance(yielded, int) or self.ended):
             try:
                 yielded(self._resume)

@@ -13,6 +13,9 @@ BALANCE_ROUNDS_MAX = 16
 
 _Draft = dict[bytes, list[int]]  # one member's partitions by topic id; the last of a list is moved first
 
+# A count reads the clock, which takes as long as to place a partition.
+_PARTITIONS_PER_COUNT = 20
+
 
 def assign_range(members: Sequence[Subscriber], counts: Mapping[bytes, int]) -> Work[dict[str, Assignment]]:
     """Give each subscriber of a topic one range of it. Topics of equal size and subscribers get equal ranges."""
@@ -96,10 +99,12 @@ def _fill_quotas(drafts: list[_Draft], free: dict[bytes, set[int]], total: int) 
             yield 1
     left = ((topic_id, partition) for topic_id, some in free.items() for partition in sorted(some))
     for draft, load, quota in zip(drafts, loads, quotas, strict=True):
-        for _ in range(quota - load):
+        for number in range(1, quota - load + 1):
             topic_id, partition = next(left)
             draft.setdefault(topic_id, []).append(partition)
-            yield 1
+            if not number % _PARTITIONS_PER_COUNT:
+                yield _PARTITIONS_PER_COUNT
+        yield max(quota - load, 0) % _PARTITIONS_PER_COUNT
 
 
 def _balance(
