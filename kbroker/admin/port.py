@@ -193,9 +193,8 @@ class _Exchange:
     def _sent(self, error: BaseException | None) -> None:
         if error is None:
             return self._say_goodbye()
-        logger.exception(
-            "scrape failed", error
-        )  # without the last chunk the client knows that the page is incomplete
+        # Without the last chunk the client knows that the page is incomplete.
+        logger.exception("scrape failed", error)
         return self.close()
 
     def _say_goodbye(self) -> None:

@@ -85,9 +85,8 @@ class Members(Generic[M]):
         changes: Changes,
     ) -> None:
         self.by_id: dict[str, M] = {}
-        self.rebalances = (
-            Deadlines()
-        )  # to give up what it holds; of a classic member also to join and to sync
+        # to give up what a member holds; of a classic member also to join and to sync
+        self.rebalances = Deadlines()
         self.new_cause = ""  # a change of this event that calls for a new target
         self._group_id, self._kind, self._holdings = group_id, kind, holdings
         self._target, self._env, self._changes = target, env, changes

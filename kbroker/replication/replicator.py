@@ -15,7 +15,6 @@ from kbroker.cluster.state import Change, PartitionState, Topic
 from kbroker.config import Settings
 from kbroker.cooperative import Places, Queue
 from kbroker.model import NO_BROKER, BrokerId
-from kbroker.observe import logs
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.follower.fetcher import Fetcher
 from kbroker.replication.follower.role import Following
@@ -30,8 +29,6 @@ from kbroker.replication.throttle import Throttle
 from kbroker.replication.unknown_producers import UnknownProducers
 from kbroker.seams import Clock
 from kbroker.turn import Turn
-
-logger = logs.get_logger("replication")
 
 # A broker counts as unreached after half a session of silence, and at least this. An idle one is asked every two seconds.
 UNREACHED_SECONDS_MIN = 4.0

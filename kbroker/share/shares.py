@@ -22,7 +22,6 @@ from kbroker.coordination.shards import Shards, coordinator_of
 from kbroker.coordination.state_machine_log import LogState
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId
-from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random, Threads
@@ -37,8 +36,6 @@ if TYPE_CHECKING:
     from kbroker.share.partition import PartitionContext, Retries, SharePartition
     from kbroker.share.state_client import StateClient
     from kbroker.share.state_shard import StateShard
-
-logger = logs.get_logger("groups")
 
 
 class ShareGroups(Protocol):

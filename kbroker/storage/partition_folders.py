@@ -31,7 +31,6 @@ if TYPE_CHECKING:
 
 logger = logs.get_logger("storage")
 
-FOLDERS_PER_SLICE = 100  # looked at in one go when the directory is opened: some milliseconds
 DELETIONS_PER_TURN = 50  # each renames a folder and removes a marker
 
 Key = tuple[UUID, int]  # a topic id and a partition's number
@@ -74,9 +73,8 @@ class PartitionFolders:
         self.ignores_case = META_FILE.upper() not in names and disk.exists(
             f"{self._path}/{META_FILE.upper()}"
         )
-        for number, name in enumerate(names, 1):
-            if not number % FOLDERS_PER_SLICE:
-                yield 0
+        for name in names:
+            yield 0
             match = _LIVE.fullmatch(name)
             if match is None or match[1] in _NOT_OURS:
                 continue

@@ -641,7 +641,6 @@ async def test_a_cancelled_start_after_a_clean_stop_leaves_the_directory_clean(l
     await produce(node, "orders", b"1", 1)
     await first.stop()
     monkeypatch.setattr("kbroker.cooperative.STEP_SECONDS", 0)
-    monkeypatch.setattr("kbroker.storage.partition_folders.FOLDERS_PER_SLICE", 1)
 
     ended, node = await ended_ever_later(lives, disk, lambda *_: disk.exists(MARKER))
 

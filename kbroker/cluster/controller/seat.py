@@ -14,10 +14,7 @@ from kbroker.cluster.witnesses import Witnesses
 from kbroker.config import Settings
 from kbroker.cooperative import Queue, Work
 from kbroker.model import BrokerId
-from kbroker.observe import logs
 from kbroker.seams import Clock
-
-logger = logs.get_logger("cluster")
 
 TICK_SECONDS_MAX = 0.5  # by so much a silent broker is fenced later than its session ends
 BEATS_PER_SESSION_MIN = 4
