@@ -9,6 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import IntEnum
+from typing import TYPE_CHECKING, TypeVarTuple
+
+if TYPE_CHECKING:
+    from kbroker.cooperative import Wait
+
+Ts = TypeVarTuple("Ts")
 
 
 class ErrorCode(IntEnum):
@@ -232,6 +238,6 @@ class StartError(Exception):
     """The broker cannot start as asked. Its text is one sentence that names the cure."""
 
 
-def resume_with_code(resume: Callable[[None, KafkaError | None], None], error: ErrorCode) -> None:
-    """End a job's wait, with a KafkaError unless the code is NONE."""
-    resume(None, KafkaError(error) if error else None)
+def wait_for_code(begin: Callable[[*Ts, Callable[[ErrorCode], None]], None], *args: *Ts) -> Wait:
+    """Return a job's wait for `begin(*args, done)`. It raises a KafkaError unless `done` gets NONE."""
+    return lambda resume: begin(*args, lambda code: resume(None, KafkaError(code) if code else None))

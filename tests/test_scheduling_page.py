@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.support.hosted import HostedReplicas
 
 PAGE = Path(__file__).parent.parent / "docs" / "scheduling.md"
-LINES = 200
+LINES = 700
 
 
 def importer_of(hosted: HostedReplicas):
@@ -42,8 +42,8 @@ def test_the_example_outlasts_a_missing_file_and_then_appends_its_lines_in_steps
         broker.settle()
         ends.append(partition.high_watermark)
 
-    assert [50, 100, 150, LINES, LINES] == ends
-    assert f"lines imported path=/data/lines end={LINES}" == caplog.messages[-1]
+    assert [200, 400, 600, LINES, LINES] == ends
+    assert "lines imported path=/data/lines" == caplog.messages[-1]
 
     importer.stop()
     broker.clock.advance(60_000)

@@ -13,7 +13,7 @@ from kbroker.cluster.commands import Loss, NoteLosses
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.topics import RESTORE_SOURCE
 from kbroker.cooperative import Steps
-from kbroker.errors import ErrorCode, KafkaError, ProtocolError, resume_with_code
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError, wait_for_code
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.own import RestoredGap, RestoreRecordsRequest, RestoreRecordsResponse
 from kbroker.protocol.records import RecordBatch, split_batches
@@ -230,7 +230,7 @@ class _Restoring:
 
 
 def _until(when: Callable[[int, Waiter], None]) -> Steps[None]:
-    yield lambda resume: when(WAIT_MS, partial(resume_with_code, resume))
+    yield wait_for_code(when, WAIT_MS)
 
 
 def _with_outcome(response: RestoreRecordsResponse, error: ErrorCode, version: int) -> RestoreRecordsResponse:

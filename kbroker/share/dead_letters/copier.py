@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from functools import partial
 from typing import NamedTuple, Protocol
 from weakref import WeakValueDictionary
 
@@ -15,7 +14,7 @@ from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
 from kbroker.cooperative import Job, Places, Queue, Steps, Threads
-from kbroker.errors import ErrorCode, KafkaError, resume_with_code
+from kbroker.errors import ErrorCode, KafkaError, wait_for_code
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Timer
@@ -211,7 +210,7 @@ class Copier:
     def _wait_until_stored(self) -> Steps[None]:
         """Wait until no later leader can deliver the records again. The write also notices a reset or a deletion."""
         try:
-            yield lambda resume: self._source.when_written(partial(resume_with_code, resume))
+            yield wait_for_code(self._source.when_written)
         except KafkaError as error:
             why = f"{SHARE_STATE_TOPIC} takes no writes: see kbroker cluster status"
             raise Obstacle(Reason.UNAVAILABLE, why) from error

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config import Settings, TopicConfig
 from kbroker.config.options import INT_MAX
 from kbroker.cooperative import Done, Job, Queue, Steps, Threads, in_thread, wait
 from kbroker.coordination.calls import Calls
-from kbroker.errors import ErrorCode, KafkaError, resume_with_code
+from kbroker.errors import ErrorCode, KafkaError, wait_for_code
 from kbroker.model import NO_BROKER
 from kbroker.protocol import compression
 from kbroker.protocol.records import Record, RecordBatch, build_batch, recompress
@@ -134,4 +133,4 @@ class LetterTopics:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
         batch = memoryview(bytearray(request.batch))
         appended = yield from partition.append_in_slices(batch, COMMITTED, self._threads)
-        yield lambda resume: partition.when(appended, COMMITTED, COMMIT_MS, partial(resume_with_code, resume))
+        yield wait_for_code(partition.when, appended, COMMITTED, COMMIT_MS)
