@@ -174,7 +174,7 @@ def decode_summary(name: str, data: Buffer) -> Summary:
 def decode_point(name: str, data: Buffer) -> Point:
     """Return the point in the object of this name. Raise ObjectDamaged."""
     summary, rest = _summary_in(name, memoryview(data))
-    state, rows = _decode(name, _unpacked(name, rest), tuple[bytes, list[Row]])
+    state, rows = _decode(name, _unpacked(name, rest), _body_decoder)
     return Point(summary, state, rows)
 
 
@@ -189,7 +189,7 @@ def decode_index(index: Index, data: Buffer) -> tuple[Extent, ...]:
     """Return the extents in the object of an index. Raise ObjectDamaged."""
     check(index, data)
     body = _after_head(index.name, memoryview(data), _INDEX_MAGIC)
-    return _decode(index.name, _unpacked(index.name, body), tuple[Extent, ...])
+    return _decode(index.name, _unpacked(index.name, body), _extents_decoder)
 
 
 def check(part: Extent | Index, data: Buffer) -> None:
@@ -208,6 +208,10 @@ def extents_of(row: Row, get: Callable[[str], Buffer]) -> Iterator[Extent]:
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
+# Made at the import: msgspec can crash the process if several threads are the first to decode a type.
+_summary_decoder = msgspec.msgpack.Decoder(Summary)
+_body_decoder = msgspec.msgpack.Decoder(tuple[bytes, list[Row]])
+_extents_decoder = msgspec.msgpack.Decoder(tuple[Extent, ...])
 
 
 def _section(data: bytes) -> bytes:
@@ -216,7 +220,7 @@ def _section(data: bytes) -> bytes:
 
 def _summary_in(name: str, data: memoryview) -> tuple[Summary, memoryview]:
     section, rest = _next_section(name, _after_head(name, data, _POINT_MAGIC))
-    summary = _decode(name, section, Summary)
+    summary = _decode(name, section, _summary_decoder)
     if summary.number != point_number(name):
         raise ObjectDamaged(f"{name} holds point {summary.number}: was it renamed?")
     return summary, rest
@@ -254,8 +258,8 @@ def _unpacked(name: str, data: memoryview) -> bytes:
     return unpacked
 
 
-def _decode(name: str, data: Buffer, kind: type[T]) -> T:
+def _decode(name: str, data: Buffer, decoder: msgspec.msgpack.Decoder[T]) -> T:
     try:
-        return msgspec.msgpack.decode(data, type=kind)
+        return decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ObjectDamaged(f"{name} is damaged: {error}") from None
