@@ -140,7 +140,10 @@ def test_a_restore_outlasts_a_killed_leader_and_a_killed_command_while_a_produce
     backup = HandMade(tmp_path / "backup")
     backup.scene.state.topics["t"].name = "orders"
     backup.scene.state.configs[2, "orders"] = backup.scene.state.configs.pop((2, "t"))
-    backup.point(backup.row(*(batch_at(at, padding=50_000) for at in range(7, 1507)), start=7))
+    chunks = (
+        b"".join(batch_at(at + each, padding=50_000) for each in range(20)) for at in range(7, 1507, 20)
+    )
+    backup.point(backup.row(*chunks, start=7))
     cluster, command = new_cluster(3).start(), f"kbroker backup restore {backup.url} --topic orders"
 
     def stored_bytes():
