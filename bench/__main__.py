@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import TypeVar
 
@@ -31,6 +32,7 @@ from bench.cases import (
     FRESH,
     FRESH_BY_ROUNDS,
     KBROKER_ONLY,
+    KEYED,
     LOADED,
     ON_REQUEST,
     OWN_BROKER_BY_ROUNDS,
@@ -48,6 +50,7 @@ FULL = {"seconds": 3.0, "rounds": 3, "warm_kafka": 25.0, "warm_kbroker": 3.0}
 QUICK = {"seconds": 1.0, "rounds": 1, "warm_kafka": 8.0, "warm_kbroker": 1.0}
 # Two builds of one broker differ by little: many short pairs show it.
 COMPARED = {"seconds": 1.5, "rounds": 12, "warm_kafka": 0.0, "warm_kbroker": 3.0}
+KEYED_PAIRS = 6  # the fewest that give a confidence interval
 COMPARED_CASES = ("produce", "sync", "small", "fetch")
 
 Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, Scene)
@@ -69,7 +72,11 @@ def options(argv: list[str]) -> argparse.Namespace:
     parser.add_argument(
         "--seconds", type=float, help="length of a round (3; keyed: as long as its bytes take)"
     )
-    parser.add_argument("--rounds", type=int, help="rounds of each case; the median counts (3; keyed: 1)")
+    parser.add_argument(
+        "--rounds",
+        type=int,
+        help="rounds of each case; the median counts (3; keyed: 1; --before: 12 and 6)",
+    )
     for flag, known in (("--rows", keyed_rows.ROWS), ("--setups", keyed_rows.SETUPS)):
         parser.add_argument(
             flag,
@@ -107,7 +114,8 @@ def options(argv: list[str]) -> argparse.Namespace:
     parser.add_argument("--out", type=Path, help="where the results go (the folder of --data)")
     asked = parser.parse_args(argv)
     seconds = asked.seconds or (QUICK["seconds"] if asked.quick else None)
-    asked.keyed = keyed_rows.Choice(asked.rows, asked.setups, asked.rounds or 1, seconds)
+    rounds = asked.rounds or (KEYED_PAIRS if asked.before and not asked.quick else 1)
+    asked.keyed = keyed_rows.Choice(asked.rows, asked.setups, rounds, seconds)
     for name, value in (QUICK if asked.quick else COMPARED if asked.before else FULL).items():
         if getattr(asked, name, None) is None:
             setattr(asked, name, value)
@@ -117,7 +125,7 @@ def options(argv: list[str]) -> argparse.Namespace:
         )
     else:
         asked.only = asked.only.split(",")
-    comparable = BY_ROUNDS | FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS | COMPARED_ONCE
+    comparable = BY_ROUNDS | FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS | KEYED | COMPARED_ONCE
     if asked.before and (single := set(asked.only) - comparable):
         parser.error(f"--before takes turns by rounds, which {', '.join(sorted(single))} cannot")
     if unknown := set(asked.only) - set(names):
@@ -169,7 +177,7 @@ def main(argv: list[str]) -> int:
     facts["kbroker's Python"] = machine.python_facts(asked.kbroker_python)
     facts["kbroker"] = "from its sources" if asked.source else "compiled"
     facts["rounds"] = f"{asked.rounds} of {asked.seconds:g} s, medians"
-    if {"keyed", "deployed"} & set(asked.only):
+    if KEYED & set(asked.only):
         length = (
             f"{asked.keyed.seconds:g} s"
             if asked.keyed.seconds
@@ -225,11 +233,14 @@ def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
         if case not in asked.only:
             continue
         brokers = [name for name in names if name != "kafka" or case not in KBROKER_ONLY]
-        by_rounds = BEFORE in names and case in FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS
-        turns, of_turn = (bench.rounds, replace(bench, rounds=1)) if by_rounds else (1, bench)
-        for turn in range(turns):
+        turns, parts = 1, [bench]
+        if BEFORE in names and case in KEYED:
+            turns, parts = bench.keyed.rounds, [replace(bench, keyed=one) for one in bench.keyed.singles()]
+        elif BEFORE in names and case in FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS:
+            turns, parts = bench.rounds, [replace(bench, rounds=1)]
+        for part, turn in product(parts, range(turns)):
             for name in reversed(brokers) if turn % 2 else brokers:
-                attempt(name, case, partial(fresh, of_turn, name))
+                attempt(name, case, partial(fresh, part, name))
     wanted = [case for case in LOADED if case in asked.only and case not in fresh_cases]
     if wanted:
         attempt(" and ".join(names), "loads", partial(run_loaded, bench, names, wanted, asked, attempt))
@@ -276,8 +287,8 @@ def write(bench: Bench, facts: dict[str, str], folder: Path) -> None:
     as_json.write_text(report.as_json(bench.values, bench.client_busy, facts))
     tables = [(report.HEADINGS, list(report.rows(bench.values, bench.client_busy)))]
     if BEFORE in bench.builds:
-        # Only keyed has targets for two builds.
-        judged = {key: of for key, of in bench.values.items() if key.startswith("keyed")}
+        # Only keyed and deployed have targets for two builds.
+        judged = {key: of for key, of in bench.values.items() if key.startswith(tuple(KEYED))}
         tables = [(comparison.HEADINGS, list(comparison.rows(bench.values)))]
         tables += [(report.HEADINGS, list(report.rows(judged, {})))] if judged else []
     tables = [table for table in (*tables, *bench.tables) if table[1]]

@@ -61,8 +61,11 @@ BY_ROUNDS = frozenset({"produce", "sync", "small", "fetch", "rdkafka", "latency"
 # These start their own brokers, and can do so for each round: two builds take turns.
 FRESH_BY_ROUNDS = frozenset({"start", "memory", "fsync", "neighbours", "replicated"})
 
+# Two builds take turns at each row of these, on new brokers.
+KEYED = frozenset({"keyed", "deployed"})
+
 # These are long. Of two builds, each runs all of the case once.
-COMPARED_ONCE = frozenset({"keyed", "deployed", "wide", "compaction"})
+COMPARED_ONCE = frozenset({"wide", "compaction"})
 
 # These loads leave groups behind. When two builds take turns, each round gets a new broker.
 OWN_BROKER_BY_ROUNDS = frozenset({"rebalance", "commits", "group-consume"})

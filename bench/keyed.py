@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from bench import client, machine, secured
 from bench.brokers import Peer
 from bench.clusters import NODES, Cluster, running_cluster, until
-from bench.common import MB, Bench, disk_beside, franz_program, put_delays, running
+from bench.common import GB, MB, Bench, disk_beside, franz_program, put_delays, running
 from bench.keyed_rows import PAUSE_PERIOD_S, PAUSE_S, ROWS, Row, Setup
 from tools.kafka import free_port
 
@@ -38,6 +38,8 @@ class _Usage(NamedTuple):
 
     at: float
     cpu_s: list[float]
+    loop_s: float  # of all brokers
+    write_calls: int  # of all brokers
     disk_writes: int | None
 
 
@@ -103,6 +105,7 @@ def _started(bench: Bench, name: str, setup: Setup) -> Iterator[_Target]:
 
 def _warm(bench: Bench, target: _Target, setup: Setup) -> None:
     rows = [row for row in ROWS if row.rate and setup.has(row)]
+    rows += [row for row in bench.keyed.rows if row.codec != "none" and setup.has(row)]
     seconds = KAFKA_WARM_ROWS * (bench.keyed.seconds or ROW_S_MIN) / len(rows)
     for row in rows:
         _load(bench, target, _new_topic(target.brokers, row), row, seconds=seconds)
@@ -123,7 +126,7 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
     os.sync()
     with contextlib.nullcontext() if row.rate else bench.page_cache():
         result, before, after = _load(
-            bench, target, topic, row, seconds=bench.keyed.seconds, meanwhile=meanwhile
+            bench, target, topic, row, seconds=bench.keyed.seconds or row.seconds, meanwhile=meanwhile
         )
     seconds = after.at - before.at
     if row.rate:
@@ -137,15 +140,40 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
         bench.put(name, f"{key}_writes", (after.disk_writes - before.disk_writes) / seconds / setup.brokers)
     elif (note := f"no disk writes: {bench.folder} is not on a block device; see --data") not in bench.notes:
         bench.notes.append(note)
-    bench.told(
-        name, key, *(f"{key}_{figure}" for figure in ("p50", "p99", "cpu", "writes", "bare_p50", "bare_p99"))
-    )
+    _put_costs(bench, brokers, key, result, before, after)
+    figures = ("p50", "p99", "cpu", "writes", "gb_cpu", "batch_cpu", "batch_calls", "bare_p50", "bare_p99")
+    bench.told(name, key, *(f"{key}_{figure}" for figure in figures))
+
+
+def _put_costs(
+    bench: Bench, brokers: Peer | Cluster, key: str, result: dict[str, Any], before: _Usage, after: _Usage
+) -> None:
+    """Remember what the records and their batches have cost all brokers together."""
+    batches, pids = result["batches"], _pids(brokers)
+    if not batches:
+        raise RuntimeError(f"no batch of {key} was acknowledged in the measured time: raise --seconds")
+    cpu_s, loop_s = sum(after.cpu_s) - sum(before.cpu_s), after.loop_s - before.loop_s
+    costs = {
+        "gb_cpu": cpu_s / (result["written"] / GB),
+        "batch_kb": result["written"] / batches / 1024,
+        "batch_cpu": cpu_s / batches * 1e6,
+        "batch_calls": (after.write_calls - before.write_calls) / batches / len(pids),
+        "memory": max(machine.memory(pid).pss for pid in pids) / MB,
+    }
+    if brokers.name != "kafka":
+        costs |= {
+            "batch_loop": loop_s / batches * 1e6,
+            "batch_threads": max(cpu_s - loop_s, 0) / batches * 1e6,
+        }
+    for figure, value in costs.items():
+        bench.put(brokers.name, f"{key}_{figure}", value)
 
 
 @contextlib.contextmanager
 def _pausing(cluster: Cluster, topic: str) -> Iterator[None]:
-    """Stop the broker that leads no partition of the topic, again and again."""
-    (node,) = set(NODES) - set(cluster.metadata(topic).leaders)
+    """Stop a broker again and again: the one that leads no partition of the topic, else one that is not the controller."""
+    metadata = cluster.metadata(topic)
+    node = min(set(NODES) - set(metadata.leaders) or set(NODES) - {metadata.controller})
     pid, over = cluster.brokers[node].pid, threading.Event()
 
     def pause() -> None:
@@ -168,7 +196,7 @@ def _new_topic(brokers: Peer | Cluster, row: Row) -> str:
     topic = f"{PREFIX}{row.name}-{time.monotonic_ns()}"
     if isinstance(brokers, Cluster):
         controller = brokers.metadata("none").controller
-        leaders = [controller, (controller + 1) % len(NODES)] if row.pauses else []
+        leaders = NODES if row.spread else [controller, (controller + 1) % len(NODES)] if row.pauses else []
         until(partial(brokers.creates, topic, row.partitions, replicas=3, leaders=leaders))
         brokers.until_in_sync(topic)
     else:
@@ -186,12 +214,13 @@ def _load(
     meanwhile: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
 ) -> tuple[dict[str, Any], _Usage, _Usage]:
     """Run the client. Return its result, and the counters at the beginning and the end of the measured time."""
-    members = target.brokers.brokers if isinstance(target.brokers, Cluster) else [target.brokers]
-    pids = [each.pid for each in members]
+    pids = _pids(target.brokers)
     flags = target.flags | {
         "topic": topic,
         "partitions": row.partitions,
         "rate": row.rate,
+        "fill": row.fills,
+        "codec": row.codec,
         "seconds": seconds or ROW_S_MIN,
         "bytes": 0 if seconds else ROW_BYTES_MIN,
     }
@@ -215,7 +244,15 @@ def _load(
     return json.loads(result), before, after
 
 
+def _pids(brokers: Peer | Cluster) -> list[int]:
+    return [each.pid for each in (brokers.brokers if isinstance(brokers, Cluster) else [brokers])]
+
+
 def _usage(bench: Bench, pids: Sequence[int]) -> _Usage:
     return _Usage(
-        time.perf_counter(), [machine.cpu_s(pid) for pid in pids], machine.disk_writes(bench.folder)
+        time.perf_counter(),
+        [machine.cpu_s(pid) for pid in pids],
+        sum(machine.cpu_s(pid, first_thread=True) for pid in pids),
+        sum(map(machine.write_calls, pids)),
+        machine.disk_writes(bench.folder),
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 PAUSE_S, PAUSE_PERIOD_S = 0.2, 2.0
 
@@ -14,7 +14,20 @@ class Row:
     name: str
     partitions: int
     rate: int  # records per second; 0 is full speed
-    pauses: bool = False  # one broker leads nothing, and stops for PAUSE_S in every PAUSE_PERIOD_S
+    pauses: bool = False  # one broker stops for PAUSE_S in every PAUSE_PERIOD_S
+    spread: bool = False  # that broker leads its share of the partitions; else none
+    fills: bool = False  # every batch has 16 KiB, and no consumer reads meanwhile
+    codec: str = "none"
+    seconds: float | None = None  # in place of the time that its bytes take
+
+    @property
+    def title(self) -> str:
+        """The load in words."""
+        words = [f"{self.partitions:,} partitions", f"{self.rate:,} records/s" if self.rate else "full speed"]
+        words += ["16 KiB batches"] * self.fills + [self.codec] * (self.codec != "none")
+        words += [f"for {self.seconds:g} s"] if self.seconds else []
+        words += ["a leader pauses" if self.spread else "a follower pauses"] * self.pauses
+        return ", ".join(words)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +48,8 @@ class Setup:
         """Tell whether a row is measured on this set-up."""
         if row.pauses:
             return self.brokers > 1 and self.fsync and not self.secure
+        if row.fills or row.seconds:
+            return self.brokers == 1 and not self.secure
         return not self.secure or row.partitions == 100
 
 
@@ -44,6 +59,12 @@ ROWS = (
     Row("wide", 1_000, 5_000),
     Row("full", 100, 0),
     Row("paused", 100, 2_000, pauses=True),
+    Row("paused_leader", 100, 2_000, pauses=True, spread=True),
+    Row("16k", 100, 0, fills=True),
+    Row("lz4", 100, 0, fills=True, codec="lz4"),
+    Row("zstd", 100, 0, fills=True, codec="zstd"),
+    # Linux writes pages back after 30 s, so here a broker that never syncs waits for the disk too.
+    Row("minute", 100, 0, seconds=60.0),
 )
 SETUPS = (
     Setup("one", 1, fsync=False),
@@ -61,3 +82,11 @@ class Choice:
     setups: tuple[Setup, ...] = SETUPS
     rounds: int = 1
     seconds: float | None = None  # of each row, in place of the time that its bytes take
+
+    def singles(self) -> list[Choice]:
+        """Return one round of each row on each set-up, for two builds that take turns."""
+        return [
+            replace(self, rows=(row,), setups=(setup,), rounds=1)
+            for setup in self.setups
+            for row in filter(setup.has, self.rows)
+        ]

@@ -25,10 +25,17 @@ SPARE_BYTES = 2_000 * MB
 BARE_SYNCS_PER_SECOND = 25
 
 
-def cpu_s(pid: int) -> float:
-    """CPU seconds that a process, all its threads included, has used."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+def cpu_s(pid: int, *, first_thread: bool = False) -> float:
+    """CPU seconds that a process has used: in all its threads, or in the first one, which has kbroker's loop."""
+    folder = f"/proc/{pid}/task/{pid}" if first_thread else f"/proc/{pid}"
+    fields = Path(folder, "stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / TICKS
+
+
+def write_calls(pid: int) -> int:
+    """Return a process's calls of `write`, its variants and `sendfile`. `send` is none of them, but TLS uses `write`."""
+    counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return int(counters["syscw"])
 
 
 def busy_s() -> float:

@@ -12,6 +12,17 @@ from bench.keyed_rows import ROWS, SETUPS, Row, Setup
 BEFORE = "before"
 # Disk writes per second that a small cloud disk gives a broker.
 DISK_WRITES_MAX = 2_500.0
+# The CPU of keyed loads, as a ratio to a build that writes each batch to its segment at once, such as 955dba7a.
+CPU_RATIOS_MAX = {
+    "keyed1_fsync_16k": 0.7,
+    "keyed1_16k": 0.9,
+    "keyed1_fsync_10k": 0.8,
+    "keyed3_fsync_10k": 0.8,
+    "deployed3_fsync_full": 0.8,
+    "keyed1_lz4": 0.7,
+}
+WRITE_CALLS_MAX = {"keyed1_fsync_16k": 0.3}  # for each batch
+MEMORY_GROWTH_MB_MAX = 32.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,43 +128,38 @@ def _replicated(*, fsync: bool) -> Iterator[Metric]:
 
 
 def _keyed(setup: Setup, row: Row) -> Iterator[Metric]:
-    """Yield the lines of one keyed load. Targets against an older build assume one without the journal."""
+    """Yield the lines of one keyed load."""
     key, unsynced = setup.key(row), replace(setup, fsync=False).key(row)
     title = "deployed, " if setup.secure else "keyed, "
     title += f"{'one broker' if setup.brokers == 1 else 'three brokers'}{' with fsync' * setup.fsync}"
-    title += f", {row.partitions:,} partitions, " + (f"{row.rate:,} records/s" if row.rate else "full speed")
+    title += f", {row.title}"
     if row.pauses or setup.secure:
-        yield from _against_kafka(setup, row, title + ", a follower pauses" * row.pauses)
+        yield from _against_kafka(setup, row, title)
         return
     # Three brokers on one machine have CPU to spare only at the lowest rate.
     bounded = setup.fsync and row.rate > 0 and (setup.brokers == 1 or row == ROWS[0])
 
     def further(figure: str, words: str, unit: str, ratio: float, peer: str, **more: object) -> Metric:
-        against = (key if peer == BEFORE else unsynced) + figure
-        more |= {"digits": 1, "against": against, "peer": peer, "repeats": key + figure}
+        more |= {"digits": 1, "against": unsynced + figure, "peer": peer, "repeats": key + figure}
         return (_less if figure else _more)(f"{key}{figure}_to_{peer}", f"  {words}", unit, ratio, **more)
 
     if row.rate:
         yield _less(f"{key}_p50", f"{title}: median", "ms", digits=1)
         if bounded:
             yield further("_p50", "must: against itself without fsync", "ms", 1.5, "kbroker", margin=2.0)
-        elif setup.fsync:
-            yield further("_p50", "must: against the older build", "ms", 0.5, BEFORE)
         if setup.fsync:
             yield further("_p50", "aim: against Kafka without fsync", "ms", 1.0, "kafka")
         yield _less(f"{key}_p99", "the same: 99th percentile", "ms", digits=1)
         if setup.fsync:
-            yield further("_p99", "must: against the older build", "ms", 1.0, BEFORE)
             yield further("_p99", "aim: against Kafka without fsync", "ms", 1.0, "kafka")
     else:
         yield _more(key, title, "MB/s")
         if setup.fsync:
             yield further("", "aim: against Kafka without fsync", "MB/s", 1.0, "kafka")
     yield _less(f"{key}_cpu", "the same: CPU of the busiest broker", "% of a core")
-    if row.rate and not setup.fsync:
-        yield further("_cpu", "aim: against the older build", "% of a core", 0.5, BEFORE)
     limit = DISK_WRITES_MAX if bounded else None
     yield _less(f"{key}_writes", "the same: disk writes of each broker", "writes/s", limit=limit)
+    yield from _costs(setup, row)
     if setup.fsync:
         yield from _bare(key)
 
@@ -173,8 +179,33 @@ def _against_kafka(setup: Setup, row: Row, title: str) -> Iterator[Metric]:
         yield _more(key, title, "MB/s", **against("", 1.0))
     yield _less(f"{key}_cpu", "the same: CPU of the busiest broker", "% of a core", **against("_cpu"))
     yield _less(f"{key}_writes", "the same: disk writes of each broker", "writes/s")
+    yield from _costs(setup, row)
     if setup.fsync:
         yield from _bare(key)
+
+
+def _costs(setup: Setup, row: Row) -> Iterator[Metric]:
+    """Yield the lines of what a keyed load costs. Targets are for each GB: a quicker broker is sent smaller batches."""
+    key, unsynced = setup.key(row), replace(setup, fsync=False).key(row)
+
+    def to_before(figure: str, unit: str, **target: Any) -> Metric:
+        own = {"against": key + figure, "repeats": key + figure, "peer": BEFORE, "digits": 1}
+        return _less(f"{key}{figure}_to_{BEFORE}", "  must: against the older build", unit, **own, **target)
+
+    to_kafka = {"ratio": 0.9, "against": f"{unsynced}_gb_cpu", "peer": "kafka"} if setup.brokers == 1 else {}
+    yield _less(f"{key}_gb_cpu", "the same: CPU of all brokers", "s/GB", digits=1, **to_kafka)
+    if key in CPU_RATIOS_MAX:
+        yield to_before("_gb_cpu", "s/GB", ratio=CPU_RATIOS_MAX[key])
+    yield _more(f"{key}_batch_kb", "the same: values in a batch", "KiB", digits=1)
+    yield _less(f"{key}_batch_cpu", "the same: CPU of all brokers", "us/batch", digits=1)
+    yield _less(f"{key}_batch_loop", "  on the loop's thread", "us/batch", digits=1)
+    yield _less(f"{key}_batch_threads", "  on other threads", "us/batch", digits=1)
+    limit = WRITE_CALLS_MAX.get(key)
+    yield _less(
+        f"{key}_batch_calls", "the same: write calls of each broker", "calls/batch", limit=limit, digits=2
+    )
+    yield _less(f"{key}_memory", "the same: memory of the largest broker afterwards", "MB")
+    yield to_before("_memory", "MB", margin=MEMORY_GROWTH_MB_MAX)
 
 
 def _bare(key: str) -> Iterator[Metric]:

@@ -7,8 +7,10 @@ import json
 import pytest
 
 from bench import report
+from bench.__main__ import options, run
 from bench.cases import FRESH, KBROKER_ONLY, LOADED
-from bench.metrics import BEFORE, BY_KEY, METRICS
+from bench.common import Bench
+from bench.metrics import BEFORE, BY_KEY, CPU_RATIOS_MAX, METRICS, WRITE_CALLS_MAX
 
 
 def row(key: str, values: dict[str, dict[str, list[float]]], busy: dict[str, dict[str, float]] | None = None):
@@ -60,10 +62,25 @@ def test_a_keyed_median_with_fsync_is_held_against_kbroker_without_it_and_agains
     ] == verdicts(values)
 
 
-def test_a_keyed_median_of_three_busy_brokers_is_held_against_the_older_build():
-    values = {"keyed3_fsync_wide_p50": {BEFORE: [100.0], "kbroker": [51.0]}}
+@pytest.mark.parametrize(("ours", "verdict"), [(7.0, "reached"), (7.1, "missed")])
+def test_the_cpu_of_a_keyed_load_is_held_against_the_older_build(ours, verdict):
+    values = {"keyed1_lz4_gb_cpu": {BEFORE: [10.0], "kbroker": [ours]}}
 
-    assert [("must: against the older build", "<= 0.5x", "missed")] == verdicts(values)
+    assert [("must: against the older build", "<= 0.7x", verdict)] == verdicts(values)
+
+
+def test_each_target_of_a_keyed_load_names_a_row_that_is_measured():
+    assert {f"{key}_gb_cpu" for key in CPU_RATIOS_MAX | WRITE_CALLS_MAX} <= BY_KEY.keys()
+
+
+def test_two_builds_take_turns_at_each_keyed_row(monkeypatch, tmp_path):
+    turns = []
+    monkeypatch.setitem(FRESH, "keyed", lambda bench, name: turns.append((bench.keyed.rows[0].name, name)))
+    asked = options(["--before=HEAD", "--only=keyed", "--rows=lz4,paused,16k", "--setups=one", "--rounds=2"])
+    bench = Bench(1.0, 2, tmp_path, "python", {}, None, say=lambda line: None, keyed=asked.keyed)
+
+    assert [] == run(bench, [BEFORE, "kbroker"], asked)
+    assert [(row, name) for row in ("lz4", "16k") for name in (BEFORE, "kbroker", "kbroker", BEFORE)] == turns
 
 
 def test_one_broker_alone_gives_figures_without_a_ratio():

@@ -2,6 +2,7 @@
 //
 // The program prints "begin" and "end" around the measured time. It then waits until it has read every record that it
 // wrote, and prints the result as JSON. With -once it only writes one record to each partition.
+// With -fill every batch is full, whatever the broker's speed, and the consumer begins after the measured time.
 package main
 
 import (
@@ -14,6 +15,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	pseudo "math/rand/v2"
 	"os"
 	"sync/atomic"
 	"time"
@@ -26,6 +28,7 @@ const (
 	valueBytes = 1024
 	batchBytes = 16 << 10 // the default of Java's producer, as is the linger
 	linger     = 5 * time.Millisecond
+	fillLinger = 500 * time.Millisecond
 	warmUp     = time.Second
 	// The time for the first record of each partition, and for the records that are under way at the end.
 	waitMax = 2 * time.Minute
@@ -35,6 +38,7 @@ const (
 
 type result struct {
 	Written int64     `json:"written"` // bytes that were acknowledged in the measured time
+	Batches int64     `json:"batches"` // and their batches
 	Seconds float64   `json:"seconds"`
 	Delays  []float64 `json:"delays"` // seconds from Produce to PollFetches, of each record sent in that time
 }
@@ -51,9 +55,16 @@ var (
 	user       = flag.String("user", "", "log in with SCRAM-SHA-512")
 	password   = flag.String("password", "", "the user's password")
 	group      = flag.Bool("group", false, "consume in a group that has the topic's name, and commit")
+	fill       = flag.Bool("fill", false, "send full batches only, and read them afterwards")
+	codec      = flag.String("codec", "none", "none; or lz4 or zstd, with values that shrink to about half")
+
+	codecs = map[string]kgo.CompressionCodec{
+		"none": kgo.NoCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+	}
 
 	began        = time.Now()
 	acknowledged atomic.Int64
+	batches      atomic.Int64
 	read         atomic.Int64
 	timing       atomic.Bool
 	over         atomic.Bool
@@ -70,24 +81,31 @@ func main() {
 	if *group {
 		reading = append(reading, kgo.ConsumerGroup(*topic))
 	}
-	consumer := open(reading...)
-	go consume(consumer, &measured.Delays)
+	startReading := func() { go consume(open(reading...), &measured.Delays) }
 	touchPartitions()
-	awaitRead(int64(*partitions))
+	if !*fill {
+		startReading()
+		awaitRead(int64(*partitions))
+	}
 
 	sent := make(chan int64)
 	go func() { sent <- produce() }()
 	time.Sleep(warmUp)
 	fmt.Println("begin")
 	timing.Store(*rate > 0)
-	start, before := time.Now(), acknowledged.Load()
+	start, before, batchesBefore := time.Now(), acknowledged.Load(), batches.Load()
 	for time.Since(start).Seconds() < *seconds || measured.Written < *bytesMin {
 		time.Sleep(20 * time.Millisecond)
 		measured.Written = (acknowledged.Load() - before) * valueBytes
 	}
+	measured.Batches = batches.Load() - batchesBefore
 	measured.Seconds = time.Since(start).Seconds()
 	over.Store(true)
 	fmt.Println("end")
+	if *fill {
+		time.Sleep(fillLinger) // the bench reads the brokers' counters meanwhile
+		startReading()
+	}
 	awaitRead(int64(*partitions) + <-sent)
 	check(json.NewEncoder(os.Stdout).Encode(measured))
 }
@@ -103,13 +121,13 @@ func open(options ...kgo.Opt) *kgo.Client {
 	if *user != "" {
 		options = append(options, kgo.SASL(scram.Auth{User: *user, Pass: *password}.AsSha512Mechanism()))
 	}
-	client, err := kgo.NewClient(append(options,
+	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(*broker),
 		kgo.DefaultProduceTopic(*topic),
-		kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.ProducerBatchCompression(codecs[*codec]),
 		kgo.ProducerBatchMaxBytes(batchBytes),
 		kgo.ProducerLinger(linger),
-	)...)
+	}, options...)...)
 	check(err)
 	return client
 }
@@ -129,13 +147,15 @@ func touchPartitions() {
 
 // produce returns the number of records that it has sent. A key is the record's number and, if it is timed, its time.
 func produce() int64 {
-	var options []kgo.Opt
+	options := []kgo.Opt{kgo.WithHooks(batchCounter{})}
 	if *rate > 0 {
 		options = append(options, kgo.MaxBufferedRecords(bufferedMax))
 	}
+	if *fill { // a request takes a batch of each partition as soon as one is full, so all must fill in step
+		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(fillLinger))
+	}
 	client := open(options...)
-	value := make([]byte, valueBytes)
-	rand.Read(value)
+	values := newValues()
 	start := time.Now()
 	var sent int64
 	for ; !over.Load(); sent++ {
@@ -146,9 +166,38 @@ func produce() int64 {
 		if timing.Load() {
 			key = binary.BigEndian.AppendUint64(key, uint64(time.Since(began)))
 		}
-		client.Produce(context.Background(), &kgo.Record{Key: key, Value: value}, count)
+		record := &kgo.Record{Key: key, Value: values[sent%int64(len(values))], Partition: int32(sent % int64(*partitions))}
+		client.Produce(context.Background(), record, count)
 	}
 	return sent
+}
+
+// newValues returns one value of random bytes or, for a codec, many of random words: franz-go sends a batch
+// uncompressed unless it shrinks.
+func newValues() [][]byte {
+	random := make([]byte, valueBytes)
+	rand.Read(random)
+	if *codec == "none" {
+		return [][]byte{random}
+	}
+	const wordBytes = 8
+	values := make([][]byte, 1009) // a prime, so that no batch has a value twice
+	for number := range values {
+		for len(values[number]) < valueBytes {
+			at := pseudo.IntN(valueBytes/wordBytes) * wordBytes
+			values[number] = append(values[number], random[at:at+wordBytes]...)
+		}
+	}
+	return values
+}
+
+type batchCounter struct{}
+
+func (batchCounter) OnProduceBatchWritten(_ kgo.BrokerMetadata, _ string, _ int32, batch kgo.ProduceBatchMetrics) {
+	if *codec != "none" && batch.CompressionType == 0 && batch.NumRecords > 1 {
+		log.Fatalf("a batch was not compressed with %s", *codec)
+	}
+	batches.Add(1)
 }
 
 func count(_ *kgo.Record, err error) {
