@@ -212,13 +212,17 @@ def test_a_log_that_cannot_be_read_when_the_coordinator_consents_refuses_the_bat
 
 def test_a_marker_reaches_a_shard_that_is_loading(scene):
     sim, producer, held = scene.sim, begin(scene), []
-    with patch.object(Loading, "_take_turn", lambda loading: held.append(loading)):
+
+    def read_nothing(loading):
+        yield held.append
+
+    with patch.object(Loading, "_read", read_nothing):
         sim.stop(sim[1])
         scene.wait(producer.end(commit=True))
         sim.run(1)
     assert "PrepareCommit" == scene.wait(producer.describe()).transaction_state
 
-    sim[2].process.inside(held[0]._take_turn)
+    sim[2].process.inside(lambda: held[0](None, None))
     sim.run(2)
     sim.client.forget_routes()
 
