@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"strconv"
 	"time"
 
@@ -35,6 +36,17 @@ func (segmentio) client(ask *Ask) (*kafka.Client, *kafka.Transport, error) {
 	return &kafka.Client{Addr: kafka.TCP(ask.Servers), Timeout: 60 * time.Second, Transport: transport}, transport, err
 }
 
+// MetadataTTL is also kafka-go's time-out for a Metadata request, and a transport fails every call until it has had a response.
+func awaitFirstMetadata(ctx context.Context, client *kafka.Client) {
+	for ctx.Err() == nil {
+		_, err := client.Metadata(ctx, &kafka.MetadataRequest{})
+		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded) {
+			return
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
 func (s segmentio) Perform(ask *Ask) (map[string]any, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 	defer cancel()
@@ -43,11 +55,12 @@ func (s segmentio) Perform(ask *Ask) (map[string]any, error) {
 		return nil, err
 	}
 	defer transport.CloseIdleConnections()
-	switch ask.Op {
-	case "produce":
-		return s.produce(ctx, ask, transport)
-	case "consume":
+	if ask.Op == "consume" {
 		return s.consume(ctx, ask)
+	}
+	awaitFirstMetadata(ctx, client)
+	if ask.Op == "produce" {
+		return s.produce(ctx, ask, transport)
 	}
 	if told, err, done := s.groups(ctx, ask, client); done {
 		return told, err
