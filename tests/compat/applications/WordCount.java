@@ -8,6 +8,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.streams.CloseOptions;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.StreamsConfig;
@@ -37,10 +38,13 @@ public class WordCount {
         for (String setting : Arrays.copyOfRange(args, 5, args.length)) {
             config.put(setting.split("=", 2)[0], setting.split("=", 2)[1]);
         }
+        CloseOptions closing = CloseOptions.timeout(Duration.ofSeconds(50));
         if (config.getProperty("group.protocol", "classic").equals("classic")) { // a streams group has its own
             config.putIfAbsent("session.timeout.ms", 20_000); // one that stands still for less is not left out, and nothing is counted twice
             config.put("heartbeat.interval.ms", 500);
-            config.put("internal.leave.group.on.close", true); // the next start need not wait for the session's end
+            if (!config.containsKey("group.instance.id")) { // the others need not wait for the session's end
+                closing.withGroupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP);
+            }
         }
 
         StreamsBuilder builder = new StreamsBuilder();
@@ -63,7 +67,7 @@ public class WordCount {
                 ended.countDown();
             }
         });
-        Runtime.getRuntime().addShutdownHook(new Thread(() -> streams.close(Duration.ofSeconds(50))));
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> streams.close(closing)));
         streams.start();
         while (!ended.await(200, TimeUnit.MILLISECONDS)) {
             if (config.containsKey(StreamsConfig.APPLICATION_SERVER_CONFIG) && streams.state() == KafkaStreams.State.RUNNING) {
