@@ -45,12 +45,14 @@ SELECTED := -m 'not long$(if $(MARKED), and $(MARKED))' --hypothesis-profile=sho
 # The same generated C, built in less than half the time. The image, and so Kubernetes, has the optimised build.
 COMPILED := .cache/compiled-short
 OPTIMIZATION := 0
+# Helm, kubectl, Docker and the Go clients collect their garbage less often.
+export GOGC ?= 400
 endif
 
 # Without bytecode, each of the hundreds of processes that the tests start would compile its modules anew.
 unexport PYTHONDONTWRITEBYTECODE
 # Maven only copies jars here, and ends before the optimizing compiler has paid off.
-export MAVEN_OPTS ?= -XX:TieredStopAtLevel=1
+export MAVEN_OPTS ?= -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
 
 # Exact versions of every dependency; /dev/null takes the newest.
 CONSTRAINTS ?= constraints.txt
@@ -232,6 +234,7 @@ jars: $(RUN_STAMP)
 
 # The programs that embed the stock clients. Else the first test of each builds it, while other tests wait for a broker.
 drivers: jars $(DEV_STAMP)
+	$(BIN)/python -m tools.class_archive
 	$(BIN)/python -m tests.compat.registry
 
 # Writes the bytecode of the tests once, beside mypy. Each of pytest's workers would do it for itself.

@@ -37,6 +37,7 @@ HOME = HERE.parent / ".cache" / "kafka"
 POM = HERE / "kafka-pom.xml"  # which jars
 LOG4J = HERE / "kafka-log4j2.xml"
 LIBS = HOME / "libs"  # them, and a copy of POM, written last
+ARCHIVE = LIBS / "classes.jsa"  # of tools/class_archive.py; a download of other jars removes it
 CONNECT_POM = HERE / "connect-pom.xml"  # Connect and MirrorMaker, of another version
 CONNECT_LIBS = HOME / "connect-libs"
 CONNECT_PACKAGE = "org.apache.kafka.connect."
@@ -139,13 +140,17 @@ def java(main_class: str, *args: str, heap: str = "256m", flags: tuple[str, ...]
     """The command line that runs a class from Kafka's jars."""
     if why := missing():
         raise KafkaUnavailable(why)
+    libs = CONNECT_LIBS if main_class.startswith(CONNECT_PACKAGE) else LIBS
+    # A broker that is measured starts as Kafka's script starts it. Java ignores an archive of another JDK.
+    if libs == LIBS and set(CLIENT_FLAGS) <= set(flags) and ARCHIVE.exists():
+        flags = (*flags, f"-XX:SharedArchiveFile={ARCHIVE}", "-Xlog:cds*=off")
     return [
         "java",
         f"-Xmx{heap}",
         f"-Dlog4j2.configurationFile={LOG4J}",
         *flags,
         "-cp",
-        f"{CONNECT_LIBS if main_class.startswith(CONNECT_PACKAGE) else LIBS}/*",
+        f"{libs}/*",
         main_class,
         *args,
     ]

@@ -19,13 +19,14 @@ from tests.compat.console import Console
 from tests.compat.driver import Client, DriverClient
 from tests.compat.kcat import Kcat
 from tests.support.clients import require
-from tools import kafka
+from tools import go, kafka
 
 DRIVERS = Path(__file__).parent / "drivers"
 CACHE = Path(__file__).resolve().parents[2] / ".cache" / "compat"  # helper programs, built once per source
 NODE_MIN = (22, 15)  # the first with zstd
 GO_MIN = (1, 26)  # as drivers/go/go.mod says
 BUILD_S_MAX = 500  # downloads included: Go takes 160 s with empty caches on two busy cores
+JAVAC_OPTIONS = ("-nowarn", "-proc:none", *(f"-J{flag}" for flag in kafka.CLIENT_FLAGS))
 ALL_CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 # What a client can take part in. Left out is what its API does not offer.
@@ -117,7 +118,7 @@ def java_classes(name: str, sources: list[Path]) -> Path:
     require("javac", "apt-get install default-jdk-headless")
     if why := kafka.missing():
         require("Apache Kafka's jars", why.partition(": ")[2], found=False)
-    options = ["-nowarn", "-proc:none", "-cp", f"{kafka.LIBS}/*"]
+    options = [*JAVAC_OPTIONS, "-cp", f"{kafka.LIBS}/*"]
     return built(
         name,
         [*sources, kafka.POM],
@@ -142,9 +143,7 @@ def _go(client: str) -> Callable[[], list[str]]:
     def argv() -> list[str]:
         require_go()
         sources = sorted((DRIVERS / "go").glob("*.*"))
-        folder = built(
-            "go", sources, lambda out: ["go", "build", "-o", str(out / "driver"), "."], DRIVERS / "go"
-        )
+        folder = built("go", sources, lambda out: go.build_command(out / "driver"), DRIVERS / "go")
         return [str(folder / "driver"), client]
 
     return argv

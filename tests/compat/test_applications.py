@@ -17,6 +17,7 @@ from tests.compat.application import PROGRAMS, Application, Looker
 from tests.compat.driver import Client, Record
 from tests.support.long import long_except
 from tests.support.peers import Peer
+from tools import go
 
 PARTITIONS = 4
 EACH = 25  # records per partition at a time
@@ -29,7 +30,7 @@ def _go(client: str) -> list[str]:
     out = registry.built(
         "go-application",
         sources,
-        lambda out: ["go", "build", "-o", str(out / "application"), "./application"],
+        lambda out: go.build_command(out / "application", "./application"),
         folder,
     )
     return [str(out / "application"), client]

@@ -47,7 +47,12 @@ def class_path(version: str) -> str:
         "dependency:copy-dependencies",
     ]
     jars = registry.built(f"old-jars-{version}", [POM], lambda out: [*copy, f"-DoutputDirectory={out}"])
-    compiler = [require("javac", "apt-get install default-jdk-headless"), "-nowarn", "-cp", f"{jars}/*"]
+    compiler = [
+        require("javac", "apt-get install default-jdk-headless"),
+        *registry.JAVAC_OPTIONS,
+        "-cp",
+        f"{jars}/*",
+    ]
     classes = registry.built(
         f"old-client-{version}", [POM, PROGRAM], lambda out: [*compiler, "-d", str(out), str(PROGRAM)]
     )

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.registry import BUILD_S_MAX, built, require_go
+from tests.compat.registry import BUILD_S_MAX, JAVAC_OPTIONS, built, require_go
 from tests.support.clients import require
 from tests.support.long import long_except
+from tools import go, kafka
 from tools.image import IMAGE
 
 MODULES = Path(__file__).parent / "modules"
@@ -44,7 +45,7 @@ def test_go_writes_and_reads_a_record(run):
     folder = built(
         "testcontainers-go",
         sorted((MODULES / "go").iterdir()),
-        lambda out: ["go", "build", "-buildvcs=false", "-o", str(out / "round-trip"), "."],
+        lambda out: go.build_command(out / "round-trip"),
         MODULES / "go",
     )
 
@@ -92,9 +93,9 @@ def test_java_writes_and_reads_a_record(run, name, tests):
     classes = built(
         "testcontainers-java",
         [pom, *sources],
-        lambda out: [javac, "-proc:none", "-cp", f"{jars}/*", "-d", out, *sources],
+        lambda out: [javac, *JAVAC_OPTIONS, "-cp", f"{jars}/*", "-d", out, *sources],
     )
-    java = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{jars}/*:{classes}"]
+    java = ["java", *kafka.CLIENT_FLAGS, "-cp", f"{jars}/*:{classes}"]
 
     report = run(
         *java, "org.junit.platform.console.ConsoleLauncher", "execute", f"--select-class=shop.{name}"

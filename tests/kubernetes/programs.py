@@ -15,6 +15,7 @@ import subprocess
 from pathlib import Path
 
 from tools import conda
+from tools.go import OPTIONS as GO_OPTIONS
 
 PAUSE = Path(__file__).with_name("pause.go")
 CACHE = conda.CACHE.with_name("kubernetes")
@@ -55,7 +56,7 @@ def install() -> None:
         folder = CACHE / "unfinished"
         shutil.rmtree(folder, ignore_errors=True)
         fetch_definitions(folder / "definitions")
-        go("build", "-o", "pause", str(PAUSE), cwd=folder)
+        go("build", *GO_OPTIONS, "-o", "pause", str(PAUSE), cwd=folder)
         folder.rename(BUILT)
 
 
