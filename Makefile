@@ -69,10 +69,8 @@ else
 KBROKER := $(BIN)/kbroker
 PYTEST := $(BIN)/python -m pytest
 endif
-# The unit tests that `make integration` runs on the build too: the tenth that drives compiled modules hardest,
-# and the one of the pytest plug-in that needs Kafka's jars.
-TENTH := tests/test_pytest_plugin.py::test_the_same_tests_against_apache_kafka \
-	tests/testing/faults/test_requests.py tests/testing/faults/test_events.py \
+# The unit tests that `make integration` runs on the build too: the tenth that drives compiled modules hardest.
+TENTH := tests/testing/faults/test_requests.py tests/testing/faults/test_events.py \
 	tests/node/test_slow_logs.py tests/node/test_cold_reads.py tests/net tests/replication tests/coordination tests/transactions tests/server/test_large_requests.py
 # The tenth of the compat scenarios that `make integration` runs on three brokers too: those that meet several brokers.
 CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)

@@ -279,7 +279,7 @@ def test_the_same_tests_against_another_kafka(tmp_path):
 def test_the_same_tests_against_apache_kafka(tmp_path):
     folder = tmp_path / "kafka"
     folder.mkdir()
-    with Kafka(port=free_ports(1)[0], folder=folder) as peer:
+    with Kafka(port=free_ports(1)[0], folder=folder, short_lived=True) as peer:
         assert "4 passed" in run(tmp_path, TESTS, KBROKER_TEST_BOOTSTRAP=peer.bootstrap_servers)
 
 
