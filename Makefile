@@ -243,7 +243,7 @@ quick-unit:
 	@$(MAKE) unit SHORT=yes MARKED="not slow"
 
 slow-unit:
-	@$(MAKE) unit SHORT=yes MARKED=slow
+	@$(MAKE) unit SHORT=yes MARKED=slow UNIT_TESTS="$(UNIT_TESTS) --slow-files"
 
 python-clients:
 	@$(MAKE) compat COMPAT_TESTS="tests/compat --python-clients"

@@ -19,6 +19,8 @@ from tests.support import clients
 from tests.support.times import FileTimes
 from tools.stages import TIMES_VARIABLE
 
+pytest_plugins = ["tests.support.slow_files"]
+
 settings.register_profile(
     "kbroker",
     deadline=None,  # timing is not what properties are about, and CI machines pause
