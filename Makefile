@@ -317,16 +317,17 @@ $(RUN_STAMP): $(VENV)/.made pyproject.toml constraints.txt
 	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --editable .
 	@touch $@
 
+# Tests import a small part of these packages, and Python writes the bytecode of that part.
 $(DEV_STAMP): $(RUN_STAMP)
-	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --group dev
+	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --no-compile --group dev
 	@touch $@
 
 $(BROWSER_STAMP): $(DEV_STAMP)
-	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --group browser
+	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --no-compile --group browser
 	@touch $@
 
 $(DOCS_STAMP): $(RUN_STAMP)
-	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --group docs
+	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --no-compile --group docs
 	@touch $@
 
 $(COMPILED_STAMP): $(DEV_STAMP) packaging/compile.py $(shell find kbroker -name '*.py')
