@@ -8,7 +8,6 @@ A failed sync is as bad as on Linux: its bytes stay readable, also for the next 
 
 from __future__ import annotations
 
-import copy
 import errno
 import random
 import sys
@@ -461,7 +460,7 @@ class MemoryDisk:
         """The disk as it lies here without power: what of it survives is this seed's to say."""
         assert self._dead
         other = MemoryDisk(seed=seed, capacity=self.capacity)
-        other.root, other.now_ns = copy.deepcopy(self.root), self.now_ns
+        other.root, other.now_ns = copy_tree(self.root, {}), self.now_ns
         other.operations, other.log, other._dead = self.operations, self.log[:], True
         return other
 
@@ -556,6 +555,19 @@ class ScarceDisk(MemoryDisk):
     def read(self, path: str) -> bytes:
         self.descriptor(path)
         return super().read(path)
+
+
+def copy_tree(node: _Folder | _Inode, copies: dict[object, _Folder | _Inode]) -> _Folder | _Inode:
+    """Do what `copy.deepcopy` does, in a fraction of its time."""
+    if node not in copies:
+        other = copies[node] = type(node)()
+        other.changed = node.changed
+        if isinstance(node, _Inode):
+            other.data, other.stable, other.unwritten = bytearray(node.data), node.stable, node.unwritten
+        else:
+            other.names = {name: copy_tree(each, copies) for name, each in node.names.items()}
+            other.stable = {name: copy_tree(each, copies) for name, each in node.stable.items()}
+    return copies[node]
 
 
 def _used(folder: _Folder) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.support.memory_disk import MemoryDisk, _Folder, _Inode
+from tests.support.memory_disk import MemoryDisk, _Folder, copy_tree
 
 
 class SimDisk(MemoryDisk):
@@ -27,18 +27,5 @@ class SimDisk(MemoryDisk):
     def copy(self, *, seed: int) -> SimDisk:
         """Return a disk with the same files, of which the same parts are synced."""
         other = SimDisk(seed=seed, capacity=self.capacity)
-        other.root, other.now_ns = _copy(self.root, {}), self.now_ns
+        other.root, other.now_ns = copy_tree(self.root, {}), self.now_ns
         return other
-
-
-def _copy(node: _Folder | _Inode, copies: dict[object, _Folder | _Inode]) -> _Folder | _Inode:
-    """Do what `copy.deepcopy` does, in a fraction of its time."""
-    if node not in copies:
-        other = copies[node] = type(node)()
-        other.changed = node.changed
-        if isinstance(node, _Inode):
-            other.data, other.stable, other.unwritten = bytearray(node.data), node.stable, node.unwritten
-        else:
-            other.names = {name: _copy(each, copies) for name, each in node.names.items()}
-            other.stable = {name: _copy(each, copies) for name, each in node.stable.items()}
-    return copies[node]
