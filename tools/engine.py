@@ -22,6 +22,12 @@ HOME = Path(os.environ.get("KBROKER_ENGINE_HOME") or Path.home() / ".cache" / "k
 PLUGINS = HOME / "client" / "cli-plugins"
 RELEASE = "trixie"
 BASE_IMAGE = f"debian:{RELEASE}-slim"
+# As in Debian's own slim image, apt and dpkg leave out translations and manuals, and sync no file.
+AS_SLIM = (
+    '--aptopt=Acquire::Languages "none"',
+    "--dpkgopt=force-unsafe-io",
+    *(f"--dpkgopt=path-exclude=/usr/share/{folder}/*" for folder in ("info", "locale", "man")),
+)
 CURE = "start Docker, or as root on Debian: apt-get install docker.io iptables iproute2 mmdebstrap"
 START_SECONDS_MAX = 120
 
@@ -150,7 +156,7 @@ def _install_plugins() -> None:
 def _make_base_image(engine: Engine) -> None:
     with tempfile.TemporaryDirectory() as work:
         archive = f"{work}/base.tar"
-        bootstrap = ["mmdebstrap", "--quiet", "--variant=minbase", RELEASE, archive, _mirror()]
+        bootstrap = ["mmdebstrap", "--quiet", "--variant=minbase", *AS_SLIM, RELEASE, archive, _mirror()]
         subprocess.run(["unshare", "--mount", *bootstrap], check=True)
         subprocess.run(engine.command("docker", "import", archive, BASE_IMAGE), check=True)
 

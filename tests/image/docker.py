@@ -61,7 +61,7 @@ class Docker:
         require("docker compose", "install Docker's Compose plugin", found=found)
         words = [f"{name}={value}" for name, value in variables.items()]
         words += ["docker", "compose", "--project-name", unique_name(), *(f"--file={file}" for file in files)]
-        self.cleanup.callback(self.attempt, *words, "down", "--volumes", "--remove-orphans")
+        self.cleanup.callback(self.attempt, *words, "down", "--timeout=0", "--volumes", "--remove-orphans")
         return Project(self, words)
 
     def kcat(self, *words, input=""):
