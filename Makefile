@@ -87,8 +87,9 @@ UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 # Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
-# Lanes of tools/stages.py. At most two that depend on the real clock run side by side; the simulation fills their idle time.
-WITH_CLIENTS := compiled-tenth,compiled-cluster-tenth,browser
+# Lanes of tools/stages.py. At most two that depend on the real clock run side by side; builds and the simulation fill their
+# idle time. Both lanes of the last stage end with WITH_CLIENTS, so that they end together.
+WITH_CLIENTS := browser,compiled-cluster-tenth,compiled-tenth
 WITH_FAULTS := compiled-faults,compiled-power-cuts
 SLOW := slow-unit,python-clients
 # The Python of Debian 13, which docker/Dockerfile builds on.
@@ -118,8 +119,9 @@ slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scena
 	@SHORT=yes $(STAGES) --keep-going $(SLOW)
 
 integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
-	@SHORT=yes $(STAGES) --keep-going compiled,oldest,readme+drivers,kubernetes-programs+image \
-		compiled-compat+aimed-others,python-clients+more-seeds $(WITH_FAULTS)+$(WITH_CLIENTS) kubernetes+containers,slow-unit
+	@SHORT=yes $(STAGES) --keep-going \
+		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,aimed-others,oldest,readme+python-clients,kubernetes-programs \
+		kubernetes,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_CLIENTS)+more-seeds
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)

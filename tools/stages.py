@@ -1,7 +1,8 @@
 """Run targets of the Makefile as stages, and print the time that each took.
 
 Stages run in the order given. `a,b+c` runs two lanes side by side: a and then b, beside c. The output of the first lane is
-printed at once, and that of the others when all have ended.
+printed at once, and that of the others when all have ended. A target runs once: if it ends two lanes, the lane that is
+free first takes it.
 The seconds of each test file are kept in .cache/times/STAGE.tsv, and the slowest files are printed at the end.
 """
 
@@ -14,6 +15,7 @@ import os
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -22,6 +24,8 @@ from pathlib import Path
 TIMES = Path(".cache/times")
 TIMES_VARIABLE = "TEST_FILE_TIMES"  # names the file to which tests/conftest.py appends
 SLOWEST_SHOWN = 20
+CLAIMED: set[str] = set()
+CLAIMING = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,13 +86,21 @@ def run_side_by_side(first: str, *others: str, keep_going: bool) -> list[Result]
 
 def run_lane(lane: str, *, capture: bool, keep_going: bool) -> list[Result]:
     results = []
-    for target in lane.split(","):
+    for target in filter(claim, lane.split(",")):
         results.append(result := run(target, capture=capture))
         if not capture:
             print(f"--- {result}", flush=True)
         if not (result.passed or keep_going):
             break
     return results
+
+
+def claim(target: str) -> bool:
+    """Take a target for the calling lane. Return False if a lane has taken it before."""
+    with CLAIMING:
+        is_new = target not in CLAIMED
+        CLAIMED.add(target)
+    return is_new
 
 
 def run(target: str, *, capture: bool) -> Result:

@@ -65,6 +65,12 @@ def test_stages_joined_by_a_plus_run_at_the_same_time(run):
     assert "through the pipe" in output
 
 
+def test_a_target_of_two_lanes_runs_once_in_the_lane_that_is_free_first(run):
+    status, outcomes, _ = run("pipe", "reader,writer+writer")
+
+    assert (0, ["pipe", "reader", "writer"]) == (status, [target for target, _ in outcomes])
+
+
 @pytest.mark.slow
 def test_the_time_of_each_test_file_is_kept_once_and_printed(run, tmp_path):
     status, _, output = run("tests")
