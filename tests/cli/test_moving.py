@@ -207,6 +207,7 @@ def test_a_cluster_without_an_authorizer_gets_protected_topics_only_on_request(c
 def test_an_export_names_inherited_configs_and_leaves_out_throttles_and_internal_topics(cli):
     cli("topic", "create", "orders", "--config", "leader.replication.throttled.replicas=0:7")
     cli("consume", "orders", "--group", "billing", "--stop-at-end")
+    cli("config", "set", "topic", "orders", "kbroker.restore.source=1/a/b")
 
     done = cli("export")
 

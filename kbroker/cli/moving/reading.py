@@ -24,8 +24,12 @@ T = TypeVar("T")
 BATCH_MAX = 200
 
 _SET_ON_TOPIC, _SET_ON_BROKER, _SET_ON_GROUP = 1, (2, 3, 4), 8  # sources of a config
-# These name the brokers of a reassignment in the source.
-_THROTTLES = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
+# These name the brokers of a reassignment in the source, or close a topic during its restore there.
+_PASSING = (
+    "leader.replication.throttled.replicas",
+    "follower.replication.throttled.replicas",
+    "kbroker.restore.source",
+)
 _DENIED = (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.GROUP_AUTHORIZATION_FAILED)
 
 
@@ -89,7 +93,7 @@ async def _topics(cluster: Cluster, names: Collection[str] | None, inherited: di
     chosen = [each for each in listed if (not each.is_internal if names is None else each.name in names)]
     topics = {topic.name: topic for topic in map(_topic, chosen)}
     async for name, config in _configs(cluster, admin.TOPIC, list(topics)):
-        if config.name in _THROTTLES:
+        if config.name in _PASSING:
             continue
         if config.config_source == _SET_ON_TOPIC:
             topics[name].configs[config.name] = config.value
