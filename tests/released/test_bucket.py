@@ -9,6 +9,8 @@ import signal
 import subprocess
 import time
 
+import pytest
+
 from tests.released import archives
 from tests.released.contents import contents
 from tests.released.served import COMMAND, Served
@@ -39,6 +41,33 @@ def test_the_backup_of_a_release_is_restored_whole(tmp_path):
 
     del expected["configs"]["4:0"]["max.connections.per.ip"]  # a restore keeps no config of a single broker
     assert expected == restored
+
+
+@pytest.mark.parametrize(
+    "topics",
+    [
+        ["plain", "compacted"],
+        pytest.param(["rolled", "arrival", "stored-zstd", "empty"], marks=pytest.mark.long),
+    ],
+)
+def test_single_topics_of_that_backup_are_restored_into_a_running_broker(tmp_path, topics):
+    _, expected = archives.unpack(NAME, tmp_path)
+
+    with Served(tmp_path / "new") as broker, broker.wire() as wire:
+        for topic in topics:
+            words = ["backup", "restore", (tmp_path / "bucket").as_uri(), "--topic", topic, "--offsets"]
+            subprocess.run([*COMMAND, *words, "-b", broker.address], check=True, timeout=LIMIT_S)
+        found = contents(wire)
+
+    for kind in ("offsets", "records"):
+        assert {at: each for at, each in expected[kind].items() if at.partition(":")[0] in topics} == {
+            at: each for at, each in found[kind].items() if not at.startswith("__")
+        }
+    assert [expected["configs"][f"2:{each}"] for each in topics] == [
+        found["configs"][f"2:{each}"] for each in topics
+    ]
+    if "plain" in topics:
+        assert expected["groups"]["committed"] == found["groups"]["committed"]
 
 
 def write(folder):

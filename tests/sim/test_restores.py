@@ -7,11 +7,13 @@ import pytest
 from kbroker.bucket.restore.source import Source
 from kbroker.cli.restore.copying import Copying
 from kbroker.cluster import commands as c
+from kbroker.cluster import snapshot
 from kbroker.config import ResourceType
-from kbroker.config.alter import DELETE, ConfigOp
+from kbroker.config.alter import DELETE, SET, ConfigOp
 from kbroker.config.topics import RESTORE_SOURCE
 from kbroker.protocol.markers import ABORT, COMMIT
 from kbroker.protocol.messages.own import RestoreRecordsRequest
+from kbroker.protocol.records import build_batch, record
 from tests.bucket.test_source import AtOnce
 from tests.sim.checks.points import Saved, point_numbers
 from tests.sim.client import EARLIEST
@@ -128,21 +130,20 @@ def test_a_topic_is_restored_whole_on_all_replicas_though_its_leaders_crash(seed
         check_replicas_are_equal(sim)
 
 
-def test_an_unfinished_topic_is_in_no_point_and_nothing_ends_its_transactions_or_compacts_it():
+def test_an_unfinished_topic_is_in_no_point_and_nothing_ends_its_transactions():
     backup = HandMade(bucket=MemoryBucket())
     first = in_transaction(0, 1) + batch_at(1)
     whole = backup.row(first, marker_at(2, 1, COMMIT))
     options = OPTIONS | {"kbroker.bucket.url": URL, "kbroker.bucket.interval.ms": "1000"}
     with SimCluster(3, options=options) as sim:
         sim.start()
-        target = SimTarget(sim, **{"cleanup.policy": "compact", "max.compaction.lag.ms": "1"})
+        target = SimTarget(sim)
         sim.wait(target.send(None, 0, end_offset=3, records=memoryview(first)))
 
         sim.run(20)
 
         point = Saved(sim.store.objects)
         assert ({}, True) == (point.state.topics, point.point.summary.is_whole)
-        assert [] == sim[0].lines("compacted")
         sim.wait(copied(target, backup, [whole]))
         opened(sim)
         assert [0, 1] == committed_offsets(sim, 0)
@@ -185,3 +186,46 @@ def test_all_replicas_lack_what_one_broker_could_not_read_also_after_a_crash(see
             committed_offsets(sim, each) for each in range(3)
         ]
         check_replicas_are_equal(sim)
+
+
+def test_a_point_has_the_brokers_retention_the_largest_timestamps_and_no_private_key():
+    options = {"kbroker.bucket.url": URL, "kbroker.bucket.interval.ms": "1000", "log.retention.ms": "-1"}
+    with SimCluster(1, voters=0, options=options) as sim:
+        sim.start()
+        key = ConfigOp("listener.name.ssl.ssl.keystore.key", SET, "SECRET")
+        sim.propose(sim[0], c.AlterConfigs([c.ConfigChange(ResourceType.BROKER, "0", [key])]))
+        sim.wait(sim.client.create_topic("t"))
+        for timestamps in [5, 9, 7], [3]:
+            for each in timestamps:
+                sim.wait(sim.client.produce_batch("t", 0, build_batch([record(b"x", timestamp=each)])))
+            sim.run(3)
+
+        point = Saved(sim.store.objects).point
+
+        assert "-1" == snapshot.decode(point.state).topic_defaults["retention.ms"]
+        assert [9, 3] == [each.max_timestamp for each in point.rows[0].extents]
+        assert (True, False) == (b"SECRET" in sim[0].state.snapshot(), b"SECRET" in point.state)
+
+
+def test_compaction_goes_on_in_a_restored_topic_and_its_backup_has_the_same_records():
+    backup = HandMade(bucket=MemoryBucket())
+    versions = [
+        build_batch([record(b"%d" % at, key=b"%d" % (at % 3), timestamp=1)], base_offset=at)
+        for at in range(4, 60, 5)
+    ]
+    options = OPTIONS | {"kbroker.bucket.url": URL, "kbroker.bucket.interval.ms": "1000"}
+    with SimCluster(3, options=options | {"log.initial.task.delay.ms": "500"}) as sim:
+        sim.start()
+        target = SimTarget(sim, **{"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"})
+        sim.wait(copied(target, backup, [backup.row(*versions, end=70)]))
+        sim.run(5)
+        assert len(versions) == len(sim.leader_of("t").records("t", 0))
+
+        opened(sim)
+        sim.run(20)
+
+        assert [49, 54, 59] == committed_offsets(sim, 0)
+        assert [b"49", b"54", b"59"] == Saved(sim.store.objects).values("t")[-3:]
+        assert not [
+            line.text for line in sim.log.lines if "Traceback" in line.text or "log damaged" in line.text
+        ]
