@@ -65,6 +65,8 @@ def list_points(bucket: Bucket, topic: str | None, output: str) -> None:
             if found is not None:
                 listed.append(found)
             progress.tell(f"point {number} of {numbers[0]} to {numbers[-1]}")
+    if topic is not None and not listed:
+        click.echo(printable(f"no point has a topic {topic}"), err=True)
     if topic is not None:
         last = {each["topic_id"]: each["point"] for each in listed if each["state"] == "whole"}
         for each in listed:

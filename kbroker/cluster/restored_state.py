@@ -48,13 +48,19 @@ def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
     The configs of single brokers hold private keys, and no restore takes them. Only the fact that there were some stays.
     A topic that is being restored is left out: a half of it would hide the last point that has all.
     """
-    if unfinished := {name for _, name, values in saved.configs if RESTORE_SOURCE in values}:
+    if unfinished := {name for _, name, values in saved.configs if is_being_restored(values)}:
         saved = _without_topics(saved, unfinished)
     configs = [
         (kind, name, _public(name, values, settings) if kind == ResourceType.BROKER else values)
         for kind, name, values in saved.configs
     ]
     return replace(saved, configs=configs, backup=BackupProgress(), topic_defaults=topic_defaults(settings))
+
+
+def is_being_restored(configs: Mapping[str, str]) -> bool:
+    """Tell whether a topic's mark names a point. A topic with another mark has records of its own, which points need."""
+    number, separator, _ = configs.get(RESTORE_SOURCE, "").partition("/")
+    return bool(separator) and number.isdigit()
 
 
 def _without_topics(saved: Snapshot, names: set[str]) -> Snapshot:
@@ -98,6 +104,17 @@ def configs_for_copy(saved: Snapshot, topic: str, replicas: int) -> dict[str, st
 def other_defaults(saved: Snapshot, defaults: Mapping[str, str]) -> dict[str, str]:
     """Return those defaults of topics in a point that differ from `defaults`."""
     return {name: value for name, value in saved.topic_defaults.items() if defaults.get(name) != value}
+
+
+def former_defaults(saved: Snapshot, settings: Settings) -> dict[str, str]:
+    """Return the defaults that restored topics must keep. A longer retention in the new brokers' options wins."""
+    present = topic_defaults(settings)
+    former = other_defaults(saved, present)
+    for name in former.keys() & {"retention.ms", "retention.bytes"}:
+        is_given = any(option in settings.static for option, _ in TOPIC_OPTIONS[name].falls_back_to)
+        if is_given and (int(present[name]) < 0 or 0 <= int(former[name]) < int(present[name])):
+            del former[name]
+    return former
 
 
 def with_topic_configs(saved: Snapshot, values: dict[str, str]) -> Snapshot:

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from contextlib import ExitStack
 from uuid import UUID
 
 import pytest
@@ -181,6 +182,39 @@ def test_a_transaction_is_visible_in_all_partitions_or_in_none(broker, backup, r
     assert ("get", states.extents[1].name) not in backup.bucket.requests
 
 
+@pytest.mark.parametrize("whole_cluster", [False, True])
+def test_a_commit_before_lost_states_of_transactions_commits_no_later_transaction(
+    broker, cli, tmp_path, whole_cluster
+):
+    backup = HandMade(tmp_path / "backup")
+    fates = (transaction(3, each, 0) for each in (Status.PREPARE_COMMIT, Status.PREPARE_ABORT))
+    states = coordinator_row(backup, TRANSACTIONS_TOPIC, 9, *fates)
+    backup.scene.apply(c.EnableTransactions())
+    backup.point(backup.row(in_transaction(0, 3) + marker_at(1, 3, COMMIT) + in_transaction(2, 3)), states)
+    backup.bucket.delete([states.extents[1].name])
+
+    with ExitStack() as stack:
+        if whole_cluster:
+            broker = stack.enter_context(
+                Broker(kbroker_restore_url=backup.url, kbroker_restore_partial_enable=True)
+            )
+        else:
+            result = cli("backup", "restore", backup.url, "-t", "t", "--allow-partial", "-o", "json").json
+            assert ["__transaction_state-0:1-1"] == result["missing_internal"]
+        [last] = broker.produce("t", "last")
+
+        assert [0, last.offset] == [each.offset for each in broker.records("t", isolation="read_committed")]
+
+
+def test_no_internal_topic_can_be_closed_by_the_mark_of_a_restore(cli, broker):
+    cli("consume", broker.create_topic("t"), "--group", "g", "--stop-at-end")
+
+    assert (
+        "INVALID_CONFIG"
+        in cli("config", "set", "topic", GROUPS_TOPIC, "kbroker.restore.source=1/a", code=1).err
+    )
+
+
 def test_groups_get_their_offsets_in_this_topic_only_and_only_on_request(cli, broker, backup, restore):
     commits = coordinator_row(
         backup,
@@ -286,19 +320,20 @@ def test_a_topic_with_records_is_refused_and_both_printed_ways_bring_the_deleted
     cli, broker, backup, restore
 ):
     backup.point(backup.row(batch_at(0, 3)))
-    broker.produce("t", "the successor's")
+    broker.produce("t", *["the successor's"] * 4)
     successor = broker.call(lambda node: node.cluster.state.topics["t"].id)
     backup.point(backup.row(batch_at(0), topic_id=backup.create("t", successor.int)))
 
     beside, deletion, in_place = commands_in(restore(code=1))
 
-    assert [b"the successor's"] == [each.value for each in broker.records("t")]
+    assert [b"the successor's"] * 4 == [each.value for each in broker.records("t")]
     cli(*beside)
     cli(*deletion)
     assert [in_place] == commands_in(restore(code=1))[:1], "both are deleted now, so the user chooses"
     cli(*in_place)
     assert [[0, 1, 2]] * 2 == [offsets(broker, topic=each) for each in ("t", "t-restored")]
-    assert "If an earlier run has restored it" in cli(*in_place, code=1).err
+    broker.produce("t", "3")
+    assert all("already: nothing is changed" in cli(*each).out for each in (in_place, beside))
 
 
 def test_a_living_topic_is_copied_as_of_a_time_and_its_deletion_is_not_proposed(broker, backup, restore):
@@ -477,4 +512,5 @@ class TestWithAcls:
         restored()
 
         assert ([0], {("t", 0): 1}) == (offsets(broker), broker.committed_offsets("g"))
+        backup.point(backup.row(batch_at(0, 9)))
         assert "--sasl-user anne" in restored(code=1).err

@@ -166,3 +166,12 @@ def test_a_topic_gets_no_config_of_a_restore_while_an_older_broker_would_ignore_
     change = c.AlterConfigs([c.ConfigChange(ResourceType.TOPIC, "t", [ConfigOp(name, 0, "true")])])
 
     assert [features.TOPIC_RESTORE] * 2 == [features.level_of(creation), features.level_of(change)]
+
+
+def test_only_a_longer_retention_in_the_new_options_wins_over_the_points(lost):
+    saved = restored_state.for_point(lost.saved(), Settings({"log.retention.hours": "24"}))
+    options = [{}, *({"log.retention.hours": each} for each in ("1", "48", "-1"))]
+
+    assert [{"retention.ms": "86400000"}] * 2 + [{}] * 2 == [
+        restored_state.former_defaults(saved, Settings(each)) for each in options
+    ]

@@ -35,14 +35,16 @@ class SimTarget:
 
     def __init__(self, sim, **config):
         self._client = sim.client
-        created = sim.client.create_topic("t", 3, 3, config={RESTORE_SOURCE: "here"} | NEVER_DELETED | config)
+        created = sim.client.create_topic(
+            "t", 3, 3, config={RESTORE_SOURCE: "1/here"} | NEVER_DELETED | config
+        )
         self._id = sim.wait(created).topic_id
         self.before = lambda partition: None
 
     async def send(self, cluster, partition, **fields):
         self.before(partition)
         request = RestoreRecordsRequest(
-            topic="t", topic_id=self._id, partition=partition, source="here", **fields
+            topic="t", topic_id=self._id, partition=partition, source="1/here", **fields
         )
         return await self._client.call(
             request, lambda each: each, None, lambda: self._client.leader("t", partition)

@@ -62,24 +62,31 @@ class Coordinators:
     async def decided_commits(self, producer_ids: Iterable[int]) -> dict[int, frozenset[TopicPartition]]:
         """Return the partitions of those open transactions that are committed, and only lack markers.
 
-        Reads backwards, and only until it has met each producer.
+        Reads backwards, and only until it has met each producer. A state before lost offsets may be that of an earlier
+        transaction, so it decides nothing.
         """
-        wanted, states = set(producer_ids), dict[int, Transaction]()
-        by_shard: dict[int, list[Part]] = {}
-        for read in (
-            await self._plan(TRANSACTIONS_TOPIC, self._rows(TRANSACTIONS_TOPIC) if wanted else [])
-        ).reads:
-            for part in read.parts:
-                by_shard.setdefault(part.row.partition, []).append(part)
+        wanted, states = set(producer_ids), dict[int, Transaction | None]()
+        rows = self._rows(TRANSACTIONS_TOPIC) if wanted else []
+        plan, by_shard = await self._plan(TRANSACTIONS_TOPIC, rows), dict[int, list[Part]]()
+        for part in (part for read in plan.reads for part in read.parts):
+            by_shard.setdefault(part.row.partition, []).append(part)
+        lost = [each.loss for each in plan.faults]
         for newest in zip_longest(*map(reversed, by_shard.values())):
             planned = [reads.read_of([part]) for part in newest if part is not None]
             async with aclosing(self._source.fetched(planned)) as fetched:
-                async for _, [view], faults in fetched:
+                async for read, [view], faults in fetched:
                     self._on_faults(TRANSACTIONS_TOPIC, faults)
-                    states = {each.producer_id: each for each in _states_in(view)} | states
+                    lost += (each.loss for each in faults)
+                    row = read.parts[0].row
+                    ends = (each.end for each in lost if each.partition == row.partition)
+                    sure_from = row.end if row.lack else max(ends, default=0)
+                    found = {
+                        each.producer_id: each if at >= sure_from else None for at, each in _states_in(view)
+                    }
+                    states = found | states
             if wanted <= states.keys():
                 break
-        decided = (states[each] for each in wanted & states.keys())
+        decided = filter(None, map(states.get, wanted))
         return {each.producer_id: each.partitions for each in decided if each.status is Status.PREPARE_COMMIT}
 
     async def _committed(self, topic: SavedTopic, groups: Collection[str]) -> dict[str, GroupOffsets]:
@@ -136,13 +143,13 @@ class Coordinators:
         return [] if topic is None else topic.rows
 
 
-def _states_in(view: memoryview) -> Iterator[Transaction]:
+def _states_in(view: memoryview) -> Iterator[tuple[int, Transaction]]:
     try:
         for batch in split_batches(view):
             for record in decode_records(batch):
                 found = read_state(record.key or b"", record.value)
                 if found is not None and found[1] is not None:
-                    yield found[1]
+                    yield record.offset, found[1]
     except (ProtocolError, KafkaError) as error:
         raise ObjectDamaged(f"the states of transactions cannot be read: {error}") from None
 

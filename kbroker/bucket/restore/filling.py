@@ -81,15 +81,21 @@ class Filling:
             batch.stamp(batch.base_offset, self.log.epochs.last)
         self.log.append_fetched(batch)
 
-    def reach_end(self, time_ms: int) -> None:
-        """Let the log reach the row's end, and abort the transactions whose markers may be lost."""
+    def reach_end(self, time_ms: int, *, doubts_all: bool) -> None:
+        """Let the log reach the row's end, and abort the transactions whose markers may be lost.
+
+        `doubts_all`: the coordinators' states may be outdated, and could commit a later transaction of a producer.
+        """
         row, log = self.row, self.log
         epoch = max(row.last_epoch, 0)
         if log.end < row.end:
             self.append(emptied(max(log.end, row.end - GAP_IN_SEGMENT_MAX), row.end, epoch))
-        for producer_id in losses.open_producers(log):
-            if losses.is_in_doubt(log, producer_id, self._losses):
-                self.append(losses.last_marker(log, producer_id, commit=False, epoch=epoch, time_ms=time_ms))
+        # These come first also with `doubts_all`: another replica may have aborted them before it knew of more.
+        ended = [each for each in losses.open_producers(log) if losses.is_in_doubt(log, each, self._losses)]
+        if doubts_all or row.lack:
+            ended += [each for each in losses.open_producers(log) if each not in ended]
+        for producer_id in ended:
+            self.append(losses.last_marker(log, producer_id, commit=False, epoch=epoch, time_ms=time_ms))
 
     def save_start(self) -> None:
         """Hide the records below the row's start, once all are flushed. `is_start_saved` tells the end of it."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
@@ -11,7 +12,7 @@ from uuid import UUID
 from kbroker.bucket.layout import Point, Row, Summary
 from kbroker.bucket.points import read_point
 from kbroker.bucket.restore import points
-from kbroker.bucket.restore.source import Source
+from kbroker.bucket.restore.source import AHEAD_REQUESTS_MAX, Source
 from kbroker.bucket.store import Bucket, ObjectDamaged, ObjectMissing
 from kbroker.cluster.snapshot import Snapshot
 
@@ -78,14 +79,20 @@ def held_in(bucket: Bucket, name: str, number: int) -> Held | ObjectDamaged | No
     return None if topic is None else Held(point.summary, topic.id, topic.data_bytes)
 
 
-async def lives_of(source: Source, name: str) -> list[Life]:
-    """Return the topics that have had a name, the oldest first. No point is read between two that have the same id."""
+async def lives_of(source: Source, name: str, on_read: Callable[[int], None]) -> list[Life]:
+    """Return the topics that have had a name, the oldest first. No point is read between two that have the same id.
+
+    `on_read` gets the number of points read so far.
+    """
     numbers = await source.call(points.point_numbers)
     found: dict[int, Held | ObjectDamaged | None] = {}  # by position in `numbers`
     unread = sorted({0, len(numbers) - 1})
     while unread:
-        reads = (source.call(partial(held_in, name=name, number=numbers[at])) for at in unread)
-        found |= zip(unread, await asyncio.gather(*reads), strict=True)
+        for first_unread in range(0, len(unread), AHEAD_REQUESTS_MAX):
+            some = unread[first_unread : first_unread + AHEAD_REQUESTS_MAX]
+            reads = (source.call(partial(held_in, name=name, number=numbers[at])) for at in some)
+            found |= zip(some, await asyncio.gather(*reads), strict=True)
+            on_read(len(found))
         unread = [
             (low + high) // 2
             for low, high in pairwise(sorted(found))

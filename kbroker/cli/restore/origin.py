@@ -14,6 +14,7 @@ from kbroker.bucket.restore.topics import Life, SavedTopic
 from kbroker.bucket.store import ObjectMissing
 from kbroker.cli.common import Failure
 from kbroker.cli.output import printable
+from kbroker.cli.progress import Progress
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.model import uuid_text
@@ -40,7 +41,10 @@ class Origin(NamedTuple):
 
 async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
     """Return the last point of the topic that is meant. `living_id`: of the cluster's topic of that name."""
-    lives = await topics.lives_of(source, wish.topic)
+    with Progress("searching") as progress:
+        lives = await topics.lives_of(
+            source, wish.topic, lambda count: progress.tell(f"{count:,} points read")
+        )
     if not lives:
         raise Failure(
             f"no point of {wish.url} has a topic {wish.topic}: check the name. A deleted topic stays there for "
@@ -62,7 +66,7 @@ async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
     )
     if passed := choice.passed_over:
         notice(f"newer points passed over: {len(passed)}; {passed[0]}")
-    for other in (each for each in lives if each is not life):
+    for other in (each for each in lives if each is not life and wish.topic_id is None):
         notice(f"not taken: the topic {uuid_text(other.topic_id)} of the same name, {_described(other)}")
     origin = _origin(point, wish)
     assert origin is not None
@@ -98,4 +102,5 @@ def _origin(point: Point, wish: Wish) -> Origin | None:
 
 def _described(life: Life) -> str:
     first, last = (points.time_text(each.summary.time_ms) for each in (life.first, life.last))
-    return f"{size_text(life.last.data_bytes)}, in the points from {first} to {last}"
+    when = f"the point of {last}" if first == last else f"the points from {first} to {last}"
+    return f"{size_text(life.last.data_bytes)}, in {when}"

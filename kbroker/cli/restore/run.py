@@ -31,6 +31,7 @@ from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import groups, share_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.resets import obstacle_to_reset
+from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.model import TopicPartition, uuid_text
 from kbroker.net.loop import LoopClock, LoopNet
@@ -52,6 +53,11 @@ async def run(session: Session, bucket: Bucket, wish: Wish) -> None:
                 origin = await origins.resumed(source, wish, there.mark)
             else:
                 origin = await origins.chosen(source, wish, await targets.id_of(cluster, wish.topic))
+            if await targets.is_restored(cluster, source, there, origin):
+                said = f"{wish.target} has the records of {origin} already: nothing is changed, and no offsets are set"
+                return session.done(
+                    said, {"topic": wish.target, "point": origin.point.summary.number, "changed": False}
+                )
             await targets.check_unused(cluster, there, origin, wish)
             result = await _Restore(cluster, source, origin, wish).run(there)
     if session.json:
@@ -80,6 +86,7 @@ class _Restore:
         self._source = source
         self._origin = origin
         self._wish = wish
+        self._internal_losses: dict[str, None] = {}  # partitions with their offsets
         self._coordinators = Coordinators(source, origin.point, origin.state, self._check_faults)
 
     async def run(self, there: Target | None) -> dict[str, Any]:
@@ -88,7 +95,7 @@ class _Restore:
         goes_on = there is not None and there.is_unfinished
         notice(
             f"{'going on with' if goes_on else 'restoring'} {topic.name} ({uuid_text(topic.id)}) from {origin}: "
-            f"{len(topic.rows):,} partitions, {size_text(topic.data_bytes)}"
+            f"{len(topic.rows):,} partition{'s' * (len(topic.rows) > 1)}, {size_text(topic.data_bytes)}"
         )
         if not origin.point.summary.is_whole:
             notice(f"the point is partial, so transactions may be torn: {origin.point.summary.flaw}")
@@ -101,7 +108,7 @@ class _Restore:
             answers = await self._fill(target, configs)
             for group, saved in offsets.items():
                 await self._commit(group, saved)
-            await targets.open_to_clients(cluster, target.name)
+            await targets.open_to_clients(cluster, target)
         except BaseException:
             notice(
                 f"{target.name} is unfinished, and closed to clients. The same command goes on where this one has "
@@ -122,20 +129,28 @@ class _Restore:
                     )
                 )
             notice(held)
+            if topic in INTERNAL_TOPICS:
+                self._internal_losses[f"{topic}-{loss.partition}:{offsets_text(*loss[2:])}"] = None
 
     async def _saved_offsets(self) -> dict[str, GroupOffsets]:
         wish = self._wish
         found = await self._coordinators.offsets(self._origin.topic, wish.groups)
         if unknown := sorted(set(wish.groups) - found.keys()):
-            raise Failure(printable(f"group {unknown[0]} has no offsets in {wish.topic} at {self._origin}"))
+            raise Failure(
+                printable(
+                    f"group {unknown[0]} has no offsets in {wish.topic} at {self._origin}: try --offsets"
+                )
+            )
         for group in found:
             if (obstacle := await obstacle_to_reset(self._cluster, group)) is not None:
-                notice(f"before the records are copied: {obstacle}")
+                notice(f"the copy begins, but cannot end while {obstacle}")
         return found
 
     async def _commit(self, group: str, saved: GroupOffsets) -> None:
         if (obstacle := await obstacle_to_reset(self._cluster, group)) is not None:
-            raise Failure(printable(f"{obstacle}, or name only other groups with --group"))
+            raise Failure(
+                printable(f"{obstacle}, or leave out --offsets, or name only other groups with --group")
+            )
         name, rows = self._wish.target, self._origin.topic.rows
         # Only a partial point has a group beyond a log's end.
         offsets = {
@@ -185,6 +200,7 @@ class _Restore:
                 missing.append({"partition": row.partition, "first": row.end, "last": None, "aborted": None})
         return {
             "topic": target.name,
+            "changed": True,
             "topic_id": uuid_text(target.id),
             "former_topic_id": uuid_text(topic.id),
             "point": summary.number,
@@ -196,6 +212,7 @@ class _Restore:
             ],
             "groups": restored_groups,
             "missing": missing,
+            "missing_internal": list(self._internal_losses),
             "retention_suspended": is_suspended,
         }
 
@@ -244,6 +261,10 @@ def _print(result: dict[str, Any], wish: Wish) -> None:
     click.echo(f"restored {name} as of {result['time']}{lacks}")
     if wish.offsets:
         click.echo(printable(f"groups with restored offsets: {', '.join(result['groups']) or 'none'}"))
+    if lost := result["missing_internal"]:
+        click.echo(
+            f"groups may have older offsets or none, and open transactions may be aborted: lost are {', '.join(lost)}"
+        )
     if result["retention_suspended"]:
         resume = wish.other("config", "set", "topic", name, "--unset", RETENTION_SUSPENDED)
         click.echo(f"retention is suspended until: {resume}")

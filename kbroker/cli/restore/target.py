@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from kbroker.bucket.restore import reads
+from kbroker.bucket.restore.reads import Part
+from kbroker.bucket.restore.salvage import salvage
+from kbroker.bucket.restore.source import Source
 from kbroker.cli.common import Failure
 from kbroker.cli.restore.origin import Origin
 from kbroker.cli.restore.wish import Wish, notice
@@ -17,7 +22,9 @@ from kbroker.cluster import restored_state
 from kbroker.config.alter import members_of
 from kbroker.config.topics import RESTORE_SOURCE, RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.messages.own import RestoreRecordsRequest, RestoreRecordsResponse
+from kbroker.protocol.records import RecordBatch, split_batches
 
 # The mark of an empty topic that is about to be replaced. It keeps producers out between the check and the deletion.
 REPLACED = "replaced"
@@ -80,12 +87,43 @@ async def find(cluster: Cluster, name: str) -> Target | None:
     return Target(name, UUID(bytes=topic.topic_id), len(topic.partitions), configs.get(RESTORE_SOURCE, ""))
 
 
+async def is_restored(cluster: Cluster, source: Source, there: Target | None, origin: Origin) -> bool:
+    """Tell whether an open topic is the result of an earlier run: it reaches the point's ends, and has its last records."""
+    rows = origin.topic.rows
+    if there is None or there.mark or there.id == origin.topic.id or there.partitions < len(rows):
+        return False
+    if not all(end >= row.end for end, row in zip(await _ends(cluster, there), rows, strict=False)):
+        return False
+    for row in (each for each in rows if each.extents):
+        _, [view], _ = await source.call(partial(salvage, read=reads.read_of([Part(row, row.extents[-1])])))
+        for batch in reversed(split_batches(view)):
+            if batch.count and not batch.is_control:
+                return await _has_batch(cluster, there, row.partition, batch)
+    return False
+
+
+async def _has_batch(cluster: Cluster, there: Target, partition: int, batch: RecordBatch) -> bool:
+    asked = FetchPartition(partition=partition, fetch_offset=batch.last_offset, partition_max_bytes=1)
+    request = FetchRequest(topics=[FetchTopic(topic=there.name, partitions=[asked])])
+    answer = await (await cluster.leader(there.name, partition)).ask(request, newest=12)
+    found = split_batches(memoryview(answer.responses[0].partitions[0].records or b""), cut_tail=True)[:1]
+    return any(
+        (each.base_offset, each.max_timestamp, each.records)
+        == (batch.base_offset, batch.max_timestamp, batch.records)
+        for each in found
+    )
+
+
+async def _ends(cluster: Cluster, there: Target) -> list[int]:
+    latest = {(there.name, index): admin.LATEST for index in range(there.partitions)}
+    return [found.offset for _, found in sorted((await admin.offsets_at(cluster, latest)).items())]
+
+
 async def check_unused(cluster: Cluster, there: Target | None, origin: Origin, wish: Wish) -> None:
     """Refuse a topic that has ever had a record, and name the ways out."""
     if there is None or there.mark:
         return
-    latest = {(there.name, index): admin.LATEST for index in range(there.partitions)}
-    ends = [found.offset for _, found in sorted((await admin.offsets_at(cluster, latest)).items())]
+    ends = await _ends(cluster, there)
     if any(ends):
         raise _refusal(there, ends, origin, wish)
 
@@ -130,8 +168,11 @@ async def keep_retention(cluster: Cluster, target: Target, origin: Origin, wish:
     return present | setting
 
 
-async def open_to_clients(cluster: Cluster, name: str) -> None:
-    """Remove the mark."""
+async def open_to_clients(cluster: Cluster, target: Target) -> None:
+    """Remove the mark, unless the name is another topic's by now: configs are changed by name."""
+    name = target.name
+    if await id_of(cluster, name) != target.id:
+        raise Failure(f"{name} was deleted meanwhile: run the command again")
     await cluster.retry(
         lambda: admin.alter_configs(cluster, admin.TOPIC, name, setting={}, deleting=[RESTORE_SOURCE])
     )
@@ -151,8 +192,8 @@ async def _delete_if_empty(cluster: Cluster, there: Target, origin: Origin, wish
             f"another restore has begun to fill {there.name}: wait for it, or choose another name with --as"
         )
     await _alter(cluster, there.name, {RESTORE_SOURCE: REPLACED})
+    held = there._replace(mark=REPLACED)
     try:
-        held = there._replace(mark=REPLACED)
         ends = [
             each.end_offset for each in await all_of(held.send(cluster, at) for at in range(held.partitions))
         ]
@@ -160,7 +201,7 @@ async def _delete_if_empty(cluster: Cluster, there: Target, origin: Origin, wish
             raise _refusal(there, ends, origin, wish)
         await admin.delete_topic_by_id(cluster, there.id.bytes)
     except BaseException:
-        await open_to_clients(cluster, there.name)
+        await open_to_clients(cluster, held)
         raise
     notice(f"the empty topic {there.name} is replaced")
 
@@ -206,7 +247,7 @@ def _refusal(there: Target, ends: list[int], origin: Origin, wish: Wish) -> Fail
     lines += [
         f"  Either restore the topic of {origin} under another name:",
         beside,
-        f"  Or stop the producers of {name}, and delete it with its records:",
+        f"  Or stop the producers of {name}, and delete it with its records (`kbroker backup now` saves them first):",
         f"    {wish.other('topic', 'delete', name)}",
         f"    {wish.command(topic.id, name)}",
     ]

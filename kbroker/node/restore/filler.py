@@ -16,6 +16,7 @@ from kbroker.bucket.restore.source import Source
 from kbroker.bucket.store import ObjectDamaged
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
+from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config import ResourceType
 from kbroker.cooperative import Steps, Work, sleep
 from kbroker.errors import KafkaError, StartError
@@ -87,6 +88,10 @@ class Filler:
                 fields = {"partition": str(filling.log.tp), "offsets": losses.offsets_text(gap.base, gap.end)}
                 if gap.aborted_end:
                     fields["transactions_aborted_in"] = losses.offsets_text(gap.aborted_base, gap.aborted_end)
+                if filling.log.tp.topic == GROUPS_TOPIC:
+                    fields["cure"] = (
+                        "groups may have older offsets or none: check them before their consumers start"
+                    )
                 logger.error("records not restored", **fields)
         for row in self._point.rows if self._point is not None else ():
             if row.lack and self._is_replica(row):
@@ -159,7 +164,7 @@ class Filler:
             raise StartError(
                 f"the backup cannot be restored: {why}. It held the offsets {losses.offsets_text(*loss[2:])} of "
                 f"{self._partition_of(loss[:2])}. Put the object back, or start again with --allow-partial, which "
-                "restores all that is sound: `kbroker backup verify` names what is not"
+                "restores all that is sound: `kbroker backup verify` names all offsets that are not"
             )
         command = c.NoteLosses([each.loss for each in new])
         try:
@@ -176,13 +181,20 @@ class Filler:
         for each in fillings:
             each.check()
 
+    def _lacks_states_of_transactions(self) -> bool:
+        topic = self._state.topics.get(TRANSACTIONS_TOPIC)
+        assert self._point is not None
+        rows = (row for row in self._point.rows if topic is not None and row.topic_id == topic.id)
+        return any(row.lack or self._state.losses_of(*row.key) for row in rows)
+
     async def _make_durable(self, time_ms: int) -> None:
         directory, fillings = self._directory, self._fillings.values()
+        doubts_all = self._lacks_states_of_transactions()
 
         def reach_ends() -> Work[None]:
             for each in fillings:
                 each.leave_out(self._state.losses_of(*each.row.key))
-                each.reach_end(time_ms)
+                each.reach_end(time_ms, doubts_all=doubts_all)
                 yield 50
 
         await waiting.finished(reach_ends(), directory.queue)

@@ -155,7 +155,7 @@ class Restorer:
         if state.restored is not None:
             return
         settings.apply_dynamic("", restored_state.configs_of(saved, ResourceType.BROKER, ""))
-        former = restored_state.other_defaults(saved, restored_state.topic_defaults(settings))
+        former = restored_state.former_defaults(saved, settings)
         fitted = restored_state.fit(restored_state.with_topic_configs(saved, former), brokers)
         summary = point.summary
         restore = c.Restore(
@@ -203,7 +203,7 @@ class Restorer:
         )
         if not (settings.kbroker_cluster_founding_brokers or have_started(former)):
             logger.warning(
-                "the lost cluster had more brokers: those that start in time get the replicas",
+                "the restore waits for as many brokers as the lost cluster had: those that start in time get the replicas",
                 brokers=former,
                 seconds=FORMER_BROKERS_SECONDS,
                 cure="set kbroker.cluster.founding.brokers to the number of the new ones",

@@ -60,6 +60,8 @@ class Restoring:
             logger.info(
                 "restore complete before this start: nothing is restored now", point=state.restored.point
             )
+        elif self._settings.kbroker_restore_partial_enable and state.restored is None:
+            logger.warning("nothing is restored: --allow-partial has no effect without --restore")
         return opened
 
     async def lead_share(self, services: Services, propose: Callable[[Command], Awaitable[object]]) -> None:

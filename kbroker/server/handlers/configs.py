@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from kbroker.cluster import features
 from kbroker.cluster.commands import AlterConfigs, ConfigChange
-from kbroker.cluster.names import check_topic_name
+from kbroker.cluster.names import INTERNAL_TOPICS, check_topic_name
 from kbroker.config.alter import SET, ConfigOp, altered
 from kbroker.config.checks import check_alter
 from kbroker.config.options import ResourceType
+from kbroker.config.topics import RESTORE_SOURCE
 from kbroker.cooperative import Steps, Work, counted
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.protocol.messages.configs import (
@@ -384,6 +385,8 @@ def _change(
         if replace:
             touched.update(current)
         _check_tls(services.settings, touched, altered({} if replace else current, checked))
+    if kind == ResourceType.TOPIC and name in INTERNAL_TOPICS and RESTORE_SOURCE in altered({}, checked):
+        raise KafkaError(ErrorCode.INVALID_CONFIG, f"{RESTORE_SOURCE} would close the internal topic {name}.")
     change = ConfigChange(kind, name, checked, replace=replace)
     if (level := features.level_of_change(change)) > features.CLUSTER:
         services.gate.check(level)  # here, so that the request's other resources are changed
