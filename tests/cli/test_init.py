@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import ssl
 from pathlib import Path
 
@@ -23,7 +24,7 @@ def test_the_password_is_new_private_and_not_printed(cli):
 
     password = json.loads(Path("kafka/librdkafka.json").read_text())["sasl.password"]
     holders = [path for path in Path().glob("*/*.*") if password in path.read_text()]
-    assert [("kafka", 0o600)] * 5 == [(path.parent.name, path.stat().st_mode & 0o777) for path in holders]
+    assert [("kafka", 0o600)] * 8 == [(path.parent.name, path.stat().st_mode & 0o777) for path in holders]
     assert {f"/{path.name}" for path in holders} < set(Path("kafka/.gitignore").read_text().split())
     assert password not in said
 
@@ -47,6 +48,32 @@ def test_without_secure_the_broker_speaks_plain_text_on_localhost(cli):
 
     assert ("localhost", 19092, "PLAINTEXT") == (listener.host, listener.port, listener.protocol)
     assert "bootstrap.servers=localhost:19092\n" == Path("kafka/kcat.conf").read_text()
+
+
+def test_a_producers_file_adds_idempotence_and_time_outs_to_the_file_of_its_client(cli):
+    cli("init", "--secure")
+
+    for plain, tuned, read in (
+        ("client.properties", "java-producer.properties", load_properties),
+        ("librdkafka.json", "librdkafka-producer.json", lambda path: json.loads(path.read_text())),
+        ("kafka-python.json", "kafka-python-producer.json", lambda path: json.loads(path.read_text())),
+    ):
+        client, producer = read(Path("kafka", plain)), read(Path("kafka", tuned))
+        added = {name.replace("_", "."): str(producer.pop(name)).lower() for name in producer.keys() - client}
+        assert client == producer
+        assert ("true", "3000") == (added["enable.idempotence"], added["request.timeout.ms"])
+
+
+def test_the_manual_lists_the_settings_of_each_producers_file(cli):
+    page = (Path(__file__).parents[2] / "docs/clients.md").read_text()
+    cli("init")
+
+    for name, row in (found := re.findall(r"`([\w-]+-producer\.\w+)` \| (.*) \|", page)):
+        path = Path("kafka", name)
+        written = json.loads(path.read_text()) if path.suffix == ".json" else load_properties(path)
+        listed = [each.strip("`").replace('"', "") for each in row.split()]
+        assert [f"{key}={value}" for key, value in written.items() if "bootstrap" not in key] == listed
+    assert 3 == len(found)
 
 
 def test_a_folder_with_any_letters_is_read_back_as_it_is_named(cli, tmp_path):

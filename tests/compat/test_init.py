@@ -22,6 +22,7 @@ producer = confluent_kafka.Producer(json.load(open("librdkafka.json")))
 producer.produce("greetings", b"librdkafka")
 producer.flush()
 kafka.KafkaProducer(**json.load(open("kafka-python.json"))).send("greetings", b"kafka-python").get()
+kafka.KafkaProducer(**json.load(open("kafka-python-producer.json"))).send("greetings", b"tuned").get()
 """
 
 
@@ -85,7 +86,7 @@ def test_each_client_produces_with_its_file(deploy):
     read = run(
         folder, *KBROKER, "consume", "greetings", "--stop-at-end", "--command-config=client.properties"
     )
-    assert ["kcat", "librdkafka", "kafka-python", "java"] == read.split()
+    assert ["kcat", "librdkafka", "kafka-python", "tuned", "java"] == read.split()
 
 
 def test_three_brokers_serve_the_administrator_and_deny_a_user_without_acls(deploy):

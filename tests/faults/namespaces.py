@@ -19,6 +19,7 @@ from tests.support import clients
 
 CLONE_NEWNET = 0x40000000
 NOBODYS_ADDRESS = "02:00:00:00:00:01"
+CLIENTS_HOST = "192.0.2.1"
 
 
 def host_of(node_id: int) -> str:
@@ -30,12 +31,12 @@ class Network:
 
     def __init__(self, stack: ExitStack) -> None:
         self._pids: list[int] = []
-        self._cuts: list[tuple[int, int]] = []
+        self._cuts: list[tuple[list[str], str]] = []  # a namespace, and the neighbour that it cannot reach
         _ip(
             [],
             "link set lo up",
             "link add hub type bridge",
-            "addr add 192.0.2.1/24 dev hub",
+            f"addr add {CLIENTS_HOST}/24 dev hub",
             "link set hub up",
         )
         for n in range(3):
@@ -57,13 +58,24 @@ class Network:
 
     def cut(self, source: int, target: int) -> None:
         """Lose the packets of one direction, without an error for the sender. Clients still reach both."""
-        self._cuts.append((source, target))
-        _ip(self.enter(source), f"neigh replace {host_of(target)} lladdr {NOBODYS_ADDRESS} dev eth0")
+        self._lose(self.enter(source), f"{host_of(target)} dev eth0")
+
+    def silence(self, node_id: int) -> None:
+        """Lose all packets from and to a broker, those of clients too, as when its machine has lost power."""
+        self._lose([], f"{host_of(node_id)} dev hub")
+        self._lose(self.enter(node_id), f"{CLIENTS_HOST} dev eth0")
+        for other in {0, 1, 2} - {node_id}:
+            self.cut(node_id, other)
+            self.cut(other, node_id)
 
     def heal(self) -> None:
         while self._cuts:
-            source, target = self._cuts.pop()
-            _ip(self.enter(source), f"neigh del {host_of(target)} dev eth0")
+            prefix, neighbour = self._cuts.pop()
+            _ip(prefix, f"neigh del {neighbour}")
+
+    def _lose(self, prefix: list[str], neighbour: str) -> None:
+        self._cuts.append((prefix, neighbour))
+        _ip(prefix, f"neigh replace {neighbour} lladdr {NOBODYS_ADDRESS}")
 
 
 def _ip(prefix: list[str], *commands: str) -> None:

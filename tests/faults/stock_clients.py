@@ -1,8 +1,9 @@
 """Unmodified clients that write and read until SIGTERM, and print what they are told as `history.Event`s in JSON.
 
-    python stock_clients.py ROLE TOPIC PARTITIONS OPTIONS_AS_JSON
+    python stock_clients.py ROLE TOPIC PARTITIONS OPTIONS_AS_JSON [FILE]
 
 Their settings are the defaults, but for idempotence, and a consumer that starts at the beginning and does no re-bootstrap.
+FILE has further settings of librdkafka's producer, in JSON.
 """
 
 import itertools
@@ -12,6 +13,7 @@ import signal
 import sys
 import time
 from functools import partial
+from pathlib import Path
 
 PAUSE_SECONDS = 0.01
 FLUSH_SECONDS = 80
@@ -30,6 +32,10 @@ def tell(kind, partition=-1, offset=-1, value="", sent_at=0.0):
     os.write(1, json.dumps([kind, partition, offset, value, sent_at, time.monotonic()]).encode() + b"\n")
 
 
+def from_file():
+    return json.loads(Path(sys.argv[5]).read_text()) if sys.argv[5:] else {}
+
+
 def to_send(name, partitions):
     for number in itertools.takewhile(lambda _: running(), itertools.count()):
         yield from ((partition, f"{name}:{number}") for partition in range(partitions))
@@ -45,7 +51,7 @@ def librdkafka(name, topic, partitions, options):
         offset = message.offset()
         return tell("acked", message.partition(), -1 if offset is None else offset, value, sent_at)
 
-    producer = Producer(options | {"enable.idempotence": True})
+    producer = Producer({"enable.idempotence": True} | from_file() | options)
     for partition, value in to_send(name, partitions):
         told = partial(delivered, value, time.monotonic())
         producer.produce(topic, value, partition=partition, headers=PADDING, on_delivery=told)

@@ -14,15 +14,27 @@ from pathlib import Path
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from tests.compat.registry import java_classes
 from tests.faults.clusters import WAIT_SECONDS, eventually
 from tests.faults.history import Event, Stored, violations
+from tools import kafka
 
 PARTITIONS = 3
 CLIENTS = Path(__file__).with_name("stock_clients.py")
 
 
+def _java_producer() -> list[str]:
+    classes = java_classes("stock-producer", [CLIENTS.with_name("StockProducer.java")])
+    command = kafka.java("StockProducer")
+    command[command.index("-cp") + 1] += f":{classes}"
+    return command
+
+
 class StockLoad:
-    """Creates the topic, with three replicas, and starts the clients. `options` are librdkafka's."""
+    """Creates the topic, with three replicas, and starts the clients. `options` are librdkafka's.
+
+    `files` has, for java or librdkafka, a file of further settings as `kbroker init` writes it.
+    """
 
     def __init__(
         self,
@@ -33,7 +45,9 @@ class StockLoad:
         topic: str = "t",
         producers: Sequence[str] = ("librdkafka", "kafka-python"),
         replicas: int = 3,
+        files: Mapping[str, Path] | None = None,
     ) -> None:
+        self._files = files or {}
         self._stack, self._folder, self._topic, self._producers = stack, folder, topic, producers
         self._options = {**options, "log_level": 3}
         self._events: list[Event] = []
@@ -53,15 +67,20 @@ class StockLoad:
         self._options["bootstrap.servers"] = servers
 
     def _start(self, role: str) -> None:
-        command = [
-            sys.executable,
-            "-P",
-            CLIENTS,
-            role,
-            self._topic,
-            str(PARTITIONS),
-            json.dumps(self._options),
-        ]
+        if role == "java":
+            command = [*_java_producer(), self._topic, str(PARTITIONS), self._options["bootstrap.servers"]]
+        else:
+            command = [
+                sys.executable,
+                "-P",
+                CLIENTS,
+                role,
+                self._topic,
+                str(PARTITIONS),
+                json.dumps(self._options),
+            ]
+        if role in self._files:
+            command.append(self._files[role])
         with self._file(role).open("ab") as events:
             process = self._processes[role] = subprocess.Popen(command, stdout=events)
         self._stack.enter_context(process)
@@ -86,7 +105,9 @@ class StockLoad:
             self._events += (Event(*json.loads(line)) for line in lines)
         return self._events
 
-    def wait_for_writes(self, since: float | None = None) -> dict[tuple[str, int], float]:
+    def wait_for_writes(
+        self, since: float | None = None, *, limit_s: float = WAIT_SECONDS
+    ) -> dict[tuple[str, int], float]:
         """Wait until each producer has an answer, for each partition, to a record sent from now on.
 
         Return the seconds from `since` until each of these answers.
@@ -102,7 +123,9 @@ class StockLoad:
                     )
             return len(took) == PARTITIONS * len(self._producers)
 
-        eventually(written, "every producer writes to every partition; so far", explain=lambda: took)
+        eventually(
+            written, "every producer writes to every partition; so far", explain=lambda: took, limit_s=limit_s
+        )
         return took
 
     def wait_for_reads(self) -> None:

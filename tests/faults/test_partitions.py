@@ -1,14 +1,20 @@
-"""The network between brokers loses packets, while stock clients reach every broker."""
+"""The network between brokers loses packets, while stock clients reach every broker; or a broker goes silent for all."""
 
 import itertools
+import subprocess
+import sys
 import time
 
 import pytest
 
 from tests.faults.clusters import eventually, in_role, partition_of
 from tests.faults.namespaces import SeparatedCluster, own_network
+from tests.faults.stock_load import PARTITIONS
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
+
+# From the election on. Clients with their default time-outs need 20 s more at least, and the tuned ones up to 5 s.
+RETURN_SECONDS_MAX = 15
 
 
 @pytest.fixture
@@ -48,6 +54,35 @@ def test_the_majority_goes_on_without_a_broker_that_is_cut_off(network, cluster,
     network.heal()
 
     load.wait_until_in_sync()
+    assert load.check() > 0
+
+
+@pytest.mark.parametrize("is_controller", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_producers_with_the_files_of_init_write_again_while_their_leader_stays_silent(
+    network, cluster, load_on, tmp_path, is_controller
+):
+    folder = tmp_path / "kafka"
+    subprocess.run([sys.executable, "-P", "-m", "kbroker", "init", folder], check=True, timeout=60)
+    files = {"java": folder / "java-producer.properties", "librdkafka": folder / "librdkafka-producer.json"}
+    load = load_on(cluster, producers=list(files), files=files)
+    load.stop_consumer()  # its default time-outs would hold the check up
+    victim = (cluster.controller() + (not is_controller)) % 3
+    other = cluster[(victim + 1) % 3]
+
+    def leaders():
+        return {partition_of(other, "t", each).leader_id for each in range(PARTITIONS)}
+
+    assert victim in leaders()
+
+    network.silence(victim)
+    silent_at = time.monotonic()
+    eventually(lambda: not leaders() & {victim, -1}, "its partitions have new leaders")
+    print(f"new leaders after {time.monotonic() - silent_at:.1f} s")
+    took = load.wait_for_writes(silent_at, limit_s=RETURN_SECONDS_MAX)
+    print({name: round(max(took[name, each] for each in range(PARTITIONS)), 1) for name in files})
+    network.heal()
+
+    load.start_consumer()
     assert load.check() > 0
 
 

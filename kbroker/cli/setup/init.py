@@ -104,12 +104,16 @@ def _summary(folder: Path, layout: Layout) -> str:
     rows = [(layout.server_file(each), f"broker {each.node_id} on {each.host}") for each in layout.members]
     if layout.secure:
         rows.append((f"{CERTS}/", "certificates; clients need only ca.pem, and no broker needs ca.key"))
-        rows.append((USERS_FILE, f"the password of {ADMIN}, which the next four files hold too"))
+        rows.append((USERS_FILE, f"the password of {ADMIN}, which the next files hold too"))
     rows += [
         ("client.properties", "Java, Kafka's tools, kbroker --command-config"),
         ("kcat.conf", "kcat -F"),
         ("librdkafka.json", "confluent_kafka.Producer(json.load(file))"),
         ("kafka-python.json", "kafka.KafkaProducer(**json.load(file))"),
+        (
+            "*-producer.*",
+            "idempotent producers with short time-outs (docs/clients.md)",
+        ),
     ]
     starts = [shlex.quote(str(folder / layout.server_file(member))) for member in layout.members]
     return "\n".join(

@@ -22,6 +22,29 @@ DEFAULT_FOLDER = "kafka"
 # More voters make every change of metadata slower, and few need to survive three losses.
 VOTERS_MAX = 5
 
+# Stock producers wait 30 to 60 s on the connection to a leader that has gone silent. These give it up before the
+# cluster has a new leader. A request that is only slow is sent again, which idempotence makes harmless.
+JAVA_PRODUCER = {
+    "enable.idempotence": "true",
+    "acks": "all",
+    "request.timeout.ms": "3000",
+    "socket.connection.setup.timeout.ms": "2000",
+    "socket.connection.setup.timeout.max.ms": "3000",
+}
+LIBRDKAFKA_PRODUCER = {
+    "enable.idempotence": "true",
+    "acks": "all",
+    "request.timeout.ms": "3000",
+    "socket.timeout.ms": "3000",
+    "socket.connection.setup.timeout.ms": "2000",
+}
+KAFKA_PYTHON_PRODUCER = {
+    "enable_idempotence": True,
+    "acks": "all",
+    "request_timeout_ms": 3000,
+    "metadata_max_age_ms": 3000,
+}
+
 _ESCAPED = re.compile(r"[^ -~]|\\")
 
 
@@ -100,8 +123,14 @@ class Layout:
                 "For Java clients, Kafka's tools and kbroker --command-config.", java
             ),
             "kcat.conf": "".join(f"{name}={value}\n" for name, value in librdkafka.items()),
-            "librdkafka.json": json.dumps(librdkafka, indent=2) + "\n",
-            "kafka-python.json": json.dumps(python, indent=2) + "\n",
+            "librdkafka.json": _json(librdkafka),
+            "kafka-python.json": _json(python),
+            "java-producer.properties": _properties(
+                "For Java producers that soon leave a silent broker: docs/clients.md has the price.",
+                java | JAVA_PRODUCER,
+            ),
+            "librdkafka-producer.json": _json(librdkafka | LIBRDKAFKA_PRODUCER),
+            "kafka-python-producer.json": _json(python | KAFKA_PYTHON_PRODUCER),
         }
 
     def _suffix(self, member: Member) -> str:
@@ -166,6 +195,10 @@ def _properties(comment: str, options: Mapping[str, str]) -> str:
     """Write options in ASCII: Java reads a properties file as Latin-1."""
     lines = [f"{name}={_ESCAPED.sub(_escape, value)}\n" for name, value in options.items()]
     return f"# {comment}\n{''.join(lines)}"
+
+
+def _json(options: Mapping[str, object]) -> str:
+    return json.dumps(options, indent=2) + "\n"
 
 
 def _escape(match: re.Match[str]) -> str:
