@@ -120,8 +120,8 @@ slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scena
 
 integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
 	@SHORT=yes $(STAGES) --keep-going \
-		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,aimed-others,oldest,readme+python-clients,kubernetes-programs \
-		kubernetes,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_CLIENTS)+more-seeds
+		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,aimed-others+python-clients,kubernetes-programs \
+		kubernetes,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_CLIENTS)+oldest,readme,more-seeds
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
