@@ -287,8 +287,10 @@ class Cleaner:
         self._start_rounds()
 
     def _note_failure(self, partition: Partition, error: BaseException) -> None:
-        from kbroker.storage.compaction.cleaner import Uncleanable
+        from kbroker.storage.compaction.cleaner import Stopped, Uncleanable
 
+        if isinstance(error, Stopped):  # it was not wanted at a check, and is again
+            return
         if isinstance(error, Uncleanable):
             self._uncleanable.add(partition)
             logger.error("log cannot be compacted", partition=str(partition.tp), why=str(error))

@@ -436,6 +436,24 @@ def test_a_round_ends_when_its_topic_is_not_compacted_any_more(hosted, ends):
     assert 12 > len(offsets(partition))
 
 
+def test_a_log_is_compacted_although_its_round_was_stopped_and_is_wanted_again_before_it_ends(hosted):
+    """Seed 63 of the random runs: the stopped round counted as a bug, and its log was never compacted again."""
+    hosted.create("orders", configs=COMPACTED)
+    partition = hosted.get("orders")
+    fill(hosted, partition, 3)
+    saved(hosted)
+    made = cleaner(hosted)
+    hosted.broker.clock.advance(BACKOFF_MS)
+    hosted.set(ResourceType.TOPIC, "orders", "cleanup.policy", "delete")
+    hosted.broker.clock.advance(BACKOFF_MS)
+
+    hosted.set(ResourceType.TOPIC, "orders", "cleanup.policy", "compact")
+    hosted.broker.settle()
+    look(hosted, 2)
+
+    assert (0, True) == (made.uncleanable, 12 > len(offsets(partition)))
+
+
 def test_a_recreated_topic_is_compacted_after_the_round_of_the_old_one():
     """Both would write files of the same names in the same folder."""
     hosted = new_hosted(log_cleaner_threads="2")
