@@ -63,7 +63,7 @@ async def miss_tombstone(strike: Strike) -> bool:
     """Keep the bucket down from a key's deletion until compaction has dropped its tombstone."""
     sim, key = strike.sim, b"saved %d" % strike.random.getrandbits(32)
     client = sim.new_client("bucket's tombstones")
-    client.timeout_seconds = client.retry_seconds = 3.0
+    client.timeout_seconds = client.retry_seconds = 8.0
 
     def has_expired() -> bool:
         leader = sim.newest and sim.leader_of(*TABLE)
@@ -73,7 +73,7 @@ async def miss_tombstone(strike: Strike) -> bool:
         await client.produce(*TABLE, b"to be deleted", key=key)
         for number in range(12):  # a row that is twice its log is uploaded anew in any case
             await client.produce(*TABLE, bytes(300), key=b"lasting %d" % number)
-        await client.ask_controller(CreateRestorePointRequest(timeout_ms=2000))
+        await client.ask_controller(CreateRestorePointRequest(timeout_ms=6000))
     except KafkaError:
         return False
     sim.log.note("bucket", "down, until a tombstone has expired")

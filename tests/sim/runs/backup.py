@@ -68,7 +68,7 @@ def options(random: Random) -> dict[str, str]:
 
 def small_objects(random: Random) -> ExitStack:
     """Shrink the sizes, so that a few records make chunks, merges and indexes."""
-    stack, rewritten = ExitStack(), random.choice((0, 1 << 20))
+    stack, rewritten = ExitStack(), random.choice((0, 0, 1 << 20))
     for module, name, value in (
         (rows, "CHUNK_BYTES_MAX", 600),
         (rows, "CHUNK_BYTES_MIN", random.choice((150, 500))),
@@ -151,12 +151,12 @@ class BackupCheck:
         self._stage = stage
         self._store = stage.sim.store
         self._transactions = [Transactions(stage, version=version) for version in (1, 2)]
-        self._ends: dict[str, dict[tuple[str, int], int]] = {}  # by broker, before its last cut
+        self._ends: dict[str, list[dict[tuple[str, int], int]]] = {}  # by broker, at its last two listings
         self._ends_of_points: dict[tuple[str, str], dict[tuple[str, int], int]] = {}
         self._reaches: dict[int, set[str]] = {}  # of the first point of each number
         self._saved_transactions: list[tuple[Transactions, list[int]]] = []
-        self._store.on_request.append(self._requested)
-        self._store.on_stored.append(self._stored)
+        self._store.on_request.append(partial(self._ending_the_run, self._requested))
+        self._store.on_stored.append(partial(self._ending_the_run, self._stored))
 
     def workloads(self) -> list[Workload]:
         stage, random = self._stage, self._stage.sim.random
@@ -217,11 +217,20 @@ class BackupCheck:
         behind = [tp for tp in behind if not histories[tp].forfeited]
         return f"the last point is behind in {behind}" if behind else None
 
+    def _ending_the_run(self, check: Callable[..., None], *arguments: str) -> None:
+        """Run a check within a request. The broker would take its error for one of the bucket, and try again."""
+        try:
+            check(*arguments)
+        except Exception as error:
+            self._stage.sim.scheduler.fail(error)
+
     def _requested(self, broker: str, operation: str, name: str) -> None:
         if (operation, name) == ("list", layout.POINTS):
-            self._ends[broker] = {tp: each.end for tp, each in self._stage.replicas.histories.items()}
-        elif operation == "create":
-            self._ends_of_points.setdefault((broker, name), self._ends[broker])
+            ends = {tp: each.end for tp, each in self._stage.replicas.histories.items()}
+            self._ends[broker] = [*self._ends.get(broker, [])[-1:], ends]
+        elif operation == "create":  # the round of a first point lists again after its cut
+            before_cut = self._ends[broker][-1 if point_numbers(self._store.objects) else 0]
+            self._ends_of_points.setdefault((broker, name), before_cut)
         elif operation == "delete":
             progress = self._stage.states.state.backup
             for number, reach in self._reaches.items():
