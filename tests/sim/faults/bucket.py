@@ -8,14 +8,15 @@ from contextlib import suppress
 
 from kbroker.bucket import layout
 from kbroker.errors import KafkaError
-from kbroker.protocol.messages.own import CreateRestorePointRequest
-from tests.sim.checks.points import check_holds, committed_ends
+from tests.sim.checks.points import check_holds, committed_ends, point_in, point_numbers
+from tests.sim.cluster import SimCluster
 from tests.sim.faults.strike import Strike
 from tests.sim.runs.stage import TABLE
 from tests.sim.world.bucket import REQUEST_SECONDS
 
 # Compaction first waits for the bucket, and then takes three rounds to drop a tombstone.
 EXPIRY_SECONDS_MAX = 12.0
+SAVING_SECONDS_MAX = 10.0
 LAST_POINT = re.compile(r"last restore point is whole point=(\d+)")
 
 
@@ -63,7 +64,7 @@ async def miss_tombstone(strike: Strike) -> bool:
     """Keep the bucket down from a key's deletion until compaction has dropped its tombstone."""
     sim, key = strike.sim, b"saved %d" % strike.random.getrandbits(32)
     client = sim.new_client("bucket's tombstones")
-    client.timeout_seconds = client.retry_seconds = 8.0
+    client.timeout_seconds = client.retry_seconds = 3.0
 
     def has_expired() -> bool:
         leader = sim.newest and sim.leader_of(*TABLE)
@@ -71,20 +72,30 @@ async def miss_tombstone(strike: Strike) -> bool:
 
     try:
         await client.produce(*TABLE, b"to be deleted", key=key)
-        for number in range(12):  # a row that is twice its log is uploaded anew in any case
-            await client.produce(*TABLE, bytes(300), key=b"lasting %d" % number)
-        await client.ask_controller(CreateRestorePointRequest(timeout_ms=6000))
+        # A row is read from the log again if it is twice as large, or if it has only small extents.
+        for number in range(12):
+            end = await client.produce(*TABLE, bytes(200), key=b"lasting %d" % number)
     except KafkaError:
         return False
+    if not await strike.until(lambda: _saved_end(sim) > end, SAVING_SECONDS_MAX):
+        return False
     sim.log.note("bucket", "down, until a tombstone has expired")
-    sim.store.faults["down"], end = 1.0, sim.now + EXPIRY_SECONDS_MAX
+    sim.store.faults["down"], until = 1.0, sim.now + EXPIRY_SECONDS_MAX
     with suppress(KafkaError):
         await client.produce(*TABLE, None, key=key)
-        while not has_expired() and sim.now < end:
+        while not has_expired() and sim.now < until:
             await client.produce(*TABLE, b"fills a segment " * 18, key=b"filler")
             await asyncio.sleep(1)
     sim.store.faults.pop("down", None)
     return has_expired()
+
+
+def _saved_end(sim: SimCluster) -> int:
+    """Return the end of the compacted partition in the newest point."""
+    if not (point_numbers(sim.store.objects) and sim.newest and TABLE[0] in sim.newest.state.topics):
+        return 0
+    key = sim.newest.state.topics[TABLE[0]].id, TABLE[1]
+    return next((row.end for row in point_in(sim.store.objects).rows if row.key == key), 0)
 
 
 async def stop_of_all(strike: Strike) -> bool:
