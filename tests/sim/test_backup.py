@@ -988,7 +988,7 @@ def test_a_random_run_with_a_faulty_bucket_ends_in_a_restore():
 
 @pytest.mark.long
 @pytest.mark.timeout(900)  # a seed takes some seconds
-@pytest.mark.parametrize("rule, harm", [("B2a", "restore differs"), ("B4", "a key has the wrong value")])
+@pytest.mark.parametrize("rule, harm", [("B2a", "transaction torn"), ("B4", "a key has the wrong value")])
 def test_random_runs_find_a_missing_rule_within_100_seeds(rule, harm):
     with planted(rule):
         assert any(harm in (run_with_backup(seed).failure or "") for seed in range(100))

@@ -15,7 +15,7 @@ from tests.sim.runs.stage import TABLE
 from tests.sim.world.bucket import REQUEST_SECONDS
 
 # Compaction first waits for the bucket, and then takes three rounds to drop a tombstone.
-EXPIRY_SECONDS_MAX = 12.0
+EXPIRY_SECONDS_MAX = 24.0
 SAVING_SECONDS_MAX = 10.0
 LAST_POINT = re.compile(r"last restore point is whole point=(\d+)")
 

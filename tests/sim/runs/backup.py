@@ -53,7 +53,9 @@ WORK = [
 
 def with_bucket(kinds: Sequence[str] = ()) -> tuple[str, ...]:
     """Return these kinds of faults and those of the bucket, which then make about half of all."""
-    return (*kinds, *tuple(BUCKET) * max(1, len(kinds) // len(BUCKET)))
+    # Only a missed tombstone tries rule B4, and in half of the cases the log is uploaded anew for another reason.
+    faults = (*BUCKET, *["tombstone that the bucket misses"] * 2)
+    return (*kinds, *faults * max(1, round(len(kinds) / len(faults))))
 
 
 def options(random: Random) -> dict[str, str]:
