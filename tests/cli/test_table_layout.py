@@ -168,6 +168,9 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
             shown.append(dry_run_with_a_move(name))
             shown.append(cli("backup", "list", backup.url).out)
             shown.append(cli("backup", "verify", backup.url, code=1).out)
+            shown.append(cli("backup", "list", backup.url, "--topic", "t").out)
+            copy = ["--topic", "t", "--as", f"copy-{screen.is_terminal}", "--allow-partial"]
+            shown.append(cli("backup", "restore", backup.url, *copy).out)
         consumer.close()
 
     assert calls_of_table() == screen.places
