@@ -21,6 +21,7 @@ from kbroker.groups.events import Offset
 from kbroker.groups.records import OffsetKeys, offset_value
 from kbroker.model import TopicPartition, uuid_text
 from kbroker.protocol.markers import ABORT, COMMIT
+from kbroker.protocol.messages.configs import AlterConfigsRequest, AlterConfigsResource
 from kbroker.protocol.messages.own import LostOffsets, RestoreRecordsRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.share import records as share_records
@@ -213,6 +214,16 @@ def test_no_internal_topic_can_be_closed_by_the_mark_of_a_restore(cli, broker):
         "INVALID_CONFIG"
         in cli("config", "set", "topic", GROUPS_TOPIC, "kbroker.restore.source=1/a", code=1).err
     )
+
+
+def test_a_tool_that_replaces_all_configs_does_not_open_a_half_restored_topic(broker, client):
+    broker.create_topic("t", config={"kbroker.restore.source": "1/a"})
+    request = AlterConfigsRequest(resources=[AlterConfigsResource(resource_type=2, resource_name="t")])
+
+    [answer] = client.ask(request, 2).responses
+
+    assert ErrorCode.INVALID_CONFIG == answer.error_code
+    assert "1/a" == broker.call(lambda node: node.cluster.state.topic_config("t")["kbroker.restore.source"])
 
 
 def test_groups_get_their_offsets_in_this_topic_only_and_only_on_request(cli, broker, backup, restore):

@@ -385,12 +385,23 @@ def _change(
         if replace:
             touched.update(current)
         _check_tls(services.settings, touched, altered({} if replace else current, checked))
-    if kind == ResourceType.TOPIC and name in INTERNAL_TOPICS and RESTORE_SOURCE in altered({}, checked):
-        raise KafkaError(ErrorCode.INVALID_CONFIG, f"{RESTORE_SOURCE} would close the internal topic {name}.")
+    if kind == ResourceType.TOPIC:
+        _check_restore_mark(name, altered({}, checked), dropped=current if replace else {})
     change = ConfigChange(kind, name, checked, replace=replace)
     if (level := features.level_of_change(change)) > features.CLUSTER:
         services.gate.check(level)  # here, so that the request's other resources are changed
     return change
+
+
+def _check_restore_mark(topic: str, setting: Mapping[str, str], *, dropped: Mapping[str, str]) -> None:
+    """Refuse a change that would close an internal topic, or open a half-restored one without naming its mark."""
+    if RESTORE_SOURCE in setting and topic in INTERNAL_TOPICS:
+        raise KafkaError(
+            ErrorCode.INVALID_CONFIG, f"{RESTORE_SOURCE} would close the internal topic {topic}."
+        )
+    if RESTORE_SOURCE in dropped and RESTORE_SOURCE not in setting:
+        why = f"The topic {topic} is being restored: replace its configs afterwards, or use IncrementalAlterConfigs."
+        raise KafkaError(ErrorCode.INVALID_CONFIG, why)
 
 
 def _check_tls(settings: Settings, touched: Iterable[str], after: Mapping[str, str]) -> None:

@@ -12,7 +12,7 @@ from kbroker.cluster import features
 from kbroker.cluster.commands import Loss, NoteLosses
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.topics import RESTORE_SOURCE
-from kbroker.cooperative import Steps
+from kbroker.cooperative import ITEM_BYTES, Steps
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError, wait_for_code
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.own import RestoredGap, RestoreRecordsRequest, RestoreRecordsResponse
@@ -35,8 +35,6 @@ OFFSET_MAX = 1 << 62
 BRIDGES_MAX = 8
 # Longest wait for the disk or the followers. The client then sends the request again.
 WAIT_MS = 10_000
-# Bytes of batches that count as one item of a step.
-ITEM_BYTES = 1024
 
 
 def handle_restore_records(
