@@ -9,7 +9,15 @@ from kbroker.cli.common import Session, remote
 from kbroker.client.backups import TIMEOUT_SECONDS, create_point
 
 
+def _refuse_url(ctx: click.Context, param: click.Parameter, url: str | None) -> None:
+    if url is not None:
+        raise click.UsageError(
+            "backup now takes no URL: the cluster (-b) writes to its kbroker.bucket.url", ctx
+        )
+
+
 @click.command()
+@click.argument("url", required=False, metavar="", expose_value=False, callback=_refuse_url)
 @click.option(
     "--timeout",
     type=click.IntRange(1, 10**6),

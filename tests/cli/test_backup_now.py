@@ -29,3 +29,7 @@ def test_now_names_the_refusal_of_the_bucket_although_nothing_has_changed(cli, t
         (tmp_path / "mount").rename(tmp_path / "unmounted")
 
         assert "mount or create it" in cli("backup", "now", "-b", broker.bootstrap_servers, code=1).err
+
+
+def test_now_says_why_it_takes_no_url(cli):
+    assert "writes to its kbroker.bucket.url" in cli("backup", "now", "s3://backups/prod", code=2).err
