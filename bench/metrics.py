@@ -371,6 +371,14 @@ METRICS = (
         "failover", "from the kill of a leader to an acknowledged record, median", "s", limit=1.5, digits=2
     ),
     _less("failover_worst", "the same: the worst", "s", limit=3.0, digits=2),
+    _less(
+        "failover_silent",
+        "from a leader's silence to a record of a tuned librdkafka, median",
+        "s",
+        limit=15.0,
+        digits=1,
+    ),
+    _less("failover_silent_worst", "the same: the worst", "s", limit=15.0, digits=1),
     _less("failover_many", "failover with 10,000 partitions that hold a record", "s", limit=5.0, digits=2),
     _more("catch_up", "a follower catches up, against the bare loop", "MB/s", 0.7, against="catch_up_bare"),
     _more(

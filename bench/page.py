@@ -99,6 +99,7 @@ TABLES = {
         "rf3_e2e_p99": "end-to-end latency, 99th percentile",
         "rf3_fsync_e2e_p99": "end-to-end latency, 99th percentile, with fsync",
         "failover": "kill of a leader to the next acknowledged record, median",
+        "failover_silent": "silence of a leader to the next acknowledged record, median",
     },
     "A quiet client beside a loud one": {
         "beside_100k_p99": "beside 100,000 records/s",

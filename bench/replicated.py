@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import statistics
 import time
 from collections.abc import Iterator
 from functools import partial
 
+from confluent_kafka import KafkaError, Producer
+
 from bench import client, frames, generator, machine
 from bench.cluster_life import kills_of
-from bench.clusters import NODES, Cluster, running_cluster, until
+from bench.clusters import NODES, WAIT_S_MAX, Cluster, running_cluster, until
 from bench.common import GB, IN_FLIGHT, MB, PARTITIONS, REQUEST_SIZE, Bench, disk_beside, put_delays
 from bench.generator import Run
+from kbroker.cli.setup.layout import LIBRDKAFKA_PRODUCER
 
 MANY_PARTITIONS = 10_000
+SILENCES_MAX = 10  # each takes a session
 # Warming for each measured round, in lengths of a round. Three JVMs that share two cores compile for minutes.
 KAFKA_WARM_ROUNDS = 24
 # Records per second of the latency case where Kafka has not run; else a tenth of its round trips.
@@ -132,10 +137,15 @@ def _check(answered: int, committed: int) -> None:
 
 
 def failover(bench: Bench, name: str) -> None:
-    """Kill a partition's leader, and time the next acknowledged record. Then the same with many partitions."""
+    """Time the next acknowledged record after a leader is killed, goes silent, or is killed with many partitions."""
     with running_cluster(bench, name, fsync=True) as cluster:
         with _topic(cluster, "failover") as topic:
             took = [_kill_leader(cluster, topic, turn % PARTITIONS) for turn in range(kills_of(bench))]
+            silences = [
+                _silence_leader(cluster, topic, turn) for turn in range(min(kills_of(bench), SILENCES_MAX))
+            ]
+        bench.put(name, "failover_silent", statistics.median(silences))
+        bench.put(name, "failover_silent_worst", max(silences))
         bench.put(name, "failover", statistics.median(took))
         bench.put(name, "failover_worst", max(took))
         until(partial(cluster.creates, "many", MANY_PARTITIONS, replicas=3))
@@ -143,7 +153,9 @@ def failover(bench: Bench, name: str) -> None:
         killed = cluster.metadata("many").controller
         cluster.brokers[killed].kill()
         bench.put(name, "failover_many", until(partial(_all_serve, cluster, "many", killed), pause_s=0.1))
-    bench.told(name, "failover", "failover_worst", "failover_many")
+    bench.told(
+        name, "failover", "failover_worst", "failover_silent", "failover_silent_worst", "failover_many"
+    )
 
 
 def _kill_leader(cluster: Cluster, topic: str, partition: int) -> float:
@@ -153,6 +165,36 @@ def _kill_leader(cluster: Cluster, topic: str, partition: int) -> float:
     cluster.brokers[killed].launch()
     cluster.until_in_sync(topic)
     return took
+
+
+def _silence_leader(cluster: Cluster, topic: str, turn: int) -> float:
+    """Stop a leader by SIGSTOP, by turns the controller and another, under a producer with the settings of `init`."""
+    silent = (cluster.metadata(topic).controller + turn % 2) % len(NODES)
+    led = f"{topic}-silent-{turn}"
+    until(partial(cluster.creates, led, replicas=3, leaders=[silent]))
+    cluster.until_in_sync(led)
+    servers = ",".join(f"127.0.0.1:{each.port}" for each in cluster.addresses)
+    producer = Producer({"bootstrap.servers": servers, "log_level": 0, **LIBRDKAFKA_PRODUCER})
+    _send(producer, led)
+    os.kill(cluster.brokers[silent].pid, signal.SIGSTOP)
+    try:
+        took = _send(producer, led)
+    finally:
+        os.kill(cluster.brokers[silent].pid, signal.SIGCONT)
+    cluster.until_in_sync(led)
+    cluster.until_in_sync(topic)
+    return took
+
+
+def _send(producer: Producer, topic: str) -> float:
+    """Return the seconds until one record is acknowledged."""
+    began = time.perf_counter()
+    errors: list[KafkaError | None] = []
+    producer.produce(topic, bytes(100), on_delivery=lambda error, _: errors.append(error))
+    producer.flush(WAIT_S_MAX)
+    if errors != [None]:
+        raise RuntimeError(f"librdkafka did not deliver its record: {errors}")
+    return time.perf_counter() - began
 
 
 def _fill(cluster: Cluster, topic: str) -> None:
