@@ -105,6 +105,19 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
         runner.run(serve())
 
 
+def check(settings: Settings) -> None:
+    """Raise StartError for options that would end `run`, without running a broker."""
+    from kbroker.node.option_checks import check_options
+
+    loop, net = new_loop(Turn())
+    threads = LoopThreads(net)
+    try:
+        check_options(settings, clock=LoopClock(loop), threads=threads, random=SystemRandom())
+    finally:
+        threads.stop()
+        loop.close()
+
+
 async def _start(node: Node, stopping: asyncio.Event) -> bool:
     """Start it. False when `stopping` was set before it served: then it has let go of everything."""
     start, asked = asyncio.ensure_future(node.start()), asyncio.ensure_future(stopping.wait())

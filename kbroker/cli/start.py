@@ -65,6 +65,12 @@ if TYPE_CHECKING:
 @click.option(
     "--insecure", is_flag=True, help="Listen beyond loopback even without TLS and client authentication."
 )
+@click.option(
+    "--check",
+    "only_checks",
+    is_flag=True,
+    help="Start nothing: end with 1 if the options, or the files that they name, would stop the broker.",
+)
 def start(
     *,
     port: int | None,
@@ -78,6 +84,7 @@ def start(
     allow_partial: bool,
     suspend_retention: bool,
     insecure: bool,
+    only_checks: bool,
 ) -> None:
     """Start a broker and serve until SIGTERM or Ctrl-C."""
     gc.disable()  # until it serves: imports and recovery make no garbage worth a collection
@@ -89,7 +96,10 @@ def start(
             overrides.append("kbroker.retention.suspended=true")
         settings = load(port=port, overrides=overrides, config=config)
         settings.check_exposure(insecure)
-        serve(settings, announce)
+        if only_checks:
+            check(settings)
+        else:
+            serve(settings, announce)
 
 
 @contextmanager
@@ -162,6 +172,17 @@ def serve(settings: Settings, on_ready: Callable[[str], None]) -> None:
     _ = settings.advertised_listeners  # may wait for a name service: not once clients are served
     warn(settings)
     run(settings, on_ready)
+
+
+def check(settings: Settings) -> None:
+    """Warn of doubtful settings, and raise StartError for those that would end a start."""
+    from kbroker.cli import process
+
+    warn(settings)
+    process.check(settings)
+    if settings.ignored:
+        click.echo(f"options without effect here: {', '.join(settings.ignored)}")
+    click.echo(f"kbroker {__version__} accepts these options")
 
 
 def load(*, port: int | None, overrides: list[str], config: str | None) -> Settings:

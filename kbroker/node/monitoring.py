@@ -83,16 +83,10 @@ class Monitoring:
         self.admin.open()
 
     def _trace_to(self, endpoint: str) -> None:
-        try:
-            from kbroker.tracing.export import SpanExport
-            from kbroker.tracing.spans import RequestTracer
-        except ModuleNotFoundError as error:
-            from kbroker.extras import installing
+        check_tracing(endpoint)
+        from kbroker.tracing.export import SpanExport
+        from kbroker.tracing.spans import RequestTracer
 
-            raise StartError(
-                f"kbroker.tracing.endpoint needs OpenTelemetry, and {error.name} is not installed: "
-                f"{installing('tracing')}, or leave the option out"
-            ) from None
         self._export = SpanExport(endpoint, self._settings.node_id)
         ratio = self._settings.kbroker_tracing_sample_ratio
         self.tracer = RequestTracer(self._export.tracer, ratio, clock=self._clock, random=self._random)
@@ -142,3 +136,17 @@ class Monitoring:
         if export is not None:
             export.give_up()
             export.finish()
+
+
+def check_tracing(endpoint: str) -> None:
+    """Raise StartError unless OpenTelemetry is installed, and `endpoint` is the URL of a collector."""
+    try:
+        from kbroker.tracing.export import traces_url
+    except ModuleNotFoundError as error:
+        from kbroker.extras import installing
+
+        raise StartError(
+            f"kbroker.tracing.endpoint needs OpenTelemetry, and {error.name} is not installed: "
+            f"{installing('tracing')}, or leave the option out"
+        ) from None
+    traces_url(endpoint)

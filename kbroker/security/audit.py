@@ -26,6 +26,8 @@ REFUSALS_PER_SECOND_MAX = 100
 # Characters of a name in a line. Clients choose names, of up to 32,767 bytes.
 TEXT_MAX = 512
 
+_CURE = "name a file in a folder that the broker may write to"
+
 
 class Client(Protocol):
     """The client that a line is about."""
@@ -89,12 +91,32 @@ def writer_of(destination: str) -> Callable[[str], None]:
         return lambda line: None
     if destination.lower() == "stderr":
         return _to_stderr
+    return _AuditFile(_path_of(destination)).write
+
+
+def check_destination(destination: str, *, data_folder: str) -> None:
+    """Raise StartError where `writer_of` would, but create no file. A start makes `data_folder` before it."""
+    if destination.lower() in ("off", "stderr"):
+        return
+    path = _path_of(destination)
+    folder = os.path.dirname(path)
+    if os.path.exists(path):
+        is_writable = not os.path.isdir(path) and os.access(path, os.W_OK)
+    elif os.path.exists(folder):
+        is_writable = os.path.isdir(folder) and os.access(folder, os.W_OK | os.X_OK)
+    else:
+        is_writable = f"{os.path.abspath(data_folder)}/".startswith(f"{folder}/")
+    if not is_writable:
+        raise StartError(f"kbroker.audit.log={path} cannot be written: {_CURE}")
+
+
+def _path_of(destination: str) -> str:
     path = os.path.expanduser(destination)
     if not os.path.isabs(path):
         raise StartError(
             f"kbroker.audit.log={destination}: write stderr, off, or the absolute path of a file"
         )
-    return _AuditFile(path).write
+    return path
 
 
 def _to_stderr(line: str) -> None:
@@ -112,9 +134,7 @@ class _AuditFile:
         try:
             self._append("")
         except OSError as error:
-            raise StartError(
-                f"kbroker.audit.log={path}: {error.strerror}: name a file in a folder that the broker may write to"
-            ) from None
+            raise StartError(f"kbroker.audit.log={path}: {error.strerror}: {_CURE}") from None
 
     def write(self, line: str) -> None:
         """Append a line. It goes to stderr while the file cannot be written."""

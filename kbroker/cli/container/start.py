@@ -38,11 +38,11 @@ _READY_LINES = """\
 
 
 def run(arguments: Sequence[str]) -> None:
-    """Serve as /etc/kafka/docker/run does: with the mounted file and the variables."""
+    """Serve as /etc/kafka/docker/run does: with the mounted file and the variables. --check only checks them."""
     with start.failures_reported(data_dir_option="KAFKA_LOG_DIRS"):
-        os.environ.update(variables_of(arguments))
+        os.environ.update(variables_of([each for each in arguments if each != "--check"]))
         _prepare_process()
-        _serve(load(os.environ, _mounted_config(), {}))
+        (start.check if "--check" in arguments else _serve)(load(os.environ, _mounted_config(), {}))
 
 
 def server_start(arguments: Sequence[str]) -> None:

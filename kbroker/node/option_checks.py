@@ -1,0 +1,69 @@
+"""Find the options that would end a broker's start, with the code that the start uses for them.
+
+Reads the files that options name. Binds no port, opens no data directory, writes no file and calls no other host,
+so it may run beside the broker whose options it checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from kbroker.cluster.state import ClusterState
+from kbroker.config import Settings
+from kbroker.config.given import WrongOptions
+from kbroker.config.sasl import sasl_options
+from kbroker.config.sasl_users import configured_passwords
+from kbroker.errors import StartError
+from kbroker.node import backups
+from kbroker.node.monitoring import check_tracing
+from kbroker.node.restore.restoring import Restoring
+from kbroker.peers.tls import LinkTls
+from kbroker.seams import Clock, Random, Threads
+from kbroker.security import audit
+from kbroker.server.authentication.authenticator import Authenticator
+from kbroker.server.authorization.options import super_users_of
+from kbroker.server.tls_listener import TlsListener
+
+
+def check_options(settings: Settings, *, clock: Clock, threads: Threads, random: Random) -> None:
+    """Raise WrongOptions with a sentence for each part of the broker that cannot use its options."""
+    sentences = []
+    for check in _checks(settings, clock, threads, random):
+        try:
+            check()
+        except StartError as error:
+            sentences.append(str(error))
+    if sentences:
+        raise WrongOptions(list(dict.fromkeys(sentences)))
+
+
+def _checks(
+    settings: Settings, clock: Clock, threads: Threads, random: Random
+) -> Iterator[Callable[[], object]]:
+    yield partial(backups.bucket_of, settings, None)
+    yield Restoring(settings, clock=clock, threads=threads, open_bucket=None).check_options
+    for at in settings.listeners:
+        if at.has_tls:
+            yield partial(TlsListener, settings, at.listener, clock)
+        if at.has_sasl:
+            yield partial(_check_sasl, settings, at.listener)
+    if settings.kbroker_tracing_endpoint:
+        yield partial(check_tracing, settings.kbroker_tracing_endpoint)
+    if settings.cluster is not None:
+        yield partial(LinkTls, settings, clock)
+    yield partial(Authenticator, settings, ClusterState(), clock=clock, threads=threads, random=random)
+    if any(at.has_sasl for at in settings.listeners):
+        yield partial(configured_passwords, settings.kbroker_sasl_users, settings.kbroker_sasl_users_file)
+    if settings.authorizer_class_name:
+        yield partial(super_users_of, settings)
+    if settings.kbroker_audit_log:
+        yield partial(audit.check_destination, settings.kbroker_audit_log, data_folder=settings.log_dir)
+
+
+def _check_sasl(settings: Settings, listener: str) -> None:
+    oauth = sasl_options(settings, listener).oauth
+    if oauth is not None and oauth.keys.url.startswith("file:"):  # a provider that is down stops no start
+        from kbroker.security.sasl.jwks import read_keys
+
+        read_keys(oauth.keys)

@@ -1,0 +1,91 @@
+"""`kbroker start --check`: it refuses the options that a start refuses, and changes nothing."""
+
+from __future__ import annotations
+
+import gc
+import socket
+import subprocess
+import sys
+
+import pytest
+import trustme
+from click.testing import CliRunner
+
+from kbroker.cli import main
+from kbroker.observe import logs
+
+LIMIT_S = 60
+TLS = "listeners=SSL://localhost:0 ssl.keystore.type=PEM ssl.keystore.location={folder}/broker.pem"
+SASL = "listeners=SASL_PLAINTEXT://localhost:0 sasl.enabled.mechanisms="
+ACLS = "authorizer.class.name=StandardAuthorizer"
+# Options that stop a start, at each place where it looks at them, with words of the refusal.
+WRONG = {
+    "log.retention.hour=72": "log.retention.hours",
+    "num.partitions=many": "num.partitions=many cannot be used",
+    "listeners=PLAINTEXT://0.0.0.0:0": "--insecure",
+    "kbroker.bucket.url=ftp://backups": "kbroker.bucket.url",
+    "kbroker.restore.url=file:///backups kbroker.restore.at=teatime": "kbroker.restore.at",
+    f"{TLS}.missing": "broker.pem.missing cannot be read",
+    f"{TLS} ssl.enabled.protocols=TLSv1": "kbroker speaks TLSv1.2",
+    f"{TLS} {ACLS} ssl.principal.mapping.rules=RULE": "ssl.principal.mapping.rules",
+    "kbroker.cluster.open=true kbroker.cluster.listeners=OTHER": "none of the listeners",
+    f"{SASL}GSSAPI": "GSSAPI",
+    f"{SASL}PLAIN kbroker.sasl.users.file={{folder}}/users": "kbroker.sasl.users.file",
+    f"{SASL}OAUTHBEARER sasl.oauthbearer.jwks.endpoint.url=file:{{folder}}/keys": "keys cannot be read",
+    f"{ACLS} super.users=anne": "super.users has anne",
+    "kbroker.audit.log={folder}/nowhere/audit": "a folder that the broker may write to",
+    "kbroker.tracing.endpoint=collector": "kbroker.tracing.endpoint",
+}
+
+
+@pytest.fixture
+def flags(tmp_path):
+    trustme.CA().issue_cert("localhost").private_key_and_cert_chain_pem.write_to_path(tmp_path / "broker.pem")
+
+    def of(options):
+        port = [] if "listeners=" in options.replace("cluster.listeners=", "") else ["--port=0"]
+        settings = [f"--set={each}" for each in options.format(folder=tmp_path).split()]
+        return ["start", f"--data-dir={tmp_path}/data", *port, *settings]
+
+    return of
+
+
+@pytest.fixture
+def check(flags, monkeypatch):
+    monkeypatch.setattr(logs, "_outlet", logs.to_logging)
+    yield lambda options: CliRunner().invoke(main, [*flags(options), "--check"])
+    gc.enable()
+
+
+@pytest.mark.parametrize("options, words", WRONG.items())
+def test_an_option_that_would_stop_the_broker_is_refused(check, options, words):
+    result = check(options)
+
+    assert (1, True) == (result.exit_code, words in result.stderr.partition("kbroker cannot start: ")[2])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options, words", WRONG.items())
+def test_a_start_refuses_the_same_options(flags, options, words):
+    command = [sys.executable, "-P", "-m", "kbroker", *flags(options)]
+
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+
+    assert (1, True) == (ended.returncode, words in ended.stderr.partition("kbroker cannot start: ")[2])
+
+
+def test_each_part_that_cannot_use_its_options_gets_a_line(check):
+    result = check(f"{TLS}.missing {ACLS} super.users=anne")
+
+    first, keystore, users = result.stderr.partition("kbroker cannot start: ")[2].splitlines()
+    assert ("2 options are wrong:", True, True) == (first, "broker.pem" in keystore, "super.users" in users)
+
+
+def test_right_options_pass_beside_a_broker_on_their_port_and_no_file_is_made(check, tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        listener = TLS.replace("localhost:0", f"127.0.0.1:{taken.getsockname()[1]}")
+        files = "kbroker.audit.log={folder}/data/audit kbroker.bucket.url=file://{folder}/bucket"
+        result = check(f"{listener} {ACLS} super.users=User:anne {files} num.io.threads=8")
+
+    assert (0, ["broker.pem"]) == (result.exit_code, [each.name for each in tmp_path.iterdir()])
+    assert "accepts these options" in result.stdout
