@@ -11,6 +11,7 @@ import click
 from kbroker.cli.arguments import complete_topics
 from kbroker.cli.common import Session, remote
 from kbroker.cli.output import on_terminal, printable, styled
+from kbroker.cli.registry_option import required_registry
 
 if TYPE_CHECKING:
     from kbroker.cli.diagnosis.findings import Finding
@@ -40,9 +41,22 @@ CHECK_WIDTH = 24
     metavar="URL",
     help="Probe this bucket instead of a cluster, with the keys of this machine: create, read, list and delete an object.",
 )
+@click.option(
+    "--schema-registry",
+    metavar="URL",
+    help="Also register a schema at this registry, read it, and delete it.",
+)
+@click.option("--console", metavar="URL", help="Also ask this console whether it reaches the brokers.")
 @remote
 async def doctor(
-    session: Session, topic: str | None, each_broker: bool, connect_to: Sequence[str], bucket: str | None
+    session: Session,
+    *,
+    topic: str | None,
+    each_broker: bool,
+    connect_to: Sequence[str],
+    bucket: str | None,
+    schema_registry: str | None,
+    console: str | None,
 ) -> None:
     """Diagnose the connection to a cluster.
 
@@ -51,17 +65,25 @@ async def doctor(
     """
     import secrets
 
-    from kbroker.cli.diagnosis.walk import Trip, examine
+    from kbroker.cli.diagnosis.walk import TOPIC_PREFIX, Trip, examine
 
     found: list[Finding] = []
     trip = Trip(topic, secrets.token_hex(6), each_broker)
     routes = dict(map(_route, connect_to))
-    async for finding in (
-        examine(session.reach, trip, routes) if bucket is None else _probe(bucket, trip.token)
-    ):
-        found.append(finding)
-        if not session.json:
-            show(finding)
+    walks = [examine(session.reach, trip, routes) if bucket is None else _probe(bucket, trip.token)]
+    if schema_registry is not None or console is not None:
+        from kbroker.cli.diagnosis import services
+
+        if schema_registry is not None:
+            registry = required_registry(session.reach, schema_registry)
+            walks.append(services.check_registry(registry, f"{TOPIC_PREFIX}{trip.token}-value"))
+        if console is not None:
+            walks.append(services.check_console(services.console_at(console), session.reach, routes))
+    for walk in walks:
+        async for finding in walk:
+            found.append(finding)
+            if not session.json:
+                show(finding)
     well = all(finding.status != "failed" for finding in found)
     if session.json:
         session.document({"ok": well, "checks": [finding._asdict() for finding in found]})

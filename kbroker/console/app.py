@@ -100,9 +100,12 @@ def build_app(console: Console) -> ASGIApp:
 
         return Route(path, endpoint, methods=["GET"] if use is Use.READ else ["GET", "POST"])
 
-    async def health(_: Request) -> Response:
+    async def health(request: Request) -> Response:
         if await console.clusters.is_own_login_refused():
             return JSONResponse({"status": "failing", "brokers": "login refused"}, 503)
+        if "brokers" in request.query_params:  # may take seconds, which a probe does not have
+            brokers = "ok" if await console.clusters.is_reached() else "failing"
+            return JSONResponse({"status": "ok", "brokers": brokers})
         return JSONResponse({"status": "ok"})
 
     static = static_routes(HERE / "static")

@@ -22,7 +22,7 @@ FURTHER_ADDRESSES_MAX = 2
 RETRY_SECONDS, SHORT_WAIT_SECONDS = 2.0, 1.5
 # Connections serve their visitor's next requests for so long. A deleted user is out after this time.
 REUSE_SECONDS = 30.0
-# Between two logins for /health.
+# Between two logins, and between two connections, for /health.
 OWN_LOGIN_SECONDS = 1.0
 
 
@@ -41,6 +41,8 @@ class Clusters:
         self._idle: dict[Visitor, _Opened] = {}
         self._mechanisms: tuple[list[str], float] = ([], 0.0)  # with the time until which they count
         self._is_own_login_refused, self._own_login_checked_until = False, 0.0
+        self._is_reached, self._reach_checked_until = False, 0.0
+        self._reaching = asyncio.Lock()
 
     @asynccontextmanager
     async def of(self, visitor: Visitor) -> AsyncIterator[Cluster]:
@@ -84,6 +86,20 @@ class Clusters:
             else:
                 self._is_own_login_refused = False
         return self._is_own_login_refused
+
+    async def is_reached(self) -> bool:
+        """Tell whether a broker answers, which needs no login. Anybody may ask, so an answer is kept a while."""
+        async with self._reaching:
+            if time.monotonic() > self._reach_checked_until:
+                try:
+                    async with aclosing(self._new(None)) as cluster, self._connecting(cluster):
+                        await cluster.any()
+                except ClientError:
+                    self._is_reached = False
+                else:
+                    self._is_reached = True
+                self._reach_checked_until = time.monotonic() + OWN_LOGIN_SECONDS
+            return self._is_reached
 
     async def close_idle(self, *, everything: bool = False) -> None:
         """Close the idle connections whose time is over."""

@@ -1,4 +1,4 @@
-"""The findings of `kbroker doctor` about brokers that are down and unhealthy partitions. Pure."""
+"""The findings of `kbroker doctor` about brokers that are down, unhealthy partitions and the backup. Pure."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _FINDINGS = {
 
 
 def check_health(health: Health) -> list[Finding]:
-    """Return the finding about all partitions, and warnings of brokers that are down, fragile topics and racks."""
+    """Return the finding about all partitions, and warnings about brokers, fragile topics, racks and the backup."""
     findings = [_partitions(health.partitions)]
     if down := [str(each.id) for each in health.brokers if each.state == "down"]:
         findings.append(warning("brokers", f"down: {some(down)}", "start them, and see their logs"))
@@ -39,6 +39,11 @@ def check_health(health: Health) -> list[Finding]:
     for fix, (reason, *others) in by_fix.items():
         more = f"; kbroker cluster status names {len(others)} more rack(s)" if others else ""
         findings.append(warning("racks", reason + more, fix))
+    if (backup := health.backup) is not None and backup.problem:
+        cure = (
+            f"run `kbroker doctor --bucket {backup.url}` where the brokers run, and then `kbroker backup now`"
+        )
+        findings.append(warning("backup", backup.problem, cure))
     return findings
 
 

@@ -145,7 +145,7 @@ async def _examine_cluster(
     any_tls: ssl.SSLContext,
     trip: Trip,
 ) -> AsyncIterator[Finding]:
-    surveyed = await survey(cluster)
+    surveyed = await survey(cluster, with_plan=True)
     for finding in _check_metadata(cluster, surveyed):
         yield finding
     new = [(node, at) for node, at in sorted(cluster.brokers.items()) if at not in known][:BROKERS_MAX]

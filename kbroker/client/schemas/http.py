@@ -33,7 +33,11 @@ class BadResponse(Exception):
 class Http:
     """An HTTP/1.1 client. It follows no redirect, so a login goes nowhere else."""
 
-    def __init__(self, endpoint: Endpoint, tls: ssl.SSLContext | None) -> None:
+    def __init__(
+        self, endpoint: Endpoint, tls: ssl.SSLContext | None, via: tuple[str, int] | None = None
+    ) -> None:
+        """`via` is the address to connect to in place of the endpoint's."""
+        self._address = via or (endpoint.host, endpoint.port)
         self.endpoint, self._tls = endpoint, tls if endpoint.is_https else None
         self._idle: list[_Streams] = []
 
@@ -48,7 +52,8 @@ class Http:
                 return await self._exchange(self._idle.pop(), request, body)
             except (OSError, BadResponse):
                 self.close()  # the server has closed the idle connections
-        reader, writer = await asyncio.open_connection(self.endpoint.host, self.endpoint.port, ssl=self._tls)
+        name = self.endpoint.host if self._tls else None
+        reader, writer = await asyncio.open_connection(*self._address, ssl=self._tls, server_hostname=name)
         return await self._exchange((reader, writer, h11.Connection(h11.CLIENT)), request, body)
 
     def close(self) -> None:

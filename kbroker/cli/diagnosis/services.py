@@ -1,0 +1,115 @@
+"""The checks of `kbroker doctor` for the processes beside the brokers: a schema registry, and a console."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import AsyncIterator, Mapping
+from contextlib import closing, suppress
+from urllib.parse import urlsplit
+
+from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
+from kbroker.cli.fixes import fix_of
+from kbroker.client.connection import Address
+from kbroker.client.errors import ClientError, RegistryRefusal
+from kbroker.client.schemas.http import BadResponse, Http
+from kbroker.client.schemas.names import schema_name
+from kbroker.client.schemas.registry import NewSchema, Registry
+from kbroker.client.schemas.settings import Endpoint
+from kbroker.client.settings import ClientSettings
+from kbroker.schemas.model import AVRO
+
+SCHEMA = NewSchema('{"type":"record","name":"KbrokerDoctor","fields":[]}', AVRO)
+# A console gives up on its brokers after 4.5 s at most.
+CONSOLE_SECONDS_MAX = 10.0
+_REGISTRY_LOG = "see the registry's log: it needs the brokers, its login there, and its rights on its topic"
+
+
+async def check_registry(registry: Registry, subject: str) -> AsyncIterator[Finding]:
+    """Register a schema under a new subject, read it by its id, and delete the subject."""
+    with closing(registry):
+        try:
+            subjects = await registry.subjects()
+            yield ok("registry", f"{registry.settings} has {len(subjects)} subject(s)")
+            try:
+                id, _ = await registry.register(subject, SCHEMA, normalize=False)
+            except RegistryRefusal as refusal:  # it is read-only, or the user may not write
+                cure = "to test a registration, log in as a user who may write, to a registry in the mode READWRITE"
+                yield warning("registry: register", str(refusal), cure)
+                for each in subjects[:1]:
+                    yield ok("registry: read", f"id {(await registry.version(each)).id} of {each}")
+                return
+            yield ok("registry: register", f"id {id} for {subject}")
+            try:
+                yield _same_schema((await registry.find(schema_name(str(id)))).schema, id)
+            finally:
+                deletion = await _delete(registry, subject)
+            yield deletion
+        except ClientError as error:
+            yield failed("registry", str(error), fix_of(error) or _REGISTRY_LOG)
+
+
+def _same_schema(text: str, id: int) -> Finding:
+    if "KbrokerDoctor" in text:
+        return ok("registry: read", f"the same schema by id {id}")
+    return failed(
+        "registry: read", f"id {id} names another schema", "let only one kind of registry write to its topic"
+    )
+
+
+async def _delete(registry: Registry, subject: str) -> Finding:
+    try:
+        await registry.delete(subject, None, permanent=True)
+    except ClientError as error:
+        return warning("registry: delete", str(error), f"kbroker schema delete --permanent {subject}")
+    return ok("registry: delete", subject)
+
+
+def console_at(url: str) -> Endpoint:
+    """Parse the address of a console. ClientError if it is none."""
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        if parts.scheme in ("http", "https") and parts.hostname:
+            is_https = parts.scheme == "https"
+            host = parts.hostname.encode("idna").decode()
+            if re.fullmatch(r"[\w.:-]+", host):
+                return Endpoint(is_https, host, parts.port or (443 if is_https else 80), "")
+    raise ClientError("--console is not of the form http://HOST:PORT or https://HOST")
+
+
+async def check_console(
+    at: Endpoint, reach: ClientSettings, routes: Mapping[Address, Address]
+) -> AsyncIterator[Finding]:
+    """Ask a console whether it reaches the brokers. That needs no token."""
+    tls = ClientSettings((), tls=True, ssl_options=reach.ssl_options).context() if at.is_https else None
+    if tls is not None:
+        tls.load_default_certs()
+    try:
+        with closing(Http(at, tls, via=routes.get(Address(at.host, at.port)))) as http:
+            async with asyncio.timeout(CONSOLE_SECONDS_MAX):
+                response = await http.send("GET", "/health?brokers", {}, b"")
+    except (OSError, BadResponse) as error:
+        why = str(error) or f"no answer within {CONSOLE_SECONDS_MAX:g} s"
+        yield failed("console", f"{at} cannot be reached: {why}", "start it, and see its log")
+    else:
+        yield _judge_console(at, response.status, response.body)
+
+
+def _judge_console(at: Endpoint, status: int, body: bytes) -> Finding:
+    try:
+        health = json.loads(body)
+        brokers = health["status"] and health.get("brokers")
+    except (ValueError, LookupError, TypeError):
+        cure = "give the address of the console's --url, which is the only name that it answers to"
+        return failed("console", f"{at} does not answer as a console (HTTP status {status})", cure)
+    if brokers == "ok":
+        return ok("console", f"{at} reaches the brokers")
+    if brokers is None:
+        return warning(
+            "console", f"{at} answers, but does not say whether it reaches the brokers", "upgrade it"
+        )
+    if brokers == "login refused":
+        return failed("console", "the brokers refuse its login", "correct its user and password")
+    cure = "check its --bootstrap-server and --ca, and that the network lets it reach the brokers"
+    return failed("console", f"{at} reaches no broker", cure)
