@@ -39,7 +39,7 @@ FORMER_BROKERS_SECONDS = 30
 # The state is one command of the cluster's log, which takes none of 15 MiB.
 STATE_BYTES_MAX = 14 << 20
 NAMES_LOGGED_MAX = 10
-_ON_EMPTY = "start all brokers on empty data directories"
+_ON_EMPTY = "start all brokers on empty data directories (in Kubernetes, delete the claims)"
 
 
 class Restorer:
