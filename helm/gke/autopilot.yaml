@@ -12,6 +12,12 @@ externalAccess:
   router:
     resources: *smallest
 
+schemaRegistry:
+  resources: *smallest
+
+console:
+  resources: *smallest
+
 # Autopilot wants 500m of CPU for anti-affinity. The chart's spread over zones has no such minimum.
 podAntiAffinityPreset: ""
 zoneSpreadPreset: hard

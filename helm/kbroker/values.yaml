@@ -8,7 +8,7 @@ voterCount: 3
 resizing:
   balance: true  # even out the replicas after each change of replicaCount, and give the topics of a single broker three
   waitSeconds: 120  # Helm waits this long for new brokers to be filled; the balance then goes on by itself
-# true: go on with an upgrade that would cost the majority or a partition.
+# true: go on with an upgrade that would cost the majority or a partition, or keep a broker from starting.
 forceUpgrade: false
 # Stops all brokers, and gives each volume a pod without a broker: deploy/FULLNAME-maintenance-N.
 maintenance:
@@ -28,6 +28,7 @@ nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 commonLabels: {}
+commonAnnotations: {}  # of all objects, but not of their pods
 
 # Broker options of docs/configuration.md, such as `log.retention.hours: 24`. Quote numbers above 2^53.
 overrideConfiguration: {}
@@ -121,6 +122,10 @@ externalAccess:
     resources:
       requests: {cpu: 50m, memory: 128Mi}
       limits: {memory: 128Mi}
+    nodeSelector: null
+    tolerations: null
+    affinity: {}
+    topologySpreadConstraints: []
 
 # Certificates of SSL listeners. By default the chart creates an authority, which signs those of brokers and of one client.
 tls:
@@ -148,11 +153,15 @@ provisioning:
   acls: []
   # - {user: shop, config: {producer_byte_rate: 1048576}}
   quotas: []
-  # These two apply to all jobs of the chart, and to `helm test`.
+  # These apply to all jobs of the chart, and to `helm test`.
+  deadlineSeconds: 1800  # a hook fails after this time; one that empties or fills brokers gets more
   podAnnotations: {}  # such as sidecar.istio.io/inject: "false"
   resources:
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 128Mi}
+  nodeSelector: null
+  tolerations: null
+  affinity: {}
 
 # Kubernetes refuses to change these after the install; docs/kubernetes.md says how a volume grows.
 persistence:
@@ -171,6 +180,8 @@ brokerRackAwareness:
   enabled: false
   topologyKey: topology.kubernetes.io/zone
 
+# The placement of brokers. The other pods take nodeSelector, tolerations and affinity.nodeAffinity from here, unless they have
+# their own under schemaRegistry, console, externalAccess.router or provisioning. There {} or [] means none.
 podAntiAffinityPreset: soft  # brokers on different nodes: soft, hard, or "" for no rule
 affinity: {}  # a podAntiAffinity here replaces the preset
 zoneSpreadPreset: soft  # brokers evenly over the zones: soft, or hard, which insists on three zones for the first three
@@ -250,6 +261,9 @@ console:
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 512Mi}
+  nodeSelector: null
+  tolerations: null
+  affinity: {}
 
 # The schema registry of docs/schema-registry.md, as the service FULLNAME-registry on port 8081.
 # With SASL on listeners.client it serves HTTPS to the brokers' users, and is itself the user schema-registry. Else it admits everybody.
@@ -265,11 +279,19 @@ schemaRegistry:
   resources:
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 512Mi}
+  nodeSelector: null
+  tolerations: null
+  affinity: {}
+  topologySpreadConstraints: []
 
 # Additions to the broker's container and pod.
 extraEnvVars: []
 extraVolumes: []
 extraVolumeMounts: []
 sidecars: []
+# Anything else in a pod's template, by its kind: broker, maintenance, registry, console, router, preflight, balance, provisioning, test.
+# Maps are merged, and null removes a field. Lists are merged by `name`, volumeMounts by `mountPath`; others are replaced. For example:
+#   broker: {spec: {dnsConfig: {options: [{name: ndots, value: "2"}]}, containers: [{name: kbroker, stdin: true}]}}
+podPatches: {}
 # More objects of the release, rendered as templates.
 extraDeploy: []

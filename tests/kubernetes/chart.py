@@ -19,6 +19,8 @@ RELEASED = Path(__file__).parent / "released" / "kbroker-0.1.0.tgz"
 RENDERED_SECRETS = RELEASED.with_name("kbroker-0.2.0.tgz")
 # `helm package` of a chart whose voters were the first pods, and whose single broker admitted no other.
 FIXED_VOTERS = RELEASED.with_name("kbroker-0.5.0.tgz")
+# `helm package` of a chart that changed its pods' options in place.
+OPTIONS_IN_PLACE = RELEASED.with_name("kbroker-0.9.0.tgz")
 
 SASL = "listeners.client.protocol=SASL_SSL"
 # The local cluster shares the host's disk, which may be nearly full.
@@ -60,7 +62,7 @@ def render(
 ) -> dict[str, dict]:
     """Return the objects of a release by KIND/NAME. `text` is one more file of values."""
     command = ["helm", "--kubeconfig", os.devnull, "template", release, chart, "--namespace", namespace]
-    objects = yaml.safe_load_all(run(*command, *flags(values), "--values=-", stdin=text))
+    objects = yaml.load_all(run(*command, *flags(values), "--values=-", stdin=text), yaml.CSafeLoader)
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in objects if each}
 
 
@@ -74,3 +76,16 @@ def pod_specs(objects: dict[str, dict]) -> dict[str, dict]:
 
 def containers(spec: dict) -> list[dict]:
     return [*spec.get("initContainers", []), *spec["containers"]]
+
+
+def mounted_options(objects):
+    """Return the ConfigMaps from which a broker's pod gets server.properties, with that text."""
+    (volume,) = [
+        each for each in pod_specs(objects)["StatefulSet/kbroker"]["volumes"] if each["name"] == "chart"
+    ]
+    names = [
+        f"ConfigMap/{each['configMap']['name']}"
+        for each in volume["projected"]["sources"]
+        if "configMap" in each
+    ]
+    return {name: text for name in names if (text := objects[name]["data"].get("server.properties"))}

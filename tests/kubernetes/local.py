@@ -18,7 +18,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import trustme
@@ -49,6 +49,14 @@ STORAGE_CLASS = {
     "provisioner": "kubernetes.io/no-provisioner",
     "volumeBindingMode": "WaitForFirstConsumer",
 }
+RELAY = """listen relay
+  bind {source}
+  maxconn 200
+  timeout connect 5s
+  timeout client 5m
+  timeout server 5m
+  server only {to}
+"""
 
 
 def unfit_machine() -> str | None:
@@ -159,6 +167,33 @@ class LocalCluster(Cluster):
         if made:
             self.apply(*made)
 
+    def share_folder(self, namespace: str, claim: str) -> None:
+        """Make a claim that pods on all nodes can write to at once."""
+        volume = new_volume(NODES[0], next(self._volume_numbers), seen_by=NODES)
+        shared = {"storageClassName": "", "accessModes": ["ReadWriteMany"]}
+        volume["spec"] |= shared | {"claimRef": {"namespace": namespace, "name": claim}}
+        spec = shared | {
+            "volumeName": volume["metadata"]["name"],
+            "resources": {"requests": {"storage": "1Gi"}},
+        }
+        metadata = {"namespace": namespace, "name": claim}
+        self.apply(
+            volume, {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec}
+        )
+
+    @contextmanager
+    def relay(self, target: str) -> Iterator[str]:
+        """Yield an address at which pods reach a server on this machine's loopback. Two HAProxies join the networks."""
+        address, path = "10.200.0.1:9000", STATE / "relay.socket"
+        node = ["nsenter", f"--net=/proc/{self._processes[NODES[0]].pid}/ns/net"]
+        with ExitStack() as running:
+            for number, (place, source, to) in enumerate([([], path, target), (node, address, path)]):
+                config = STATE / f"relay-{number}.cfg"
+                config.write_text(RELAY.format(source=source, to=to))
+                haproxy = [shutil.which("haproxy", path=programs.PATH), "-db", "-f", config]
+                running.callback(running.enter_context(subprocess.Popen([*place, *haproxy])).kill)
+            yield address
+
     def route(self, address: str, node: str) -> None:
         """Send a load balancer's traffic to a node, as a cloud does for externalTrafficPolicy: Local."""
         self._ip(f"route replace {address} via 10.200.0.{node.removeprefix('node-')}")
@@ -253,11 +288,11 @@ def write_corefile(*, cache_s: int) -> None:
     (STATE / "Corefile").write_text(". {\n" + "\n".join(plugins) + "\n}\n")
 
 
-def new_volume(node: str, number: int) -> dict:
+def new_volume(node: str, number: int, *, seen_by: tuple[str, ...] = ()) -> dict:
     """Make a folder that looks like a fresh ext4 disk, and return it as a volume of the default class."""
     folder = STATE / node / f"volume-{number}"
     (folder / "lost+found").mkdir(mode=0o700, parents=True)
-    on_node = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
+    on_node = {"key": "kubernetes.io/hostname", "operator": "In", "values": list(seen_by or [node])}
     return {
         "apiVersion": "v1",
         "kind": "PersistentVolume",

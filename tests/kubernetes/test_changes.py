@@ -7,7 +7,17 @@ import re
 
 import pytest
 
-from tests.kubernetes.chart import ANY_DISK, FIXED_VOTERS, GKE, NODE_PORT, ONE, SASL, commands
+from tests.kubernetes.chart import (
+    ANY_DISK,
+    CHART,
+    FIXED_VOTERS,
+    GKE,
+    NODE_PORT,
+    ONE,
+    OPTIONS_IN_PLACE,
+    SASL,
+    commands,
+)
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually
 from tests.kubernetes.release import POD, PODS
 from tests.kubernetes.traffic import nothing_lost_and_no_error, values_for_traffic
@@ -229,6 +239,61 @@ def test_a_release_with_fixed_voters_keeps_records_and_secrets_and_then_grows_wi
     assert (records, secrets) == (read(release), release.secrets())
     assert before.items() <= release.containers().items()
     assert "external: broker 2: consume" in release.test()
+
+
+def hours_of(release):
+    """Return the retention that each broker has started with."""
+    release.wait_until_ready()
+    return [
+        int(release.kbroker("config", "get", "broker", str(id), "log.retention.hours")) for id in range(3)
+    ]
+
+
+def hours(number):
+    return rf"overrideConfiguration.log\.retention\.hours={number}"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(6 * LIMIT_S)
+def test_pods_of_chart_0_9_keep_their_options_until_they_are_replaced_and_no_record_is_lost(cluster, release):
+    release.install(hours(100), *values_for_traffic(cluster), chart=OPTIONS_IN_PLACE)
+
+    with nothing_lost_and_no_error(release, *PODS):
+        for number, partition in ((200, 3), (200, 2)):
+            release.upgrade(hours(number), f"updateStrategy.rollingUpdate.partition={partition}")
+        release.wait_until_ready()
+        release.kubectl("delete", "pod", POD)
+        assert [100, 100, 200] == hours_of(release)
+        release.upgrade("updateStrategy.rollingUpdate.partition=0")
+        assert [200] * 3 == hours_of(release)
+        release.helm("rollback", "kbroker", "1", "--wait")
+        assert [100] * 3 == hours_of(release)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(6 * LIMIT_S)
+@pytest.mark.parametrize("helm_version", [3, 4])
+def test_a_pod_keeps_the_options_of_its_template_through_upgrades_and_rollbacks(
+    cluster, release, monkeypatch, helm_version
+):
+    if helm_version == 4:
+        monkeypatch.setattr(cluster, "helm_program", conda.install(conda.HELM_4) / "helm")
+    release.install(QUICK, hours(100))
+
+    release.upgrade(hours(200), "updateStrategy.rollingUpdate.partition=2")
+    release.wait_until_ready()
+    release.kubectl("delete", "pod", POD)
+    assert [100, 100, 200] == hours_of(release)
+
+    with pytest.raises(CommandFailed, match="rolled back"):
+        release.helm("upgrade", "kbroker", CHART, "--reuse-values", "--atomic", f"--set={hours('many')}")
+    release.helm("rollback", "kbroker", "1", "--wait", "--no-hooks")
+    assert [100] * 3 == hours_of(release)
+
+    release.helm("upgrade", "kbroker", CHART, "--reuse-values", "--wait", "--no-hooks", f"--set={hours(300)}")
+    assert [300] * 3 == hours_of(release)
+    release.helm("uninstall", "kbroker")
+    eventually(lambda: "kbroker-conf" not in release.kubectl("get", "configmaps"), "the end of the options")
 
 
 @pytest.mark.long

@@ -94,6 +94,13 @@ def test_an_upgrade_to_a_new_chart_with_new_options_goes_unnoticed(release, tmp_
     assert certificates == release.get("secret", "kbroker-client")["data"]
 
 
+def test_a_mistyped_option_is_refused_while_a_pod_is_deleted(release):
+    with nothing_lost_and_no_error(release, POD):
+        release.kubectl("delete", "pod", POD, "--wait=false")
+        with pytest.raises(CommandFailed, match=r"no broker was stopped: .*did you mean log.retention.hours"):
+            release.upgrade(r"overrideConfiguration.log\.retention\.hour=72", wait=False)
+
+
 def test_a_new_size_of_the_volume_is_taken_as_the_manual_says(release):
     before = release.containers()
 

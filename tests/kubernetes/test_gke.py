@@ -39,16 +39,17 @@ def broken_rules(objects):
                 and not security.get("privileged"),
                 "host namespaces": not {"hostNetwork", "hostPID", "hostIPC"} & pod.keys(),
                 "host ports": not any("hostPort" in port for port in container.get("ports", [])),
-                "volumes": all(volume.keys() <= VOLUME_FIELDS for volume in pod["volumes"]),
+                "volumes": all(volume.keys() <= VOLUME_FIELDS for volume in pod.get("volumes", [])),
             }
             broken |= {rule for rule, holds in rules.items() if not holds}
     return broken
 
 
 def test_every_pod_keeps_the_rules_of_autopilot():
-    objects = render(AUTOPILOT, GKE / "public.yaml", SHARED, "provisioning.topics[0].name=orders")
+    parts = "provisioning.topics[0].name=orders,schemaRegistry.enabled=true,console.enabled=true"
+    objects = render(AUTOPILOT, GKE / "public.yaml", SHARED, parts)
 
-    assert (6, set()) == (len(pod_specs(objects)), broken_rules(objects))
+    assert (8, set()) == (len(pod_specs(objects)), broken_rules(objects))
 
 
 @pytest.mark.parametrize(

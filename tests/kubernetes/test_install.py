@@ -146,11 +146,11 @@ def test_an_application_of_the_release_may_wait_for_its_topic(release, tmp_path)
 
 
 @pytest.mark.long
-def test_a_mistyped_option_is_named_and_a_rollback_brings_the_broker_back(release):
+def test_a_mistyped_option_that_is_forced_is_named_and_a_rollback_brings_the_broker_back(release):
     release.install()
     release.kbroker("produce", "greetings", stdin="hello\n")
 
-    release.upgrade(r"overrideConfiguration.log\.retention\.huors=1", wait=False)
+    release.upgrade(r"overrideConfiguration.log\.retention\.huors=1", "forceUpgrade=true", wait=False)
 
     assert "log.retention.hours" in failure_message(release, "kbroker-2")
     assert release.is_ready()  # the upgrade has stopped at the first pod that it replaced

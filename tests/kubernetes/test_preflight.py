@@ -73,6 +73,7 @@ def preflight(tmp_path, monkeypatch):
             return {"items": [each for each in items if wanted <= each["metadata"].get("labels", {}).items()]}
 
         kube.request = request
+        __import__("options").faults = lambda wanted: []  # test_options.py runs it
         main = runpy.run_path(str(tmp_path / "preflight.py"))["main"]
         main.__globals__["WANTED"] = tmp_path / "wanted.json"
         try:

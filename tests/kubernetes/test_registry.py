@@ -43,7 +43,7 @@ def secrets_of(pod, container):
     return found
 
 
-def test_one_value_adds_a_registry_that_admits_whom_the_brokers_admit_and_changes_nothing_else():
+def test_one_value_adds_a_registry_that_admits_whom_the_brokers_admit_and_changes_only_helm_test():
     closed = "networkPolicy.allowExternal=false"
     objects, without = render(ENABLED, closed), render(closed)
     labels = objects[DEPLOYMENT]["spec"]["template"]["metadata"]["labels"].items()
@@ -51,7 +51,7 @@ def test_one_value_adds_a_registry_that_admits_whom_the_brokers_admit_and_change
     options, has_logins = options_in(objects)
 
     kinds = ("ConfigMap", "Deployment", "NetworkPolicy", "PodDisruptionBudget", "Service")
-    assert {f"{kind}/kbroker-registry" for kind in kinds} == {
+    assert {"ConfigMap/kbroker-client", *(f"{kind}/kbroker-registry" for kind in kinds)} == {
         name for name in objects if objects[name] != without.get(name)
     }
     assert ("kbroker.shop.svc.cluster.local:9092", False) == (options["bootstrap"], has_logins)

@@ -12,7 +12,8 @@ import time
 import pytest
 import trustme
 
-from kbroker.testing import Cluster
+from kbroker.cli.backup import backup
+from kbroker.testing import Broker, Cluster
 from tests.kubernetes.chart import EXTERNAL, render
 from tests.kubernetes.cluster import LIMIT_S, eventually
 
@@ -52,6 +53,9 @@ def load(tmp_path, monkeypatch):
             return found
 
         kube.request = request
+        if script == "preflight":  # test_options.py runs these
+            options = importlib.import_module("options")
+            options.faults = options.absent = lambda wanted: []
         return importlib.import_module(script)
 
     yield loaded
@@ -136,10 +140,10 @@ def test_a_broker_is_new_until_it_has_run_behind_its_present_service(load, tmp_p
 def test_helm_test_tells_a_wrong_address_from_one_that_only_pods_do_not_reach(
     load, tmp_path, values, records, is_alone, expected
 ):
-    verify = load("verify", "kbroker-client", EXTERNAL, values, api={"services": service("192.0.2.10")})
-    with_dns(verify, tmp_path, records)
+    external = load("external", "kbroker-client", EXTERNAL, values, api={"services": service("192.0.2.10")})
+    with_dns(external, tmp_path, records)
 
-    finding = verify.unreached(0, "broker-0.kafka.test:9094", "timed out", is_alone=is_alone)
+    finding = external.unreached(0, "broker-0.kafka.test:9094", "timed out", is_alone=is_alone)
 
     assert (expected, True) == (finding.status, bool(finding.cure))
 
@@ -162,6 +166,27 @@ def test_helm_test_judges_the_spread_over_zones(load, zones, has_racks, insists,
     verdict = load("spread", "kbroker-client").judge(dict(enumerate(zones)), status, insists=insists)
 
     assert (expected, True) == (verdict[0], cure in (verdict[2] or ""))
+
+
+@pytest.mark.parametrize("has_command", [True, False])
+def test_helm_test_fails_with_its_fix_on_a_backup_that_makes_no_point(
+    load, tmp_path, monkeypatch, has_command
+):
+    (tmp_path / "file").touch()
+    url = f"file://{tmp_path}/file/bucket"
+    if not has_command:  # as in images before 0.11.0
+        monkeypatch.delitem(backup.commands, "now")
+
+    with Broker({"kbroker.bucket.url": url, "kbroker.bucket.interval.ms": 1000}) as broker:
+        verify = load("verify", "kbroker-client", f"bucket.url={url}", brokers=broker)
+        eventually(lambda: verify.cluster_status()["backup"]["problem"], "the first round")
+        finding = verify.backup()
+
+    assert ("failed", True, True) == (
+        finding.status,
+        "file/bucket" in finding.detail,
+        "bucket.url" in finding.cure,
+    )
 
 
 def test_provisioning_creates_a_topic_with_all_its_replicas_while_a_broker_is_down(load):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import sys
 import time
 
@@ -13,7 +14,8 @@ from joserfc.jwk import ECKey
 
 from tests.kubernetes.chart import EXTERNAL, example
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually, run
-from tests.kubernetes.release import in_new_namespace
+from tests.kubernetes.local import LocalCluster
+from tests.kubernetes.release import PODS, in_new_namespace
 from tests.support import clients
 
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
@@ -22,6 +24,11 @@ PROVIDER = ECKey.generate_key("P-256", {"kid": "one", "alg": "ES256"})
 ALL_MECHANISMS = "sasl.enabledMechanisms={SCRAM-SHA-512,SCRAM-SHA-256,PLAIN,OAUTHBEARER}"
 TOKENS = "sasl.oauthbearer.jwksSecret=provider,sasl.oauthbearer.expectedAudience=kafka"
 REGISTRY = "schemaRegistry.enabled=true,schemaRegistry.replicaCount=1"
+BUCKET = {
+    "bucket": {"url": "file:///backups/prod"},
+    "extraVolumes": [{"name": "backups", "persistentVolumeClaim": {"claimName": "backups"}}],
+    "extraVolumeMounts": [{"name": "backups", "mountPath": "/backups"}],
+}
 
 # kcat takes no token.
 LIST_TOPICS_WITH_TOKEN = """
@@ -43,7 +50,12 @@ def release(cluster, tmp_path_factory):
         made.kubectl("create", "secret", "generic", "provider", f"--from-literal=jwks.json={keys}")
         (made.folder / "values.yaml").write_text(example("authorization: true"))
         outside = f"{EXTERNAL},externalAccess.service.type={cluster.reachable[0]}"
-        made.install(made.folder / "values.yaml", outside, ALL_MECHANISMS, TOKENS, REGISTRY)
+        parts = [REGISTRY, "console.enabled=true"]
+        if isinstance(cluster, LocalCluster):
+            cluster.share_folder(made.namespace, "backups")
+            parts.append(made.folder / "bucket.json")
+            parts[-1].write_text(json.dumps(BUCKET))
+        made.install(made.folder / "values.yaml", outside, ALL_MECHANISMS, TOKENS, *parts)
         yield made
 
 
@@ -112,16 +124,6 @@ def test_the_declared_quota_and_the_prefixed_acl_exist(release, servers):
     assert "prefixed" in line.lower()
 
 
-def test_helm_test_logs_in_at_both_listeners_and_leaves_no_topic_and_no_acl(release):
-    def state():
-        return release.as_admin("topic", "list"), release.as_admin("acl", "list")
-
-    before, findings = state(), release.test()
-
-    assert all(f"ok\t{listener}: broker 2: consume" in findings for listener in ("client", "external"))
-    assert before == state()
-
-
 def test_the_schema_registry_gives_each_user_the_rights_that_they_have_on_the_topic(release):
     def register(user):
         script = f"""
@@ -136,6 +138,18 @@ def test_the_schema_registry_gives_each_user_the_rights_that_they_have_on_the_to
         register("billing")
     assert 1 == register("shop")["id"]
     assert "_schemas" in release.as_admin("acl", "list")
+
+
+def test_helm_test_covers_both_listeners_and_all_parts_and_leaves_no_topic_and_no_acl(release):
+    def state():
+        return release.as_admin("topic", "list"), release.as_admin("acl", "list")
+
+    before, findings = state(), release.test()
+
+    assert all(f"ok\t{listener}: broker 2: consume" in findings for listener in ("client", "external"))
+    assert all(f"ok\t{check}\t" in findings for check in ("registry: read", "registry: delete", "console"))
+    assert isinstance(release.cluster, LocalCluster) == ("ok\tbackup\tnew whole point" in findings)
+    assert before == state()
 
 
 def test_an_upgrade_adds_a_user_without_a_restart_and_keeps_the_passwords(release, kcat):
@@ -154,3 +168,34 @@ def test_a_rollback_takes_the_user_away_and_leaves_a_changed_password(release):
 
     assert ["admin", "billing", "schema-registry", "shop"] == sorted(release.secrets()["kbroker-users"])
     assert "changed" == password_of(release, "billing")
+
+
+@pytest.mark.long
+def test_the_registry_logs_in_with_a_changed_password_after_the_brokers_have_restarted(release):
+    def registry():
+        (pod,) = release.get("pods", "--selector=app.kubernetes.io/component=registry")["items"]
+        return pod["status"]["containerStatuses"][0]["containerID"]
+
+    before = registry()
+    release.kubectl(
+        "patch", "secret", "kbroker-users", '--patch={"stringData": {"schema-registry": "changed"}}'
+    )
+
+    release.kubectl("delete", "pod", *PODS)
+    release.wait_until_ready()
+
+    release.kubectl("wait", "deploy/kbroker-registry", "--for=condition=Available", f"--timeout={LIMIT_S}s")
+    assert "ok\tregistry: read" in release.test()
+    assert before == registry()
+
+
+@pytest.mark.long
+def test_a_registry_and_a_console_that_do_not_run_fail_helm_test(release):
+    release.kubectl("scale", "deploy/kbroker-registry", "deploy/kbroker-console", "--replicas=0")
+    release.kubectl("wait", "pod", "--selector=kbroker-client", "--for=delete", f"--timeout={LIMIT_S}s")
+
+    with pytest.raises(CommandFailed) as failure:
+        release.test()
+
+    for part in ("registry", "console"):
+        assert re.search(rf"failed\t{part}\t.*kubectl logs deploy/kbroker-{part}", str(failure.value))

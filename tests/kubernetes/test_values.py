@@ -26,6 +26,7 @@ from tests.kubernetes.chart import (
     containers,
     example,
     examples,
+    mounted_options,
     pod_specs,
     render,
 )
@@ -124,9 +125,10 @@ def test_options_reach_the_broker_as_they_were_typed(start, newline):
         {"overrideConfiguration": {"large": 604800000, "ratio": 0.5, "no": False, "text": text}}
     )
 
-    files = render(ONE, text=start + typed.replace("\n", newline))["ConfigMap/kbroker"]["data"]
+    objects = render(ONE, text=start + typed.replace("\n", newline))
 
-    read = parse_properties(files["server.properties"].encode(), "server.properties")
+    (properties,) = mounted_options(objects).values()
+    read = parse_properties(properties.encode(), "server.properties")
     assert {"large": "604800000", "ratio": "0.5", "no": "false", "text": text} == read
 
 
@@ -199,9 +201,9 @@ def test_the_brokers_container_has_neither_a_token_nor_the_key_of_the_authority(
     pod = broker_pod(render(NODE_PORT))
     mounted = {mount["name"] for mount in pod["containers"][0]["volumeMounts"]}
 
-    secrets = [
-        each.get("secret") or each.get("projected") for each in pod["volumes"] if each["name"] in mounted
-    ]
+    volumes = [each for each in pod["volumes"] if each["name"] in mounted]
+    sources = [source for each in volumes for source in each.get("projected", {}).get("sources", [each])]
+    secrets = [each.get("secret") or each.get("serviceAccountToken") for each in sources]
 
     certificate = {"secretName": "kbroker-ca", "items": [{"key": "tls.crt", "path": "ca.crt"}]}
     assert [certificate] == list(filter(None, secrets))

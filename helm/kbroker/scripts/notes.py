@@ -10,6 +10,7 @@ import kube
 RESIZED = "kbroker/resized"  # the number of brokers before
 RECOUNTED = "kbroker/recounted"  # the number of voters is to be set
 OBSTACLE = "kbroker/obstacle"  # why balance.py has left one of those two, for `helm test`
+RESTORED = "kbroker/restored-"  # with URL or AT: the backup that the cluster has begun with
 MAINTENANCE_ENDS = "kbroker/maintenance-ends"  # the word that confirms a further maintenance
 
 

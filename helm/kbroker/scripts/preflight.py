@@ -1,10 +1,11 @@
 """The hook before an install, an upgrade and a rollback. Its failure keeps Helm from changing any pod.
 
-It refuses a change that the running cluster would not survive, empties the brokers that leave, and creates the secrets.
+It refuses a change that a broker or the cluster would not survive, empties the brokers that leave, and creates the secrets.
 It learns what runs from the API, because Helm renders nothing anew for a rollback, and Argo CD renders without a cluster.
 """
 
 import json
+import os
 import re
 import secrets
 import sys
@@ -15,6 +16,7 @@ from urllib.parse import quote
 
 import credentials
 import notes
+import options
 import rollout
 from kube import Failure, find, own, request
 
@@ -44,10 +46,10 @@ def main() -> None:
     wanted = json.loads(WANTED.read_text())
     config = find(own(f"configmaps/{wanted['name']}"))
     installed = FIRST_CHART | json.loads(config["data"].get("cluster.json", "{}")) if config else {}
-    steps = [check_name, check_older_volumes]
+    steps = [check_name, check_older_volumes, check_options]
     if config:
         check_maintenance(wanted)
-        steps += [check_image, check_links, shrink, check_rollout]
+        steps += [check_sources, check_restore, check_image, check_links, shrink, check_rollout]
     for step in steps:
         try:
             step(wanted, installed)
@@ -135,6 +137,44 @@ def names_with_volumes(wanted: Json) -> set[str]:
         if found and all(labels.get(label, value) == value for label, value in own_labels.items()):
             names.add(found[1])
     return names
+
+
+def check_options(wanted: Json, installed: Json) -> None:
+    faults = [] if wanted["maintenance"] else options.faults(wanted)
+    for name in [name for name in os.environ if name.startswith("KBROKER_")]:
+        del os.environ[name]  # they are the brokers', and would change this job's commands
+    if faults:
+        raise Refusal("the brokers would not start: " + ".\n".join(faults))
+
+
+def check_sources(wanted: Json, installed: Json) -> None:
+    """Refuse to replace a broker that serves by a pod that would wait for a secret or a ConfigMap."""
+    pods = [state_of(pod, 0, wanted | {"replacesFrom": 0}) for pod in broker_pods(wanted).values()]
+    for each in options.absent(wanted):
+        if each["isNeeded"] and rollout.stopped(pods) and not wanted["maintenance"]:
+            keys = f" with {', '.join(each['files'])}" * bool(each["files"])
+            raise Refusal(
+                f"the new pods need the {each['what']}{keys}: create it first, or correct the values"
+            )
+
+
+def check_restore(wanted: Json, installed: Json) -> None:
+    """Refuse another backup than the one that the serving brokers have begun with. A note outlasts its value."""
+    ready = [pod for pod in broker_pods(wanted).values() if state_of(pod, 0, wanted).is_ready]
+    containers = [each for pod in ready for each in pod["spec"]["containers"]]
+    given = {each["name"]: each.get("value") for one in containers for each in one.get("env", [])}
+    for part, asked in wanted["restore"].items():
+        if running := given.get(f"KAFKA_KBROKER_RESTORE_{part}"):
+            notes.write(wanted, notes.RESTORED + part, running)
+        if (
+            ready
+            and asked
+            and asked.rstrip("/") != notes.read(wanted).get(notes.RESTORED + part, "").rstrip("/")
+        ):
+            raise Refusal(
+                "brokers with data do not start with a new bucket.restoreFrom or restoreAt: leave it out. To restore, "
+                "uninstall the release, delete its claims, and install it again"
+            )
 
 
 def check_image(wanted: Json, installed: Json) -> None:

@@ -1,12 +1,23 @@
-# The broker's container: adds the options that differ from pod to pod, then runs the image's own start.
+# The broker's container: adds the options that differ from pod to pod, then runs the image's own start, or its arguments.
+# Pods of the former template get this file at once, so it must suit them too.
 set -eu
 
+config=/mnt/shared/config
+if [ ! -e $config/server.properties ]; then
+    # A pod of a chart up to 0.10.0, after `helm template`. The defaults might delete records that its options keep.
+    echo "kbroker cannot start: this pod of an earlier chart has lost its options; delete the pod, and set updateStrategy.rollingUpdate.partition=0 if it returns like this" >&2
+    exit 1
+fi
 export KAFKA_NODE_ID="${POD_NAME##*-}"
-. /mnt/shared/config/founding.sh
+. $config/founding.sh
 if [ "$KAFKA_NODE_ID" != 0 ] && [ "$KAFKA_KBROKER_CLUSTER_FOUNDING_BROKERS" = 1 ]; then
     # It would get replicas and a vote, and nothing would take them back before the next upgrade removes its pod.
     echo "kbroker cannot start: this release has one broker; scale the StatefulSet to 1, and grow it with helm upgrade --set replicaCount=3" >&2
     exit 1
+fi
+# Images before 0.7.1 lack kbroker.default.replication.factor.max.
+if [ "$KAFKA_KBROKER_CLUSTER_FOUNDING_BROKERS" != 1 ] && ! grep -q '^default\.replication\.factor=' $config/server.properties; then
+    export KAFKA_DEFAULT_REPLICATION_FACTOR="${KAFKA_DEFAULT_REPLICATION_FACTOR:-3}"
 fi
 if [ -e /mnt/pod/environment ]; then
     . /mnt/pod/environment # written by prepare.py
@@ -19,4 +30,4 @@ for listener in $(echo "$KAFKA_LISTENERS" | tr , ' '); do
     esac
 done
 export KAFKA_ADVERTISED_LISTENERS="${advertised#,}"
-exec /etc/kafka/docker/run
+exec "${@:-/etc/kafka/docker/run}"

@@ -1,46 +1,30 @@
-"""The pod of `helm test`: a record through each broker and each listener, the outside addresses, and the spread over zones.
+"""The pod of `helm test`: a record through each broker and listener, each part that is turned on, and the zones.
 
-It prints findings as `kbroker doctor` does, whose checks it runs, and deletes the topics and the ACL that it makes.
+It prints findings as `kbroker doctor` does, whose checks it runs, and deletes what it makes.
 """
 
-import functools
 import json
 import os
-import re
-import secrets
-import socket
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, suppress
-from pathlib import Path
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
 
 import notes
-import outside
 import spread
-from commands import CHART, attempt, cluster_status, kbroker, login_options, wait_for_brokers
+from commands import CHART, attempt, cluster_status, login_options, wait_for_brokers, wanted
+from findings import SECRETS, Finding, doctor, in_terms_of_the_chart, plan, pod
 from kube import ACCOUNT, Failure, own, request
 
-SECRETS = Path("/mnt/external")
-CONNECT_S = 4
-ADDRESS_CURE = (
-    "correct externalAccess.service (domain, loadBalancerIPs, nodePorts), the DNS record or the firewall, and delete the "
-    "broker's pod if it advertises a former address"
+REGISTRY_LOGIN = f"""
+basic.auth.credentials.source=SASL_INHERIT
+schema.registry.ssl.truststore.type=PEM
+schema.registry.ssl.truststore.location={SECRETS}/registry.crt
+"""
+BACKUP_CURE = (
+    "check bucket.url, which no other cluster may have used, and the brokers' identity: serviceAccount.annotations or "
+    "bucket.existingSecret. After a change of that secret, run `kubectl rollout restart statefulset/{name}`"
 )
-
-
-class Finding(NamedTuple):
-    """One check."""
-
-    check: str
-    status: str  # ok, warning or failed
-    detail: str
-    cure: str | None = None
-
-
-@functools.cache
-def plan() -> Any:
-    return json.loads((CHART / "verify.json").read_text())
 
 
 def main() -> None:
@@ -62,7 +46,7 @@ def end_with_the_release() -> None:
                 "apiVersion": "v1",
                 "kind": "Service",
                 "name": name,
-                "uid": outside.service(name)["metadata"]["uid"],
+                "uid": request(own(f"services/{name}"))["metadata"]["uid"],
             }
             request(own(f"pods/{name}-test"), "PATCH", {"metadata": {"ownerReferences": [owner]}})
 
@@ -84,163 +68,53 @@ def findings() -> Iterator[Finding]:
     if ACCOUNT.exists() and (obstacle := notes.read(plan()).get(notes.OBSTACLE)):
         cure = "remove that cause, and run `helm upgrade` with the same values"
         yield Finding("resizing", "failed", f"the last one is unfinished: {' '.join(obstacle.split())}", cure)
-    for each in doctor():
-        yield in_terms_of_the_chart(
-            each, "client", "check clusterDomain, the cluster's DNS, and networkPolicy"
-        )
+    yield from client_listener()
+    if plan()["bucket"]:
+        yield backup()
     status = cluster_status()
     if plan()["external"]:
+        from external import external_listener
+
         yield from external_listener(
             [each["id"] for each in status["brokers"] if each["state"] not in ("down", "silent")]
         )
     yield Finding("zones", *spread.judge(zones(status), status, insists=plan()["needsThreeZones"]))
 
 
-def pod(id: int) -> str:
-    return f"{plan()['name']}-{id}"
+def client_listener() -> Iterator[Finding]:
+    """Run the doctor inside the cluster, also on the registry and the console."""
+    parts, login = plan()["parts"], []
+    if parts and "--console" not in attempt("kbroker", "doctor", "--help").stdout:
+        yield Finding("image", "warning", "it checks neither registry nor console", "use 0.11.0 or later")
+        parts = []
+    if parts and (SECRETS / "registry.crt").exists():
+        properties = (CHART / "client.properties").read_text() + REGISTRY_LOGIN
+        login = login_options(wanted()["bootstrap"], properties, CHART / "password")
+    for each in doctor(*parts, login=login):
+        if (part := each.check.partition(":")[0]) not in ("registry", "console"):
+            yield in_terms_of_the_chart(
+                each, "client", "check clusterDomain, the cluster's DNS, and networkPolicy"
+            )
+        elif each.status == "failed":
+            place = f"deploy/{plan()['name']}-{part}"
+            cure = f"see `kubectl describe {place}` and `kubectl logs {place} --all-containers`, and check networkPolicy"
+            yield each._replace(cure=cure)
+        else:
+            yield each
 
 
-def doctor(*options: str, login: Sequence[str] = ()) -> list[Finding]:
-    outcome = attempt("kbroker", "doctor", "--output=json", "--each-broker", *options, login=login)
-    if outcome.stdout:
-        return [Finding(**each) for each in json.loads(outcome.stdout)["checks"]]
-    if "--each-broker" not in outcome.stderr:
-        return [Finding("doctor", "failed", outcome.stderr.strip(), "check the secrets that the values name")]
-    older = Finding(
-        "image", "warning", "it sends no record through each broker", "use an image of 0.7.1 or later"
-    )
-    checks = [] if login else json.loads(attempt("kbroker", "doctor", "--output=json").stdout)["checks"]
-    return [older, *(Finding(**each) for each in checks)]
-
-
-def in_terms_of_the_chart(finding: Finding, listener: str, address_cure: str) -> Finding:
-    """Replace cures that name options of the command line, or options that the chart sets."""
-    cure = finding.cure or ""
-    if finding.status == "failed" and finding.check.endswith("TLS"):
-        cure = f"check the names and the authority in the certificate of listeners.{listener}; else {address_cure}"
-    elif re.search("advertised.listeners|--bootstrap-server", cure):
-        cure = address_cure
-    elif "--cert" in cure:
-        cure = "give tls.clientSecret a valid certificate from the authority of the clients"
-    return finding._replace(check=f"{listener}: {finding.check}", cure=cure or None)
-
-
-def external_listener(brokers: list[int]) -> Iterator[Finding]:
-    """Write and read at each broker's outside address, or through its service where this pod does not reach that."""
-    external = plan()["external"]
-    addresses = {id: address for id in brokers if (address := advertised(id))}
-    for id in sorted(set(brokers) - set(addresses)):
-        yield Finding(
-            f"external: broker {id}", "failed", "it has no such listener", f"delete the pod {pod(id)}"
-        )
-    errors = {id: error for id, address in addresses.items() if (error := connection_error(address))}
-    routes = []
-    for id, error in errors.items():
-        yield unreached(id, addresses[id], error, is_alone=len(errors) < len(addresses))
-        service = outside.balancer_of(pod(id), external["type"])
-        routes.append(f"--connect-to={addresses[id]}={service}:{external['port']}")
-    bootstrap = list(addresses.values())[:1]
-    if external["type"] == "SharedLoadBalancer" and addresses and not errors:
-        bootstrap = [f"{external['domain']}:{external['port']}"]
-    if lack := missing_login():
-        yield Finding("external: login", "warning", "no record is sent without one", lack)
-    elif bootstrap:
-        for each in round_trips(
-            login_options(bootstrap[0], external_properties(), SECRETS / "password"), routes
-        ):
-            # The client listener has told of the cluster's health.
-            if each.status == "failed" or each.check.startswith(("bootstrap", "broker ", "login", "image")):
-                yield in_terms_of_the_chart(each, "external", ADDRESS_CURE)
-
-
-def advertised(id: int) -> str | None:
-    found = re.search(
-        r"EXTERNAL://([^,\s]+)", kbroker("config", "get", "broker", str(id), "advertised.listeners")
-    )
-    return found[1] if found else None
-
-
-def split(address: str) -> tuple[str, int]:
-    host, _, port = address.rpartition(":")
-    return host.strip("[]"), int(port)
-
-
-def connection_error(address: str) -> str | None:
-    try:
-        socket.create_connection(split(address), timeout=CONNECT_S).close()
-    except OSError as error:
-        return error.strerror or str(error)
-    return None
-
-
-def unreached(id: int, address: str, error: str, *, is_alone: bool) -> Finding:
-    """Judge an address that this pod does not reach. It `is_alone` if the pod reaches those of other brokers."""
-    external, (host, _) = plan()["external"], split(address)
-    check, detail = f"external: broker {id}: address", f"{address} is not reached from this pod ({error})"
-    is_node_port = external["type"] == "NodePort"
-    balancer = (
-        outside.balancer_of(pod(id), external["type"]) if ACCOUNT.exists() and not is_node_port else None
-    )
-    if balancer and (fault := outside.balancer_fault(balancer)):
-        return Finding(check, "failed", detail, fault)
-    if (
-        balancer
-        and not external["domain"]
-        and host not in (given := outside.assigned(outside.service(balancer)))
-    ):
+def backup() -> Finding:
+    outcome = attempt("kbroker", "backup", "now", "--output=json")
+    if not outcome.failed:
         return Finding(
-            check,
-            "failed",
-            detail,
-            f"service {balancer} has the address {given[0]}: delete the pod {pod(id)}",
+            "backup", "ok", "new whole point {point} in {url}".format_map(json.loads(outcome.stdout))
         )
-    if external["reachableFromPods"]:
-        fault = None if outside.is_ip(host) else outside.name_fault(host, balancer)
-        is_confirmed = not fault and (balancer or (is_node_port and not external["domain"]))
-        if is_alone or not is_confirmed:
-            way_out = "if only clients outside reach it, set externalAccess.reachableFromPods=false"
-            return Finding(check, "failed", detail, f"{fault or ADDRESS_CURE}; {way_out}")
-    return Finding(check, "warning", detail, "run `kbroker doctor` from outside, as `helm get notes` says")
-
-
-def missing_login() -> str | None:
-    """Return the cure if this pod cannot log in at the external listener."""
-    external = plan()["external"]
-    if external["protocol"].startswith("SASL") and not (SECRETS / "password").exists():
-        return (
-            "add SCRAM or PLAIN to sasl.enabledMechanisms, or run `kbroker doctor --each-broker` with a token"
-        )
-    needs_certificate = external["protocol"].endswith("SSL") and external["sslClientAuth"] == "required"
-    if needs_certificate and not (SECRETS / "tls.key").exists():
-        return "give tls.clientSecret a certificate from the authority of the clients"
-    return None
-
-
-def external_properties() -> str:
-    external = plan()["external"]
-    options = {"security.protocol": external["protocol"]}
-    if external["protocol"].startswith("SASL"):
-        options |= {"sasl.mechanism": external["mechanism"], "sasl.username": external["user"]}
-    # The secret of a public issuer has no authority, so its certificate itself is trusted.
-    if trusted := [
-        path for path in (SECRETS / "ca.crt", SECRETS / "broker.crt") if path.exists() and path.read_bytes()
-    ]:
-        options |= {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(trusted[0])}
-    if (SECRETS / "tls.key").exists():
-        options |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": str(SECRETS)}
-    return "".join(f"{name}={value}\n" for name, value in options.items())
-
-
-def round_trips(login: list[str], routes: list[str]) -> list[Finding]:
-    """Run the doctor on a topic that the administrator makes: the principal outside may have no rights of its own."""
-    topic = f"kbroker-doctor-{secrets.token_hex(6)}"
-    with ExitStack() as undo:
-        kbroker("topic", "create", topic, f"--partitions={len(cluster_status()['brokers'])}")
-        undo.callback(kbroker, "topic", "delete", topic)
-        if plan()["authorization"]:
-            kbroker("acl", "allow", "User:*", f"--topic={topic}", "Read", "Write")
-            undo.callback(kbroker, "acl", "remove", "User:*", f"--topic={topic}", "--yes")
-        return doctor(f"--topic={topic}", *routes, login=login)
+    problem = " ".join(outcome.stderr.split()).removeprefix("Error: ")
+    if "No such command" in problem and not (
+        problem := (cluster_status().get("backup") or {}).get("problem")
+    ):
+        return Finding("backup", "warning", "this image makes no point on request", "use 0.11.0 or later")
+    return Finding("backup", "failed", problem, BACKUP_CURE.format_map(plan()))
 
 
 def zones(status: Any) -> dict[int, str]:

@@ -1,7 +1,8 @@
-{{/*
-The template of a broker's pod. Its metadata comes last, so that the StatefulSet can add the template's own hash.
-Nothing in it may follow the number of brokers or of voters: a change restarts every broker.
-*/}}
+{{/* The template of a broker's pod. Nothing in it may follow the number of brokers or of voters: a change restarts every broker. */}}
+{{- define "kbroker.brokerTemplate" -}}
+{{ include "kbroker.patched" (list . "broker" (include "kbroker.brokerPod" .)) }}
+{{- end }}
+
 {{- define "kbroker.brokerPod" -}}
 {{- $name := include "kbroker.fullname" . }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
@@ -11,10 +12,9 @@ Nothing in it may follow the number of brokers or of voters: a change restarts e
 {{- $readsApi := or $plan.readsNode $plan.readsService }}
 {{- $prepares := or $plan.external $plan.signer $readsApi -}}
 spec:
-  {{- include "kbroker.pod" . | nindent 2 }}
+  {{- include "kbroker.pod" (list . "broker") | nindent 2 }}
   serviceAccountName: {{ include "kbroker.serviceAccount" . | quote }}
   terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
-  {{- include "kbroker.placement" (list . "broker") | nindent 2 }}
   {{- if $prepares }}
   initContainers:
     - name: prepare
@@ -43,7 +43,7 @@ spec:
   {{- end }}
   containers:
     - name: kbroker
-      {{- include "kbroker.brokerContainer" . | nindent 6 }}
+      {{- include "kbroker.container" . | nindent 6 }}
       command: [sh, /mnt/shared/config/start.sh]
       {{- with (.Values.bucket).existingSecret }}
       envFrom: [{secretRef: {name: {{ quote . }}}}]
@@ -97,7 +97,13 @@ spec:
     {{- with .Values.sidecars }}{{ toYaml . | nindent 4 }}{{ end }}
   volumes:
     - name: chart
-      configMap: {name: {{ quote $name }}}
+      projected:
+        sources:
+          - configMap: {name: {{ quote $name }}}
+          {{- /* The last source of a file wins. The annotation stands in for the options where no hook has run: see configmap.yaml. */}}
+          - downwardAPI:
+              items: [{path: server.properties, fieldRef: {apiVersion: v1, fieldPath: "metadata.annotations['kbroker/options']"}}]
+          - configMap: {name: {{ $name }}-conf-{{ include "kbroker.optionsHash" . }}, optional: true}
     - name: tmp
       emptyDir: {medium: Memory, sizeLimit: 16Mi}
     {{- if $prepares }}
@@ -137,6 +143,7 @@ metadata:
   labels: {{- include "kbroker.podLabels" (list . "broker") | nindent 4 }}
   annotations:
     checksum/files: {{ include "kbroker.filesChecksum" . | quote }}
+    kbroker/options: {{ include "kbroker.properties" . | toJson }}
     kubectl.kubernetes.io/default-container: kbroker
     {{- /* The hook of an older revision checks a rollback only where pods have this annotation. */}}
     kbroker/voters: automatic

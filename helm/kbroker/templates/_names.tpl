@@ -63,13 +63,23 @@ app.kubernetes.io/component: {{ last . }}
 {{- merge (include "kbroker.selector" . | fromYaml) ($values.podLabels | default dict) ($values.commonLabels | default dict) | toYaml }}
 {{- end }}
 
-{{/* Takes (list ROOT SUFFIX), or (list ROOT SUFFIX LABELS). */}}
+{{/* Takes (list ROOT SUFFIX), and optionally further LABELS, and then ANNOTATIONS. */}}
 {{- define "kbroker.metadata" -}}
-{{- $root := first . -}}
+{{- $root := first . }}
+{{- $more := concat (slice . 2) (list dict dict) -}}
 name: {{ print (include "kbroker.fullname" $root) (index . 1) | quote }}
 namespace: {{ $root.Release.Namespace | quote }}
+{{ include "kbroker.marks" (list $root (index $more 0) (index $more 1)) }}
+{{- end }}
+
+{{/* Takes (list ROOT LABELS ANNOTATIONS): those of an object, with the ones that all objects have. */}}
+{{- define "kbroker.marks" -}}
+{{- $root := first . -}}
 labels:
-  {{- merge (include "kbroker.labels" $root | fromYaml) (slice . 2 | first | default dict) | toYaml | nindent 2 }}
+  {{- merge (include "kbroker.labels" $root | fromYaml) (index . 1 | default dict) | toYaml | nindent 2 }}
+{{- with merge (dict) (last . | default dict) ($root.Values.commonAnnotations | default dict) }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- end }}
 
 {{- define "kbroker.labels" -}}

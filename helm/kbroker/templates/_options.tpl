@@ -110,20 +110,28 @@ super.users: {{ uniq $users | join ";" | quote }}
 {{- end }}
 {{- end }}
 
-{{/*
-The files that a broker's pod reads at its start. All that follows the number of brokers stands here, and not in the pod's template.
-Images before 0.7.1 leave unknown variables out, and need default.replication.factor.
-*/}}
-{{- define "kbroker.files" -}}
-{{- $plan := include "kbroker.plan" . | fromYaml }}
-{{- $options := eq (int $plan.brokers) 1 | ternary dict (dict "default.replication.factor" 3) -}}
-server.properties: |
-  # overrideConfiguration
-  {{- range $name, $value := mergeOverwrite $options (.Values.overrideConfiguration | default dict) }}
-  {{ $name }}={{ include "kbroker.text" $value | trim | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
-  {{- end }}
+{{/* The brokers' server.properties. It is in a ConfigMap that is named by its hash, so a pod keeps the one of its template. */}}
+{{- define "kbroker.properties" -}}
+# overrideConfiguration
+{{- range $name, $value := .Values.overrideConfiguration }}
+{{ $name }}={{ include "kbroker.text" $value | trim | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
+{{- end }}
+{{ end }}
+
+{{- define "kbroker.optionsHash" -}}
+{{ include "kbroker.properties" . | sha256sum | trunc 9 }}
+{{- end }}
+
+{{- define "kbroker.founding" -}}
+{{- $plan := include "kbroker.plan" . | fromYaml -}}
 founding.sh: |
   export KAFKA_KBROKER_CLUSTER_VOTER_COUNT={{ $plan.founders }} KAFKA_KBROKER_CLUSTER_FOUNDING_BROKERS={{ $plan.brokers }}
+{{- end }}
+
+{{/* The other files that a broker's pod reads at its start. All that follows the number of brokers stands here, and not in the pod's template. */}}
+{{- define "kbroker.files" -}}
+{{- $plan := include "kbroker.plan" . | fromYaml }}
+{{- include "kbroker.founding" . }}
 prepare.json: {{ dict
   "rackLabel" (and .Values.brokerRackAwareness.enabled .Values.brokerRackAwareness.topologyKey)
   "external" (and $plan.external (dict "type" $plan.external "pods" $plan.pods "waitSeconds" (dig "waitSeconds" 240 .Values.externalAccess)))
@@ -132,14 +140,13 @@ prepare.json: {{ dict
 {{ include "kbroker.scripts" (list . "start.sh" "prepare.py" "outside.py" "signing.py" "kube.py") }}
 {{- end }}
 
-{{/* A change of this hash restarts the brokers. It has all of their files but for what follows the number of brokers. */}}
+{{/* A change of this hash restarts the brokers. It has these files, but for what follows the number of brokers. */}}
 {{- define "kbroker.filesChecksum" -}}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
 {{- $files := include "kbroker.files" . | fromYaml }}
 {{- $prepare := omit (get $files "prepare.json" | fromJson) "external" }}
 {{- $address := list $plan.external (get $plan.pods (print (include "kbroker.fullname" .) "-0")) $plan.readdressed }}
-{{- $options := .Values.overrideConfiguration | default dict }}
-{{- list (omit $files "server.properties" "founding.sh" "prepare.json") $options $prepare $address | toJson | sha256sum }}
+{{- list (omit $files "founding.sh" "prepare.json") $prepare $address | toJson | sha256sum }}
 {{- end }}
 
 {{/* Takes (list ROOT FILE...): files of the folder scripts as entries of a ConfigMap. */}}

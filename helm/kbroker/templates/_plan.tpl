@@ -5,7 +5,8 @@ brokers           their number
 voters            the number of voters that the cluster is to keep; 1 for a single broker
 founders          the number of brokers that found a new cluster, and vote at first
 links             the protocols that brokers accept from each other, first the one that they speak
-installed         cluster.json and the `pods` of the release that runs; empty for a new one, and under `helm template`
+installed         cluster.json, the `uid` of its ConfigMap and the `pods` of the release that runs; empty for a new one, and under `helm template`
+earlierOptions    the server.properties that pods of charts up to 0.10.0 read from that ConfigMap, until they are replaced
 readdressed       a hash that changes, and so restarts the brokers, when a running one gets another external address
 external          the type of external access, or ""
 pods              the external host and port of each pod; "" and 0 where scripts/prepare.py looks them up
@@ -26,6 +27,7 @@ usersSecret       the secret with the passwords, or ""
 secrets           the names of those that the chart creates, each or "": authority, client and users; and userNames
 registry          the values of schemaRegistry, its `host` and `url`, whether it has `logins`, and then its own `user`
 maintenance       whether pods without a broker hold the volumes
+deadlineSeconds   the time after which Kubernetes ends a hook
 unsettled         whether scripts/balance.py may have work after this upgrade
 */}}
 {{- define "kbroker.plan" -}}
@@ -46,6 +48,7 @@ sasl:
   oauthbearer: {}
 auth: {superUsers: []}
 maintenance: {enabled: false}
+provisioning: {deadlineSeconds: 1800}
 schemaRegistry:
   enabled: false
   resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 512Mi}}
@@ -60,9 +63,15 @@ schemaRegistry:
 
 {{- $installed := dict }}
 {{- $unsettled := false }}
+{{- $earlierOptions := "" }}
 {{- with lookup "v1" "ConfigMap" .Release.Namespace $name }}
   {{- $installed = dig "data" "cluster.json" `{"brokers": 1, "voters": 1, "links": []}` . | fromJson }}
   {{- $_ := set $installed "pods" ((dig "data" "prepare.json" "{}" . | fromJson).external | default dict).pods }}
+  {{- $_ := set $installed "uid" .metadata.uid }}
+  {{- $rollout := (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name).status | default dict }}
+  {{- if not (and $installed.options $rollout.updateRevision (eq (toString $rollout.currentRevision) $rollout.updateRevision)) }}
+    {{- $earlierOptions = dig "data" "server.properties" "" . }}
+  {{- end }}
   {{- $notes := pick (dig "metadata" "annotations" dict .) "kbroker/resized" "kbroker/recounted" "kbroker/maintenance-ends" }}
   {{- $unsettled = or $notes (lookup "apps/v1" "Deployment" $.Release.Namespace (print $name "-maintenance-0")) | empty | not }}
 {{- end }}
@@ -176,6 +185,7 @@ schemaRegistry:
   "founders" (min $voters (sub $brokers (mod (add1 $brokers) 2)))
   "links" $links
   "installed" $installed
+  "earlierOptions" $earlierOptions
   "readdressed" $readdressed
   "external" $external
   "pods" $pods
@@ -203,6 +213,7 @@ schemaRegistry:
     "userNames" (append (prepend $values.sasl.client.users $values.sasl.adminUser) $registry.user | compact | uniq))
   "registry" $registry
   "maintenance" $values.maintenance.enabled
+  "deadlineSeconds" $values.provisioning.deadlineSeconds
   "unsettled" $unsettled
   | toYaml }}
 {{- end }}

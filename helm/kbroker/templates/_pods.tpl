@@ -1,6 +1,8 @@
 {{/* Parts that the chart's pods share. */}}
 
+{{/* Takes (list ROOT COMPONENT). */}}
 {{- define "kbroker.pod" -}}
+{{- with first . }}
 {{- /* Links of a service named kafka would be variables KAFKA_*, which name broker options. */ -}}
 enableServiceLinks: false
 automountServiceAccountToken: false
@@ -11,15 +13,11 @@ imagePullSecrets:
   - name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
   {{- end }}
 {{- end }}
-{{- range $field := list "nodeSelector" "tolerations" "priorityClassName" }}
-{{- with get $.Values $field }}
-{{ dict $field . | toYaml }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
 {{- end }}
 {{- end }}
-{{- end }}
-
-{{- define "kbroker.container" -}}
-{{ include "kbroker.containerOf" (list . .Values.image) }}
+{{- include "kbroker.placement" . }}
 {{- end }}
 
 {{/* The start of a container with the Dockerfile's target `full`. */}}
@@ -33,8 +31,11 @@ imagePullSecrets:
 {{- include "kbroker.containerOf" (list . $image) }}
 {{- end }}
 
-{{/* The start of the broker's container. Only the image `full` has the library for a cloud's bucket. */}}
-{{- define "kbroker.brokerContainer" -}}
+{{/*
+The start of a container with the brokers' image. Only the image `full` has the library for a cloud's bucket.
+The jobs run the same one, so the preflight has pulled all that a broker needs.
+*/}}
+{{- define "kbroker.container" -}}
 {{- $image := deepCopy .Values.image }}
 {{- if print (.Values.bucket).url " " (.Values.bucket).restoreFrom | regexMatch "(^| )(gs|s3|az)://" }}
   {{- $tag := include "kbroker.text" ($image.tag | default .Chart.AppVersion) | trimSuffix "-full" }}
@@ -71,56 +72,6 @@ command: {{ concat (list "python3" "-m") . | toJson }}
     sources:
       - serviceAccountToken: {path: token, expirationSeconds: 600}
       - configMap: {name: kube-root-ca.crt}
-{{- end }}
-
-{{/* Takes (list ROOT COMPONENT): the spread of that component's pods over nodes and zones. */}}
-{{- define "kbroker.placement" -}}
-{{- $selector := include "kbroker.selector" . | fromYaml }}
-{{- $component := last . }}
-{{- with first . }}
-{{- $affinity := deepCopy (.Values.affinity | default dict) }}
-{{- $nodes := .Values.podAntiAffinityPreset }}
-{{- $zones := toString .Values.zoneSpreadPreset }}
-{{- $constraints := .Values.topologySpreadConstraints }}
-{{- if eq $component "router" }}
-  {{- /* The user's own rules select brokers. A router needs no node of its own, and beside one broker no second zone. */}}
-  {{- $affinity = pick $affinity "nodeAffinity" }}
-  {{- $constraints = list }}
-  {{- $nodes = and $nodes "soft" }}
-  {{- if eq 1 (int (include "kbroker.plan" . | fromYaml).brokers) }}{{ $zones = "soft" }}{{ end }}
-{{- end }}
-{{- if and $nodes (not $affinity.podAntiAffinity) }}
-  {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
-  {{- $hard := dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) }}
-  {{- $soft := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) }}
-  {{- $_ := set $affinity "podAntiAffinity" (eq $nodes "hard" | ternary $hard $soft) }}
-{{- end }}
-{{- if not $constraints }}
-  {{- $spread := dict "maxSkew" 1 "topologyKey" .Values.brokerRackAwareness.topologyKey "labelSelector" (dict "matchLabels" $selector) }}
-  {{- /* Without minDomains, zones that have no node yet would not count, and an autoscaler would add none there. */}}
-  {{- $hard := merge (dict "whenUnsatisfiable" "DoNotSchedule" "minDomains" 3) (deepCopy $spread) }}
-  {{- $soft := merge (dict "whenUnsatisfiable" "ScheduleAnyway") $spread }}
-  {{- if has $component (list "broker" "maintenance") }}
-    {{- /*
-    A volume pins its pod to a zone. Under a hard rule for all, a pod that shares its zone could not return there while any
-    zone is empty: a fourth one, or one that has failed. So the hard rule counts the first three pods only.
-    */}}
-    {{- $name := include "kbroker.fullname" . }}
-    {{- $first := dict "key" "kbroker/broker" "operator" "In" "values" (list "0" "1" "2") }}
-    {{- if eq $component "broker" }}
-      {{- $_ := set $first "key" "statefulset.kubernetes.io/pod-name" }}
-      {{- $_ := set $first "values" (list (print $name "-0") (print $name "-1") (print $name "-2")) }}
-    {{- end }}
-    {{- $_ := set $hard.labelSelector "matchExpressions" (list $first) }}
-  {{- else }}
-    {{- /* The pods that a rollout replaces do not count. */}}
-    {{- range list $hard $soft }}{{ $_ := set . "matchLabelKeys" (list "pod-template-hash") }}{{ end }}
-  {{- end }}
-  {{- $constraints = eq $zones "hard" | ternary (list $hard $soft) (list $soft) }}
-{{- end }}
-affinity: {{- toYaml $affinity | nindent 2 }}
-topologySpreadConstraints: {{- toYaml $constraints | nindent 2 }}
-{{- end }}
 {{- end }}
 
 {{/* Takes (list ROOT COMPONENT): the metadata of a job's pod. */}}
@@ -160,7 +111,7 @@ secrets, since it may have to create them.
 */}}
 {{- define "kbroker.clientPod" -}}
 {{- $root := .root }}
-{{- include "kbroker.pod" $root }}
+{{- include "kbroker.pod" (list $root "client") }}
 {{- with .account }}
 serviceAccountName: {{ . }}
 {{- end }}

@@ -1,7 +1,9 @@
 {{- /* The job that provisions topics, ACLs and quotas, and the files that it shares with the pod of `helm test`. */}}
 {{- define "kbroker.provisioningFiles" -}}
 {{ include "kbroker.clientFiles" . }}
-{{- include "kbroker.scripts" (list . "client.py") }}
+{{- with .Values.provisioning }}
+{{- if or .topics .acls .quotas }}{{ include "kbroker.scripts" (list $ "client.py") }}{{ end }}
+{{- end }}
 wanted.json: {{ dict "brokers" (include "kbroker.plan" . | fromYaml).brokers "bootstrap" (print (include "kbroker.serviceHost" .) ":9092")
   | merge (pick .Values.provisioning "topics" "acls" "quotas") | toJson | quote }}
 {{- end }}
@@ -24,18 +26,15 @@ data:
   {{- $files | nindent 2 }}
   {{- include "kbroker.testFiles" . | nindent 2 }}
 {{- if and $provisioning.enabled (not $plan.maintenance) (or $provisioning.topics $provisioning.acls $provisioning.quotas) }}
-{{- $pod := include "kbroker.provisioningPod" . }}
+{{- $pod := include "kbroker.patched" (list . "provisioning" (include "kbroker.provisioningPod" .)) }}
 ---
 apiVersion: batch/v1
 kind: Job
 {{- if dig "useHelmHooks" true $provisioning }}
 metadata:
-  {{- include "kbroker.metadata" (list . "-provisioning") | nindent 2 }}
-  annotations:
-    helm.sh/hook: post-install,post-upgrade
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
+  {{- include "kbroker.hookMetadata" (list . "-provisioning" (list "post-install" "post-upgrade") 0) | nindent 2 }}
 spec:
+  activeDeadlineSeconds: {{ int $plan.deadlineSeconds }}
   {{- /* Without --wait, the same upgrade may restart a broker in the middle of the job. */}}
   backoffLimit: 1
 {{- else }}

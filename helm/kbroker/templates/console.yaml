@@ -1,10 +1,81 @@
 {{- /* The web console. It has no account: each person logs in to the brokers, or shows the token in its log. */}}
-{{- $console := .Values.console | default dict }}
-{{- if $console.enabled }}
+{{- define "kbroker.consolePod" -}}
 {{- $name := include "kbroker.fullname" . }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
+{{- $console := .Values.console }}
 {{- $listener := $plan.listeners.client }}
-{{- $registry := $plan.registry }}
+{{- $registry := $plan.registry -}}
+metadata:
+  labels:
+    {{- /* The brokers' NetworkPolicy admits clients by this label. */}}
+    {{- merge (dict (print $name "-client") "true") (include "kbroker.podLabels" (list . "console") | fromYaml) | toYaml | nindent 4 }}
+spec:
+  {{- include "kbroker.pod" (list . "console") | nindent 2 }}
+  containers:
+    - name: console
+      {{- include ($registry.enabled | ternary "kbroker.fullContainer" "kbroker.container") . | nindent 6 }}
+      command:
+        - kbroker
+        - console
+        - --bootstrap-server={{ include "kbroker.serviceHost" . }}:9092
+        {{- if $listener.tls }}
+        - --ca=/mnt/authority/ca.crt
+        {{- end }}
+        - --listen=0.0.0.0
+        - --behind-proxy
+        - {{ print "--url=" ($console.url | default "http://localhost:9088") | quote }}
+        {{- if $console.readOnly }}
+        - --read-only
+        {{- end }}
+        {{- if $registry.enabled }}
+        - --schema-registry={{ $registry.url }}
+        {{- end }}
+        {{- if $registry.logins }}
+        - --command-config=/mnt/registry/console.properties
+        {{- end }}
+      {{- with $console.tokenSecret }}
+      env:
+        - name: KBROKER_CONSOLE_TOKEN
+          valueFrom:
+            secretKeyRef: {name: {{ quote . }}, key: token}
+      {{- end }}
+      ports:
+        - {name: http, containerPort: 9088}
+      readinessProbe:
+        tcpSocket: {port: http}
+        periodSeconds: 5
+      resources: {{- $console.resources | default dict | toYaml | nindent 8 }}
+      {{- if or $listener.tls $registry.logins }}
+      volumeMounts:
+        {{- if $listener.tls }}
+        - {name: authority, mountPath: /mnt/authority, readOnly: true}
+        {{- end }}
+        {{- if $registry.logins }}
+        - {name: registry, mountPath: /mnt/registry, readOnly: true}
+        {{- end }}
+  volumes:
+    {{- if $listener.tls }}
+    - name: authority
+      secret:
+        secretName: {{ quote $listener.authority.secret }}
+        items: [{key: {{ $listener.authority.key }}, path: ca.crt}]
+    {{- end }}
+    {{- if $registry.logins }}
+    - name: registry
+      projected:
+        sources:
+          - configMap:
+              name: {{ $name }}-registry
+              items: [{key: console.properties, path: console.properties}]
+          - secret:
+              name: {{ quote $plan.signer }}
+              items: [{key: tls.crt, path: ca.crt}]
+    {{- end }}
+      {{- end }}
+{{- end }}
+
+{{- if (.Values.console).enabled }}
+{{- $listener := (include "kbroker.plan" . | fromYaml).listeners.client }}
 {{- if and $listener.tls (eq $listener.sslClientAuth "required") }}
 {{- fail "console.enabled: the console has no client certificate, and listeners.client.sslClientAuth is required. Use SASL_SSL without client certificates, or run `kbroker console` with your own certificate" }}
 {{- end -}}
@@ -19,73 +90,7 @@ spec:
   selector:
     matchLabels: {{- include "kbroker.selector" (list . "console") | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- /* The brokers' NetworkPolicy admits clients by this label. */}}
-        {{- merge (dict (print $name "-client") "true") (include "kbroker.podLabels" (list . "console") | fromYaml) | toYaml | nindent 8 }}
-    spec:
-      {{- include "kbroker.pod" . | nindent 6 }}
-      containers:
-        - name: console
-          {{- include ($registry.enabled | ternary "kbroker.fullContainer" "kbroker.container") . | nindent 10 }}
-          command:
-            - kbroker
-            - console
-            - --bootstrap-server={{ include "kbroker.serviceHost" . }}:9092
-            {{- if $listener.tls }}
-            - --ca=/mnt/authority/ca.crt
-            {{- end }}
-            - --listen=0.0.0.0
-            - --behind-proxy
-            - {{ print "--url=" ($console.url | default "http://localhost:9088") | quote }}
-            {{- if $console.readOnly }}
-            - --read-only
-            {{- end }}
-            {{- if $registry.enabled }}
-            - --schema-registry={{ $registry.url }}
-            {{- end }}
-            {{- if $registry.logins }}
-            - --command-config=/mnt/registry/console.properties
-            {{- end }}
-          {{- with $console.tokenSecret }}
-          env:
-            - name: KBROKER_CONSOLE_TOKEN
-              valueFrom:
-                secretKeyRef: {name: {{ quote . }}, key: token}
-          {{- end }}
-          ports:
-            - {name: http, containerPort: 9088}
-          readinessProbe:
-            tcpSocket: {port: http}
-            periodSeconds: 5
-          resources: {{- $console.resources | default dict | toYaml | nindent 12 }}
-          {{- if or $listener.tls $registry.logins }}
-          volumeMounts:
-            {{- if $listener.tls }}
-            - {name: authority, mountPath: /mnt/authority, readOnly: true}
-            {{- end }}
-            {{- if $registry.logins }}
-            - {name: registry, mountPath: /mnt/registry, readOnly: true}
-            {{- end }}
-      volumes:
-        {{- if $listener.tls }}
-        - name: authority
-          secret:
-            secretName: {{ quote $listener.authority.secret }}
-            items: [{key: {{ $listener.authority.key }}, path: ca.crt}]
-        {{- end }}
-        {{- if $registry.logins }}
-        - name: registry
-          projected:
-            sources:
-              - configMap:
-                  name: {{ $name }}-registry
-                  items: [{key: console.properties, path: console.properties}]
-              - secret:
-                  name: {{ quote $plan.signer }}
-                  items: [{key: tls.crt, path: ca.crt}]
-        {{- end }}
-          {{- end }}
+    {{- include "kbroker.patched" (list . "console" (include "kbroker.consolePod" .)) | nindent 4 }}
 ---
 apiVersion: v1
 kind: Service

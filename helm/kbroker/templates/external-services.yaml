@@ -22,14 +22,11 @@ loadBalancerClass: {{ quote . }}
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "kbroker.metadata" (list $ (printf "-%d-external" $id)) | nindent 2 }}
   {{- $annotations := $service.annotations | default dict }}
   {{- if lt $id (len ($service.brokerAnnotations | default list)) }}
     {{- $annotations = merge (dict) (index $service.brokerAnnotations $id) $annotations }}
   {{- end }}
-  {{- if and $annotations (not $shared) }}
-  annotations: {{- toYaml $annotations | nindent 4 }}
-  {{- end }}
+  {{- include "kbroker.metadata" (list $ (printf "-%d-external" $id) dict (and (not $shared) $annotations)) | nindent 2 }}
 spec:
   {{- if $shared }}
   type: ClusterIP
@@ -57,10 +54,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "kbroker.metadata" (list . "-external") | nindent 2 }}
-  {{- with $service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "kbroker.metadata" (list . "-external" dict $service.annotations) | nindent 2 }}
 spec:
   {{- include "kbroker.loadBalancer" (list $service 0) | nindent 2 }}
   selector: {{- include "kbroker.selector" (list . "router") | nindent 4 }}

@@ -1,11 +1,9 @@
 {{- /* The jobs around a change of the release, and what they need: see scripts/preflight.py and scripts/balance.py. */}}
 {{- /* Takes (list ROOT SUFFIX EVENTS WEIGHT). */}}
 {{- define "kbroker.hookMetadata" -}}
-{{ include "kbroker.metadata" (slice . 0 2) }}
-annotations:
-  helm.sh/hook: {{ index . 2 | join "," }}
-  helm.sh/hook-weight: {{ last . | quote }}
-  helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- $hook := dict "helm.sh/hook" (index . 2 | join ",") "helm.sh/hook-weight" (last . | toString) "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- if ne (index . 1) "-hooks" }}{{ $_ := set $hook "helm.sh/hook-output-log-policy" "hook-failed" }}{{ end }}
+{{- include "kbroker.metadata" (list (first .) (index . 1) dict $hook) }}
 {{- end }}
 
 {{- if .Values.rbac.create }}
@@ -15,7 +13,7 @@ annotations:
 {{- $secrets := list $plan.secrets.authority $plan.secrets.client $plan.secrets.users | compact }}
 {{- $olderName := .Values.persistence.enabled | ternary (include "kbroker.olderFullname" .) "" }}
 
-{{- $jobs := dict "preflight" (list "pre-upgrade" "pre-rollback" (and (or $secrets $olderName) "pre-install") | compact) }}
+{{- $jobs := dict "preflight" (list "pre-upgrade" "pre-rollback" "pre-install") }}
 {{- if not $plan.maintenance }}
   {{- $_ := set $jobs "balance" (list (and $plan.unsettled "post-upgrade") "post-rollback" | compact) }}
 {{- end }}
@@ -31,15 +29,22 @@ annotations:
   {{- if .replicationFactor }}{{ $fixedTopics = append $fixedTopics .name }}{{ end }}
 {{- end }}
 {{- $resizing := .Values.resizing | default dict }}
+{{- $inputs := include "kbroker.brokerInputs" . | fromYaml }}
+{{- $waitSeconds := dig "waitSeconds" 120 $resizing }}
+{{- /* An emptying takes as long as its data needs. */}}
+{{- $longer := dict "preflight" (lt (int $plan.brokers) (int $plan.installed.brokers) | ternary 86400 0) "balance" $waitSeconds }}
 {{- /* With these, Helm takes a secret over in an upgrade that renders it. */}}
 {{- $owner := dict "meta.helm.sh/release-name" .Release.Name "meta.helm.sh/release-namespace" .Release.Namespace }}
+{{- $owner = merge $owner (.Values.commonAnnotations | default dict) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   {{- include "kbroker.hookMetadata" (list . "-hooks" $events -2) | nindent 2 }}
 data:
   {{- include "kbroker.clientFiles" . | nindent 2 }}
-  {{- include "kbroker.scripts" (list . "preflight.py" "notes.py" "rollout.py" "credentials.py" "signing.py" "balance.py") | nindent 2 }}
+  {{- include "kbroker.scripts" (list . "preflight.py" "options.py" "start.sh" "notes.py" "rollout.py" "credentials.py" "signing.py" "balance.py") | nindent 2 }}
+  {{- include "kbroker.founding" . | nindent 2 }}
+  server.properties: {{ include "kbroker.properties" . | toJson }}
   wanted.json: {{ dict
     "name" $name
     "olderName" $olderName
@@ -56,11 +61,14 @@ data:
     "separatesFirstThree" (and (eq (toString .Values.zoneSpreadPreset) "hard") (empty .Values.topologySpreadConstraints))
     "maintenance" $plan.maintenance
     "confirm" ((.Values.maintenance).confirm | default "")
-    "template" (include "kbroker.brokerPod" . | sha256sum)
+    "template" (include "kbroker.brokerTemplate" . | sha256sum)
+    "sources" $inputs.sources
+    "unseen" $inputs.unseen
+    "restore" (dict "URL" (.Values.bucket).restoreFrom "AT" (.Values.bucket).restoreAt)
     "replacesFrom" (or $plan.maintenance (eq $strategy.type "OnDelete") | ternary $plan.brokers ($strategy.rollingUpdate).partition)
     "force" (.Values.forceUpgrade | default false)
     "balance" (dig "balance" true $resizing)
-    "waitSeconds" (dig "waitSeconds" 120 $resizing)
+    "waitSeconds" $waitSeconds
     "secrets" (set $plan.secrets "metadata" (dict "labels" (include "kbroker.labels" . | fromYaml) "annotations" $owner))
     | toJson | quote }}
 ---
@@ -98,15 +106,21 @@ kind: Job
 metadata:
   {{- /* The balance follows the provisioning, whose weight is 0. */}}
   {{- include "kbroker.hookMetadata" (list $ (print "-" $job) $when 1) | nindent 2 }}
-    helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
+  activeDeadlineSeconds: {{ add $plan.deadlineSeconds (get $longer $job) }}
   template:
-    metadata:
-      {{- /* A mesh's sidecar would keep the job, and with it every upgrade, from ending. */}}
-      {{- $noSidecar := dict "annotations" (dict "sidecar.istio.io/inject" "false" "linkerd.io/inject" "disabled") }}
-      {{- merge (include "kbroker.jobMetadata" (list $ "client") | fromYaml) $noSidecar | toYaml | nindent 6 }}
-    spec:
-      {{- include "kbroker.clientPod" (dict "root" $ "name" $job "command" $job "files" $own "account" $own "early" true) | nindent 6 }}
+    {{- /* A mesh's sidecar would keep the job, and with it every upgrade, from ending. */}}
+    {{- $noSidecar := dict "annotations" (dict "sidecar.istio.io/inject" "false" "linkerd.io/inject" "disabled") }}
+    {{- $spec := include "kbroker.clientPod" (dict "root" $ "name" $job "command" $job "files" $own "account" $own "early" true) | fromYaml }}
+    {{- if eq $job "preflight" }}
+      {{- $container := first $spec.containers }}
+      {{- range list "env" "envFrom" "volumeMounts" }}
+        {{- $_ := set $container . (concat (get $container . | default list) (get $inputs .)) }}
+      {{- end }}
+      {{- $_ := set $spec "volumes" (concat $spec.volumes $inputs.volumes) }}
+    {{- end }}
+    {{- $pod := dict "metadata" (merge (include "kbroker.jobMetadata" (list $ "client") | fromYaml) $noSidecar) "spec" $spec }}
+    {{- include "kbroker.patched" (list $ $job (toYaml $pod)) | nindent 4 }}
 {{- end }}
 {{- end }}

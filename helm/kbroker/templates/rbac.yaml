@@ -7,10 +7,7 @@ kind: ServiceAccount
 metadata:
   name: {{ quote $account.name }}
   namespace: {{ quote $account.namespace }}
-  labels: {{- include "kbroker.labels" . | nindent 4 }}
-  {{- with .Values.serviceAccount.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "kbroker.marks" (list . dict .Values.serviceAccount.annotations) | nindent 2 }}
 automountServiceAccountToken: false
 {{- end }}
 {{- if and .Values.rbac.create $plan.readsService }}
@@ -45,7 +42,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $role }}
-  labels: {{- include "kbroker.labels" . | nindent 4 }}
+  {{- include "kbroker.marks" (list . dict dict) | nindent 2 }}
 rules:
   - {apiGroups: [""], resources: [nodes], verbs: [get]}
 ---
@@ -53,7 +50,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ $role }}
-  labels: {{- include "kbroker.labels" . | nindent 4 }}
+  {{- include "kbroker.marks" (list . dict dict) | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $role }}}
 subjects: [{{ toJson $account }}]
 {{- end }}

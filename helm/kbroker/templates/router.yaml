@@ -46,6 +46,32 @@ backend {{ $pod }}
 {{- end }}
 {{- end }}
 
+{{- define "kbroker.routerPod" -}}
+{{- $router := .Values.externalAccess.router -}}
+metadata:
+  labels: {{- include "kbroker.podLabels" (list . "router") | nindent 4 }}
+  annotations:
+    checksum/files: {{ include "kbroker.routerConfig" . | sha256sum | quote }}
+spec:
+  {{- include "kbroker.pod" (list . "router") | nindent 2 }}
+  containers:
+    - name: haproxy
+      {{- $registry := (.Values.global).imageRegistry | default "docker.io" }}
+      image: {{ regexReplaceAllLiteral `^docker\.io/` $router.image (print $registry "/") | quote }}
+      command: [haproxy, -W, -db, -f, /mnt/chart/haproxy.cfg]
+      terminationMessagePolicy: FallbackToLogsOnError
+      securityContext: {{- toYaml .Values.containerSecurityContext | nindent 8 }}
+      ports:
+        - {name: external, containerPort: 9094}
+      readinessProbe: {tcpSocket: {port: external}, periodSeconds: 2}
+      resources: {{- toYaml $router.resources | nindent 8 }}
+      volumeMounts:
+        - {name: chart, mountPath: /mnt/chart, readOnly: true}
+  volumes:
+    - name: chart
+      configMap: {name: {{ include "kbroker.fullname" . }}-router}
+{{- end }}
+
 {{- if eq (include "kbroker.plan" . | fromYaml).external "SharedLoadBalancer" }}
 {{- $router := .Values.externalAccess.router }}
 apiVersion: v1
@@ -64,27 +90,5 @@ spec:
   selector:
     matchLabels: {{- include "kbroker.selector" (list . "router") | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "kbroker.podLabels" (list . "router") | nindent 8 }}
-      annotations:
-        checksum/files: {{ include "kbroker.routerConfig" . | sha256sum | quote }}
-    spec:
-      {{- include "kbroker.pod" . | nindent 6 }}
-      {{- include "kbroker.placement" (list . "router") | nindent 6 }}
-      containers:
-        - name: haproxy
-          {{- $registry := (.Values.global).imageRegistry | default "docker.io" }}
-          image: {{ regexReplaceAllLiteral `^docker\.io/` $router.image (print $registry "/") | quote }}
-          command: [haproxy, -W, -db, -f, /mnt/chart/haproxy.cfg]
-          terminationMessagePolicy: FallbackToLogsOnError
-          securityContext: {{- toYaml .Values.containerSecurityContext | nindent 12 }}
-          ports:
-            - {name: external, containerPort: 9094}
-          readinessProbe: {tcpSocket: {port: external}, periodSeconds: 2}
-          resources: {{- toYaml $router.resources | nindent 12 }}
-          volumeMounts:
-            - {name: chart, mountPath: /mnt/chart, readOnly: true}
-      volumes:
-        - name: chart
-          configMap: {name: {{ include "kbroker.fullname" . }}-router}
+    {{- include "kbroker.patched" (list . "router" (include "kbroker.routerPod" .)) | nindent 4 }}
 {{- end }}

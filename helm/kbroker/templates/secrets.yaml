@@ -4,6 +4,7 @@ An upgrade by Helm keeps their content. `helm template` gives a new one each tim
 */}}
 {{- $name := include "kbroker.fullname" . }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
+{{- $kept := dict "helm.sh/resource-policy" "keep" }}
 
 {{- if and $plan.secrets.authority (not .Values.rbac.create) }}
 {{- $authority := (lookup "v1" "Secret" .Release.Namespace $plan.signer).data }}
@@ -14,9 +15,7 @@ An upgrade by Helm keeps their content. `helm template` gives a new one each tim
 apiVersion: v1
 kind: Secret
 metadata:
-  {{- include "kbroker.metadata" (list . "-ca") | nindent 2 }}
-  annotations:
-    helm.sh/resource-policy: keep
+  {{- include "kbroker.metadata" (list . "-ca" dict $kept) | nindent 2 }}
 type: kubernetes.io/tls
 data: {{- toYaml $authority | nindent 2 }}
 {{- if $plan.secrets.client }}
@@ -42,9 +41,7 @@ data: {{- toYaml $client | nindent 2 }}
 apiVersion: v1
 kind: Secret
 metadata:
-  {{- include "kbroker.metadata" (list . "-users") | nindent 2 }}
-  annotations:
-    helm.sh/resource-policy: keep
+  {{- include "kbroker.metadata" (list . "-users" dict $kept) | nindent 2 }}
 data:
   {{- range $plan.secrets.userNames }}
   {{ quote . }}: {{ get $before . | default (randAlphaNum 32 | b64enc) }}

@@ -1,10 +1,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "kbroker.metadata" (list . "") | nindent 2 }}
-  {{- with (.Values.service).annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "kbroker.metadata" (list . "" dict (.Values.service).annotations) | nindent 2 }}
 spec:
   selector: {{- include "kbroker.selector" (list . "broker") | nindent 4 }}
   ports:
@@ -13,10 +10,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "kbroker.metadata" (list . "-headless" (dict "app.kubernetes.io/component" "headless")) | nindent 2 }}
-  {{- with ((.Values.service).headless).annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "kbroker.metadata" (list . "-headless" (dict "app.kubernetes.io/component" "headless") ((.Values.service).headless).annotations) | nindent 2 }}
 spec:
   clusterIP: None
   {{- /* Brokers find each other by this name before they are ready, and a broker's own name resolves while it drains. */}}

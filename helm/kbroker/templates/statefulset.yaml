@@ -1,6 +1,9 @@
 {{- $name := include "kbroker.fullname" . }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
-{{- $pod := include "kbroker.brokerPod" . -}}
+{{- $text := include "kbroker.brokerTemplate" . }}
+{{- $pod := fromYaml $text }}
+{{- /* scripts/preflight.py finds by this which pods an upgrade replaces. */}}
+{{- $_ := set $pod.metadata.annotations "kbroker/template" (sha256sum $text) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,9 +20,7 @@ spec:
   selector:
     matchLabels: {{- include "kbroker.selector" (list . "broker") | nindent 6 }}
   template:
-    {{- $pod | nindent 4 }}
-        {{- /* scripts/preflight.py finds by this which pods an upgrade replaces. */}}
-        kbroker/template: {{ sha256sum $pod | quote }}
+    {{- toYaml $pod | nindent 4 }}
   {{- with .Values.persistence }}
   {{- if .enabled }}
   {{- /* Immutable, so it carries no label that changes with a version. */}}

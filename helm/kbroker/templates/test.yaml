@@ -11,10 +11,20 @@
     "mechanism" (without $plan.mechanisms "OAUTHBEARER" | first)
     "user" $plan.sasl.adminUser) }}
 {{- end }}
-{{- include "kbroker.scripts" (list . "verify.py" "notes.py" "outside.py" "spread.py") }}
+{{- $parts := list }}
+{{- if $plan.registry.enabled }}{{ $parts = append $parts (print "--schema-registry=" $plan.registry.url) }}{{ end }}
+{{- if (.Values.console).enabled }}
+  {{- /* The console answers only to its public name, and to localhost. */}}
+  {{- $host := printf "%s-console.%s.svc.%s" (include "kbroker.fullname" .) .Release.Namespace .Values.clusterDomain }}
+  {{- $parts = concat $parts (list "--console=http://localhost:9088" (printf "--connect-to=localhost:9088=%s:9088" $host)) }}
+{{- end }}
+{{- include "kbroker.scripts" (list . "verify.py" "findings.py" "notes.py" "spread.py") }}
+{{- if $external }}{{ include "kbroker.scripts" (list . "external.py" "outside.py") }}{{ end }}
 verify.json: {{ dict
   "name" (include "kbroker.fullname" .)
   "external" $external
+  "parts" $parts
+  "bucket" (.Values.bucket).url
   "authorization" ($plan.auth.authorization | default false)
   "needsThreeZones" (eq (toString .Values.zoneSpreadPreset) "hard")
   | toJson | quote }}
@@ -35,6 +45,7 @@ verify.json: {{ dict
     {{- $files = concat $files (list (list $secret "tls.crt" "tls.crt") (list $secret "tls.key" "tls.key")) }}
   {{- end }}
 {{- end }}
+{{- if $plan.registry.logins }}{{ $files = append $files (list $plan.signer "tls.crt" "registry.crt") }}{{ end }}
 {{- $sources := list }}
 {{- range $files }}
   {{- if first . }}
@@ -42,19 +53,19 @@ verify.json: {{ dict
     {{- $sources = append $sources (dict "secret" (dict "name" (first .) "items" $items "optional" true)) }}
   {{- end }}
 {{- end }}
+{{- $spec := dict "root" . "name" "test" "command" "verify" "files" (print $name "-client") "external" $sources }}
+{{- $spec = include "kbroker.clientPod" (set $spec "account" (and .Values.rbac.create $own)) | fromYaml }}
+{{- $_ := set $spec "activeDeadlineSeconds" $plan.deadlineSeconds }}
+{{- $pod := dict "metadata" (include "kbroker.jobMetadata" (list . "client") | fromYaml) "spec" $spec }}
+{{- $pod = include "kbroker.patched" (list . "test" (toYaml $pod)) | fromYaml }}
+{{- /* The pod stays, because `helm test --logs` reads it after its end. */}}
+{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" "helm.sh/hook-output-log-policy" "hook-failed" }}
 apiVersion: v1
 kind: Pod
 metadata:
-  {{- include "kbroker.metadata" (list . "-test" (include "kbroker.podLabels" (list . "client") | fromYaml)) | nindent 2 }}
-  annotations:
-    helm.sh/hook: test
-    {{- /* The pod stays, because `helm test --logs` reads it after its end. */}}
-    helm.sh/hook-delete-policy: before-hook-creation
-    helm.sh/hook-output-log-policy: hook-failed
-    {{- with .Values.provisioning.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "kbroker.metadata" (list . "-test" $pod.metadata.labels (merge $hook ($pod.metadata.annotations | default dict))) | nindent 2 }}
 spec:
-  {{- $pod := dict "root" . "name" "test" "command" "verify" "files" (print $name "-client") "external" $sources }}
-  {{- include "kbroker.clientPod" (set $pod "account" (and .Values.rbac.create $own)) | nindent 2 }}
+  {{- toYaml $pod.spec | nindent 2 }}
 {{- if .Values.rbac.create }}
 {{- $services := list $name }}
 {{- range $pod, $_ := $plan.pods }}{{ $services = append $services (print $pod "-external") }}{{ end }}

@@ -1,0 +1,62 @@
+"""Has the brokers' image check their new options. templates/_inputs.tpl gives this pod their variables and files."""
+
+import os
+import re
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import signing
+
+CONFIG = "/mnt/shared/config"
+POD = Path("/mnt/pod")
+CHECK = ["/etc/kafka/docker/run", "--check"]
+# An image without --check still has the parser.
+PARSE = f"""
+import os
+from kbroker.cli.container.start import load, start
+with start.failures_reported():
+    load(os.environ, "{CONFIG}/server.properties", {{}})
+"""
+
+
+def absent(wanted: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the secrets and ConfigMaps that do not exist, or lack a key."""
+    return [
+        each
+        for each in wanted["sources"]
+        if not any(not name.startswith("..") for name in os.listdir(each["folder"]))
+        or not all(Path(each["folder"], file).exists() for file in each["files"].values())
+    ]
+
+
+def faults(wanted: dict[str, Any]) -> list[str]:
+    """Return what would end a broker's start, apart from faults of files that this pod cannot see."""
+    if POD.exists():  # in place of the certificate that prepare.py signs
+        with tempfile.TemporaryDirectory() as folder:
+            signing.make_authority(Path(folder), "check", days=signing.POD_DAYS)
+            signing.issue(POD, "check", authority=Path(folder), days=signing.POD_DAYS, extensions=[])
+    errors = _errors(wanted, *CHECK)
+    if is_older := "'--check' sets no variable" in errors:
+        print("this image checks only the names and values of options", flush=True)
+        errors = _errors(wanted, "python3", "-c", PARSE)
+    _, is_refused, why = errors.rpartition("kbroker cannot start: ")
+    if not is_refused:
+        return [] if is_older else errors.splitlines()[-1:]
+    unseen = [*wanted["unseen"], *(path for each in absent(wanted) for path in each["paths"])]
+    lines = re.sub(rf"{CONFIG}/server.properties line \d+", "overrideConfiguration", why).strip().split("\n")
+    return [
+        line.strip().rstrip(".")
+        for line in lines
+        if not line.endswith(" options are wrong:")
+        and not any(re.search(rf"(?<![\w.-]){re.escape(path)}(?![\w-])", line) for path in unseen)
+    ]
+
+
+def _errors(wanted: dict[str, Any], *command: str) -> str:
+    first = {"POD_NAME": f"{wanted['name']}-0", "EXTERNAL_ADDRESS": "localhost:9094"}
+    done = subprocess.run(
+        ["sh", f"{CONFIG}/start.sh", *command], env=os.environ | first, capture_output=True, text=True
+    )
+    return done.stderr or f"the check ended with status {done.returncode}" if done.returncode else ""
