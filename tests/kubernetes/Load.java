@@ -30,7 +30,7 @@ public class Load {
                 String value = NAME + "-" + number;
                 producer.send(new ProducerRecord<>("load", value, value), (place, error) -> System.out.println(
                     error != null ? "error " + error : "acknowledged " + place.partition() + ":" + place.offset() + ":" + value));
-                Thread.sleep(5);
+                Thread.sleep(10);
             }
         }
     }

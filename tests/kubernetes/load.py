@@ -41,7 +41,7 @@ def produce():
     number = 0
     stdin = select.poll()
     stdin.register(sys.stdin, select.POLLIN)
-    while not stdin.poll(5):
+    while not stdin.poll(10):
         producer.produce(
             "load", f"{NAME}-{number}", key=str(number), on_delivery=partial(report, "acknowledged")
         )

@@ -9,6 +9,7 @@ name=node-$number address=10.200.0.$number
 own=$state/$name
 hierarchies=$(findmnt -n -l -o TARGET -t cgroup,cgroup2)
 export KUBECONFIG=$state/kubeconfig
+export GOGC=400 # the programs collect garbage less often, which saves CPU time
 
 enter_control_groups() {
     for hierarchy in $hierarchies; do
