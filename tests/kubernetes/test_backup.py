@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.kubernetes.chart import ANY_DISK, commands
+from tests.kubernetes.chart import ANY_DISK, CHART, commands
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed
 from tests.kubernetes.release import PODS
 from tests.kubernetes.test_changes import QUICK, assert_balanced_over, fill, read
@@ -16,6 +16,7 @@ from tests.support.s3_server import BUCKET, s3_server
 pytestmark = [pytest.mark.timeout(6 * LIMIT_S), pytest.mark.long]
 
 URL = f"s3://{BUCKET}/prod"
+RARE_POINTS = r"overrideConfiguration.kbroker\.bucket\.interval\.ms=3600000"
 
 
 @pytest.fixture
@@ -41,14 +42,20 @@ def restore(release, source, target):
 
 def test_wrong_keys_fail_helm_test_and_a_release_that_is_restored_twice_grows_to_five(release, keys):
     put_secret(release, keys | {"AWS_SECRET_ACCESS_KEY": "wrong"})
-    release.install(QUICK, ANY_DISK, f"bucket.url={URL}-1,bucket.existingSecret=keys")
-    assert "is unproven" in release.helm("get", "notes", "kbroker")
+    release.install(ANY_DISK, RARE_POINTS, f"bucket.url={URL}-1,bucket.existingSecret=keys")
+    notes = release.helm("get", "notes", "kbroker")
+    assert (True, False) == ("is unproven" in notes, "terminationGracePeriodSeconds" in notes)
+    short = ["--reuse-values", "--set=terminationGracePeriodSeconds=20", "--dry-run=server"]
+    assert "Raise terminationGracePeriodSeconds to 32" in release.helm("upgrade", "kbroker", CHART, *short)
     with pytest.raises(CommandFailed, match=r"failed\tbackup\t.*\t.*bucket.existingSecret"):
         release.test()
     put_secret(release, keys)
     release.type("kubectl rollout restart statefulset/kbroker; kubectl rollout status statefulset/kbroker")
-    first, secrets = fill(release, "first"), release.secrets()
     assert "ok\tbackup\tnew whole point" in release.test()
+    first, secrets = (
+        fill(release, "first"),
+        release.secrets(),
+    )  # only the last point of the uninstall has these
 
     with pytest.raises(CommandFailed, match="delete its claims"):
         release.upgrade(f"bucket.restoreFrom={URL}-1,bucket.url={URL}-2")

@@ -4,7 +4,7 @@ What a broker's container gets from outside, for the job that checks its options
 env, envFrom, volumes, volumeMounts   additions to the job's pod. No secret or ConfigMap keeps that pod from starting
 sources   each secret and ConfigMap of a broker's pod: `what` it is, the `folder` in which the job sees it, its `files` by key,
           the `paths` at which a broker sees it, and whether it `isNeeded` before the change
-unseen    the paths of the other volumes, which may be in use or need a broker's identity. The job has empty folders there
+unseen    the paths of the other volumes, which may be in use or need a broker's identity. The job does not mount them
 */}}
 {{- define "kbroker.brokerInputs" -}}
 {{- $name := include "kbroker.fullname" . }}
@@ -52,17 +52,18 @@ unseen    the paths of the other volumes, which may be in use or need a broker's
 
 {{- $unseen := list }}
 {{- range $broker.volumeMounts }}
-  {{- $mount := pick . "name" "mountPath" }}
   {{- if hasKey $byName .name }}
     {{- $source := get $byName .name | last }}
     {{- $_ := set $source "paths" (append $source.paths .mountPath) }}
-    {{- $mount = merge (dict "name" (get $byName .name | first) "readOnly" true) (pick . "mountPath" "subPath") }}
-  {{- else if ne .name "chart" }}
-    {{- $_ := set $mount "name" (printf "input-%d" (len $volumes)) }}
-    {{- $volumes = append $volumes (dict "name" $mount.name "emptyDir" dict) }}
-    {{- if not (has .name (list "pod" "tmp")) }}{{ $unseen = append $unseen .mountPath }}{{ end }}
+    {{- $mounts = append $mounts (merge (dict "name" (get $byName .name | first) "readOnly" true) (pick . "mountPath" "subPath")) }}
+  {{- else if eq .name "chart" }}
+    {{- $mounts = append $mounts . }}
+  {{- else if and (has .name (list "pod" "tmp")) (has .mountPath (list "/mnt/pod" "/tmp")) }}
+    {{- $volumes = append $volumes (dict "name" .name "emptyDir" (dict "medium" "Memory" "sizeLimit" "16Mi")) }}
+    {{- $mounts = append $mounts (pick . "name" "mountPath") }}
+  {{- else }}
+    {{- $unseen = append $unseen .mountPath }}
   {{- end }}
-  {{- $mounts = append $mounts $mount }}
 {{- end }}
 
 {{- $env := list }}
