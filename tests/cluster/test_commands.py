@@ -64,6 +64,7 @@ EXAMPLES = [
     c.BeginPoint(7, b"token", "s3://bucket/prefix", is_first=False),
     c.AdoptPoint(7, b"token", 1_700_000_000_000, is_whole=True),
     c.SweepPoints("s3://bucket/prefix", 5, 3, 1_700_000_000_000),
+    c.NoteLosses([c.Loss(ID, 3, 10, 20)]),
     c.RaiseEpochs([c.EpochFloor(ID, 3, 9)]),
     c.RaiseTombstoneBounds([c.TombstoneBound(ID, 3, 9, 100)]),
     c.AdoptTopics(1, [c.AdoptedTopic("t", ID, [0, 5], {})]),

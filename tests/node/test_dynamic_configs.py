@@ -276,6 +276,7 @@ def test_every_dynamic_option_that_is_no_topics_has_a_test_of_its_effect() -> No
         "errors.deadletterqueue.topic.name.prefix",
         "kbroker.bucket.interval.ms",  # tests/sim/test_backup.py
         *("kbroker.bucket.keep.ms", "kbroker.bucket.sweep.interval.ms"),
+        "kbroker.bucket.stop.timeout.ms",  # tests/sim/test_backup_stops.py
         *(
             "kbroker.scrub.bytes.per.second",
             "kbroker.scrub.interval.ms",
