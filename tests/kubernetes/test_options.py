@@ -177,6 +177,17 @@ def test_files_that_the_upgrade_creates_or_that_the_job_cannot_see_are_no_fault(
     assert "" == preflight(*secure, text=json.dumps(values))
 
 
+def test_a_mistyped_option_is_refused_although_a_variable_names_a_file_that_the_job_cannot_see(preflight):
+    values = {
+        "extraVolumes": [{"name": "keys", "csi": {"driver": "secrets"}}],
+        "extraVolumeMounts": [{"name": "keys", "mountPath": "/vault/keys"}],
+        "extraEnvVars": [{"name": "KAFKA_SSL_KEY_PASSWORD_FILE", "value": "/vault/keys/password"}],
+    }
+
+    assert "" == preflight(text=json.dumps(values))
+    assert "log.retention.hours" in preflight(f"{HOURS}s=1", text=json.dumps(values))
+
+
 def test_a_fault_beside_such_files_is_the_only_one_that_is_named(preflight):
     refusal = preflight(SHARED, CERT_MANAGER, r"overrideConfiguration.kbroker\.audit\.log=here")
 

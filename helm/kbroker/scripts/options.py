@@ -12,6 +12,7 @@ import signing
 CONFIG = "/mnt/shared/config"
 POD = Path("/mnt/pod")
 CHECK = ["/etc/kafka/docker/run", "--check"]
+REFUSED = "kbroker cannot start: "
 # An image without --check still has the parser.
 PARSE = f"""
 import os
@@ -37,15 +38,23 @@ def faults(wanted: dict[str, Any]) -> list[str]:
         with tempfile.TemporaryDirectory() as folder:
             signing.make_authority(Path(folder), "check", days=signing.POD_DAYS)
             signing.issue(POD, "check", authority=Path(folder), days=signing.POD_DAYS, extensions=[])
+    unseen = [*wanted["unseen"], *(path for each in absent(wanted) for path in each["paths"])]
     errors = _errors(wanted, *CHECK)
     if is_older := "'--check' sets no variable" in errors:
         print("this image checks only the names and values of options", flush=True)
         errors = _errors(wanted, "python3", "-c", PARSE)
-    _, is_refused, why = errors.rpartition("kbroker cannot start: ")
-    if not is_refused:
+    if REFUSED not in errors:
         return [] if is_older else errors.splitlines()[-1:]
-    unseen = [*wanted["unseen"], *(path for each in absent(wanted) for path in each["paths"])]
-    lines = re.sub(rf"{CONFIG}/server.properties line \d+", "overrideConfiguration", why).strip().split("\n")
+    if found := _lines(errors, unseen):
+        return found
+    # A variable's unseen file ends the check before the options are parsed. Parse them without such variables.
+    errors = _errors(wanted, "python3", "-c", PARSE, without=("_FILE", "_CREDENTIALS"))
+    return [line for line in _lines(errors, unseen) if "overrideConfiguration" in line or "KAFKA_" in line]
+
+
+def _lines(errors: str, unseen: list[str]) -> list[str]:
+    why = errors.rpartition(REFUSED)[2] if REFUSED in errors else ""
+    lines = re.sub(rf"{CONFIG}/server.properties line \d+", "overrideConfiguration", why).strip().splitlines()
     return [
         line.strip().rstrip(".")
         for line in lines
@@ -54,9 +63,10 @@ def faults(wanted: dict[str, Any]) -> list[str]:
     ]
 
 
-def _errors(wanted: dict[str, Any], *command: str) -> str:
+def _errors(wanted: dict[str, Any], *command: str, without: tuple[str, ...] = ()) -> str:
     first = {"POD_NAME": f"{wanted['name']}-0", "EXTERNAL_ADDRESS": "localhost:9094"}
+    kept = {name: value for name, value in os.environ.items() if not name.endswith(without)}
     done = subprocess.run(
-        ["sh", f"{CONFIG}/start.sh", *command], env=os.environ | first, capture_output=True, text=True
+        ["sh", f"{CONFIG}/start.sh", *command], env=kept | first, capture_output=True, text=True
     )
     return done.stderr or f"the check ended with status {done.returncode}" if done.returncode else ""
