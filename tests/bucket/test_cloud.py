@@ -24,6 +24,8 @@ from tests.support.memory_bucket import MemoryBucket
 from tests.support.peers import free_ports
 from tests.support.store_proxy import SECRET, TOKEN, Response, StoreProxy, refusal
 
+pytestmark = pytest.mark.slow
+
 SCHEMES = ["s3", "gs", "az"]
 REQUESTS = {
     "get": lambda bucket: bucket.get("points/1"),

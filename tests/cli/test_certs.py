@@ -14,6 +14,8 @@ from kbroker.config import Settings
 from kbroker.security.tls import build_server_context
 from tests.test_docs import shake_hands, strict
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def certs(cli, tmp_path, monkeypatch):

@@ -25,6 +25,8 @@ from kbroker.protocol.messages.api_versions import ApiVersion, ApiVersionsRespon
 from kbroker.testing import Broker, Cluster
 from tests.support.peers import free_ports
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60
 
 
@@ -60,7 +62,6 @@ def test_an_existing_topic_is_used_and_none_is_created(cli, broker, topic):
     assert 1 == len(broker.records(topic, 0))
 
 
-@pytest.mark.slow
 def test_a_record_goes_through_each_broker_and_one_that_leads_nothing_is_named(cli):
     with Cluster(3) as cluster:
         cluster.create_topic("single", 1, replication_factor=1)
@@ -523,7 +524,6 @@ def test_an_address_is_written_as_it_is_typed():
     assert ["host:1", "[::1]:2"] == [str(Address("host", 1)), str(Address("::1", 2))]
 
 
-@pytest.mark.slow
 def test_the_survivor_of_a_lost_majority_has_no_controller(cli, monkeypatch):
     monkeypatch.setattr(survey, "ELECTION_SECONDS", 0.1)
     with Cluster(3) as cluster:

@@ -14,6 +14,8 @@ from tests.support.raw_consumers import RawConsumer, Scene
 from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopology, word_count
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 _numbers = itertools.count(1)
 
 
@@ -60,7 +62,6 @@ def test_groups_are_listed_and_described_with_their_lag(cli, filled, group):
     assert ("Empty", 2, []) == (told["state"], told["lag"], told["members"])
 
 
-@pytest.mark.slow
 def test_a_lag_that_is_not_known_is_not_zero(cli, process, filled, group):
     cli("group", "reset-offsets", group, "--topic", f"{filled}:0", "--to", "1", "--execute")
     assert 2 == cli("group", "describe", group, "-o", "json").json["lag"]
@@ -76,7 +77,6 @@ def test_a_lag_that_is_not_known_is_not_zero(cli, process, filled, group):
     ending(member)
 
 
-@pytest.mark.slow
 def test_rows_carry_the_state_and_members_without_partitions(cli, process, topic, group):
     """Four members for three partitions: one has none."""
     cli("produce", topic, stdin=b"one\n")

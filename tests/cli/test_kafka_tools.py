@@ -23,6 +23,8 @@ from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
 from tests.cli.test_doctor import identity_of, tls_broker
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def tool(broker, capsys, monkeypatch, tmp_path):
@@ -116,7 +118,6 @@ def test_a_refusal_is_one_line_with_the_cause_or_the_cure(tool, line, words):
     assert words in message
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("line", ["kafka-topics --create --topic b", "cub kafka-ready 1 60"])
 def test_a_tool_waits_for_a_broker_that_starts_later(line):
     with socket.socket() as reserved:
@@ -164,7 +165,6 @@ def test_tls_options_come_from_the_command_config_and_an_untrusted_certificate_i
         assert tool(f"{line} --tls", code=1).err.startswith("kafka-cluster: ")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "line", ["kafka-topics --list", "kafka-broker-api-versions", "kafka-cluster cluster-id"]
 )

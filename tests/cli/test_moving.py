@@ -18,6 +18,8 @@ from kbroker.client.errors import ClientError
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, deny
 
+pytestmark = pytest.mark.slow
+
 PAGE = (Path(__file__).parents[2] / "docs/moving.md").read_text()
 (EXAMPLE,) = re.findall(r"```json\n(.*?)```", PAGE, re.DOTALL)
 EMPTY = {"format": 1, "topics": [], "acls": [], "quotas": [], "users": []}
@@ -91,7 +93,6 @@ def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_ne
     assert 5 - made == len(imported(EXAMPLE, "-o", "json").json["changes"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "right, wrong, message",
     [
@@ -182,7 +183,6 @@ def test_a_config_that_the_broker_spells_otherwise_does_not_stop_a_second_import
     assert "0 changes made\n" == imported(text).out
 
 
-@pytest.mark.slow
 def test_more_partitions_and_acls_than_one_request_takes_are_imported(cli, imported):
     topics = [Topic(f"t{number:03}", 60, 1) for number in range(210)]
     wanted = Definitions(topics, [deny("READ", "GROUP", f"g{number:05}") for number in range(10_001)])

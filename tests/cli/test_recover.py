@@ -11,6 +11,8 @@ from confluent_kafka import Producer
 from kbroker.cli import main
 from kbroker.testing import Cluster
 
+pytestmark = pytest.mark.slow
+
 
 def recover(directory, *options):
     return CliRunner().invoke(main, ["recover", "--data-dir", str(directory), *options])
@@ -43,7 +45,6 @@ def survivor(killed, tmp_path):
     return shutil.copytree(killed / "broker-2", tmp_path / "broker-2")
 
 
-@pytest.mark.slow
 def test_a_new_cluster_has_the_topics_and_the_records_of_the_disks_that_are_left(killed, survivor, tmp_path):
     shutil.copytree(killed / "broker-1", tmp_path / "broker-1", ignore=shutil.ignore_patterns("cluster"))
 
@@ -90,7 +91,6 @@ def test_a_second_recovery_is_refused(survivor):
     assert (1, True) == (result.exit_code, "was recovered already" in result.output)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("in_sync", [True, False])
 def test_replicated_partitions_go_on_from_the_recovered_replica(tmp_path, in_sync):
     with Cluster(3, data_dir=tmp_path, kbroker_replica_slow_ms=60_000) as cluster:

@@ -15,6 +15,8 @@ from tests.cli.conftest import on_terminal
 from tests.support.long import long_except
 from tests.support.with_schemas import COUNTED, NOTE, application, log, order, order_schema
 
+pytestmark = pytest.mark.slow
+
 ORDER = '{"customer":"Zoë","total":12.50,"state":"PAID","at":"2026-11-24T10:00:00.000Z"}'
 
 

@@ -11,6 +11,8 @@ from kbroker.console.tables import breakable
 from kbroker.testing import Broker
 from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console, run_command_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def shop():
@@ -51,7 +53,6 @@ def names_from(visitor, address):
     return names
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("address", "expected"),
     [

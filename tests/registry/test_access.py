@@ -11,6 +11,8 @@ from tests.support.peers import Certificates
 from tests.support.raw_client import address_of
 from tests.support.registry import Api, RegistryProcess, failed_start, record
 
+pytestmark = pytest.mark.slow
+
 SCHEMA = {"schema": '"int"'}
 USERS = ("admin", "registry", "writer", "reader", "owner", "operator", "stranger")
 OWN_RIGHTS = ("CREATE", "READ", "WRITE", "DESCRIBE_CONFIGS")
@@ -74,7 +76,6 @@ def test_a_request_that_another_site_has_caused_is_refused(api, headers):
     assert [] == api.get("/subjects")
 
 
-@pytest.mark.slow
 def test_an_insecure_registry_asks_for_no_login_and_answers_to_the_names_that_it_is_given(broker):
     def status(host, **headers):
         return registry.api.send("GET", "/subjects", headers={"Host": host, **headers}).status

@@ -16,6 +16,8 @@ from tests.registry.instances import AT_ONCE, TOPIC, instances
 from tests.support.registry import optional, record
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def broker():
@@ -99,7 +101,6 @@ async def test_an_append_without_a_clear_answer_is_sent_again_and_counts_once(br
     assert 1 == len(broker.records(TOPIC))
 
 
-@pytest.mark.slow
 async def test_a_write_that_cannot_be_made_is_refused_with_its_cause(broker, start, monkeypatch):
     instance = await start()
     broker.error("Produce", "TOPIC_AUTHORIZATION_FAILED")

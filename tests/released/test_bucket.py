@@ -17,6 +17,8 @@ from tests.released.served import COMMAND, Served
 from tests.released.wire import LIMIT_S
 from tests.released.written import Writer
 
+pytestmark = pytest.mark.slow
+
 NAME = "9/bucket/killed"
 RESTORED = ("topics", "configs", "quotas", "groups", "offsets", "records")
 

@@ -24,6 +24,8 @@ from tests.security.test_trust import client_that_sends, issue
 from tests.server.test_tls_rotation import API_VERSIONS, LIMIT_S, NOW, Calendar, refusal
 from tests.support.inside import Broker
 
+pytestmark = pytest.mark.slow
+
 ROOT, STRANGER = issue("root", ca=True), issue("stranger", ca=True)
 MIDDLE = issue("middle", ROOT, ca=True)
 ISSUING = issue("issuing", MIDDLE, ca=True)
@@ -168,7 +170,6 @@ def test_the_chain_and_a_truststore_that_only_links_use_have_a_metric_and_a_warn
     assert "a certificate in ssl.truststore.* expires" in caplog.text
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("before", [(), (crl(ROOT), crl(STRANGER))], ids=["first list", "next list"])
 @pytest.mark.parametrize(
     ("fault", "why"),

@@ -48,6 +48,8 @@ from kbroker.server.handlers.quotas import ENTITIES_MAX
 from tests.support.served import Served
 from tests.support.services import House
 
+pytestmark = pytest.mark.slow
+
 SLICES = 3
 MANY = SLICES * SLICE + 5
 NAMES = [f"x{number}" for number in range(MANY)]

@@ -52,6 +52,8 @@ from tests.support.served import Served, pieces
 from tests.support.services import House
 from tests.support.storage import batch, region_bytes
 
+pytestmark = pytest.mark.slow
+
 SLICES = 3
 MANY = SLICES * SLICE + 5  # of which the topic has the first
 THERE = 3
@@ -387,7 +389,6 @@ async def test_many_partitions_are_waited_for(wide):
     assert expected == told(wide.response(request, 11))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("turn", range(3 * SLICES))
 async def test_records_that_come_between_two_slices_are_not_missed(wide, turn):
     request = waiting()

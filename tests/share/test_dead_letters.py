@@ -25,6 +25,8 @@ from tests.support.raw_client import LIMIT_S, produce_request
 from tests.support.raw_share import ACCEPT, REJECT, TAKES_LETTERS, Queue, configure, letters_to
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 SMALL = TAKES_LETTERS | {"max.message.bytes": "900"}
 COMPACTED = TAKES_LETTERS | {"cleanup.policy": "compact"}
 

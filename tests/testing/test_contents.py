@@ -15,6 +15,8 @@ from tests.released import test_share_groups as share
 from tests.released.wire import Wire
 from tests.support.broker_certificates import BrokerCertificates
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60
 _numbers = count()
 
@@ -52,7 +54,6 @@ def commit(broker, group, *offsets):
     consumer.close()
 
 
-@pytest.mark.slow
 def test_produced_records_are_read_with_keys_headers_tombstones_and_their_partitions(each, name):
     each.create_topic(name, 3)
 
@@ -223,7 +224,6 @@ def test_faults_and_the_timeline_leave_the_tests_own_records_alone(kafka_faults,
     assert (1, 0, []) == (kafka_faults.lag("billing", kafka_topic), fault.hits, kafka_faults.requests())
 
 
-@pytest.mark.slow
 def test_a_cluster_is_seeded_and_inspected_after_its_leader_and_coordinator_were_killed():
     with Cluster(3, offsets_topic_num_partitions=1) as cluster:
         cluster.produce("orders", b"before")

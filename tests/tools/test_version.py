@@ -11,6 +11,8 @@ from kbroker import __version__
 from kbroker.cluster import commands
 from tools import formats, version
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def clone(tmp_path):

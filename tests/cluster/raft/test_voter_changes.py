@@ -15,6 +15,8 @@ from kbroker.model import NO_BROKER
 from tests.support.changing_voters import ChangingGroup, endpoint_of, registration
 from tests.support.raft import Answer, create
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def four():
