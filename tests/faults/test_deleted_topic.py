@@ -108,7 +108,8 @@ def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets
     assert [b"0", b"1", b"2"] == consumed(cluster, "orders", 3)
     with producing(cluster):
         deleted = wait_for_point(url, lambda row: row.end > 100)
-        cluster.delete_topic("orders")
+        # `Cluster.delete_topic` waits until the name is gone, and the producer may be faster.
+        output(started(cluster, "kbroker topic delete orders"))
         wait_for_point(url, lambda row: row.topic_id != deleted.topic_id and row.end)
 
         refused = output(started(cluster, COMMAND.replace(SHOWN_URL, url)), code=1)
