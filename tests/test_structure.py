@@ -173,6 +173,7 @@ KEPT_OUT = (
     "prometheus_client",
     "structlog",
     "pysyncobj",
+    "kbroker.groups.classic",
     "kbroker.groups.streams",
     "kbroker.protocol.messages.streams_groups",
     "kbroker.console",

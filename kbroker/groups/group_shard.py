@@ -20,8 +20,6 @@ from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups.answers import REPLY_ITEMS, refusal, reply
-from kbroker.groups.classic import kind as classic_kind
-from kbroker.groups.classic.state_changes import log_state_change
 from kbroker.groups.committed_offsets import SUBSCRIBING
 from kbroker.groups.events import (
     Become,
@@ -138,6 +136,8 @@ class HostedGroup:
         was = group.state
         effects = group.handle(event, self.shard.now())
         if group.state != was:
+            from kbroker.groups.classic.state_changes import log_state_change
+
             log_state_change(group, event)
         return effects
 
@@ -403,7 +403,12 @@ class GroupShard:
             except ProtocolError as error:
                 logger.warning("group left out, its offsets stay", group=group_id, why=str(error))
                 self._superseded += found.records
-        return classic_kind.new_group(group_id, env, self.now())
+        return self._new_classic_group(group_id)
+
+    def _new_classic_group(self, group_id: str) -> Group:
+        from kbroker.groups.classic.kind import new_group
+
+        return new_group(group_id, self.context.env, self.now())
 
     # -- requests
 
@@ -431,7 +436,7 @@ class GroupShard:
         if hosted is None:
             if commit.generation >= 0:
                 return reply(commit.to, CommitResult(ErrorCode.GROUP_ID_NOT_FOUND))
-            hosted = self._host(classic_kind.new_group(group_id, self.context.env, self.now()))
+            hosted = self._host(self._new_classic_group(group_id))
         hosted.commit(commit)
         self._drop_if_unused(hosted)
 
@@ -443,8 +448,10 @@ class GroupShard:
         hosted.delete_offsets(request)
 
     def _why_too_large(self, join: Join, hosted: HostedGroup | None) -> str:
+        from kbroker.groups.classic.kind import why_too_large
+
         group = None if hosted is None else hosted.group
-        return classic_kind.why_too_large(join, group, self.state_log.partition.config.max_message_bytes)
+        return why_too_large(join, group, self.state_log.partition.config.max_message_bytes)
 
     def log_too_large(self, group_id: str, why: str) -> None:
         """Log why members of the classic protocol are refused: its responses have no message."""
