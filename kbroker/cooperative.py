@@ -1,7 +1,7 @@
 """Cooperative work: generators that share the event loop, their runner `Job`, and the `Scheduler` of the loop's time.
 
 A generator yields a count of the items that it has done, or a `Wait`. Its runner decides where it pauses.
-No other module steps such a generator. Knows nothing of what the work is. docs/scheduling.md has an example.
+No other module pauses such a generator. Knows nothing of what the work is. docs/scheduling.md has an example.
 """
 
 from __future__ import annotations
@@ -192,7 +192,7 @@ class Queue:
         Job(steps, self, self._ended, expected=(Exception,)).start()
 
     def add_last(self, steps: Steps[None]) -> None:
-        """Start a job as `add` does, but behind the jobs that wait."""
+        """Start a job as `add` does if the queue is empty, and else behind the jobs that wait."""
         if self.waiting:
             self.later(partial(self.add, steps))
         else:
