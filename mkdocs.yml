@@ -32,6 +32,9 @@ nav:
       - Tutorial: tutorial.md
       - Install and start: installing.md
       - Connect a client: clients.md
+  - In trouble:
+      - The cluster is lost: restore.md
+      - A topic is deleted: deleted-topic.md
   - How-to:
       - Run a job queue: job-queue.md
       - Test:
@@ -63,8 +66,6 @@ nav:
           - Voters: voters.md
           - Upgrade: upgrading.md
           - Back up: backup.md
-          - Restore a cluster: restore.md
-          - Get a deleted topic back: deleted-topic.md
           - Recover: recovery.md
           - Change a Helm release: kubernetes-changes.md
   - Reference:
