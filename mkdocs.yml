@@ -88,6 +88,7 @@ nav:
       - Performance: performance.md
       - Architecture: architecture.md
       - Waiting and long work: scheduling.md
+      - Numbered rules: rules.md
       - Decisions: decisions/README.md
   - Project:
       - Changes: repository/CHANGELOG.md

@@ -63,7 +63,7 @@ def test_one_voter_grows_to_three_and_shrinks_to_another():
     assert (2,) == group[2].committed_voters
 
 
-# Rule 1: the set is an entry of its own kind, which only a leader makes.
+# Rule V1: the set is an entry of its own kind, which only a leader makes.
 
 
 def test_a_set_of_voters_cannot_be_forwarded(four):
@@ -83,7 +83,7 @@ def test_a_malformed_set_ends_the_link_and_is_not_stored(four, ids):
     assert (0, 1, 2) == format.voter_set_of(four.stored(1)).ids
 
 
-# Rule 2: a set acts when it is appended.
+# Rule V2: a set acts when it is appended.
 
 
 def test_a_promotion_needs_a_majority_of_the_new_set(four):
@@ -162,7 +162,7 @@ def test_a_candidate_gives_up_when_a_snapshot_brings_another_set():
     assert status.term + 1 not in group.leaders
 
 
-# Rule 3: one id changes at a time, after an entry of the leader's own term is committed.
+# Rule V3: one id changes at a time, after an entry of the leader's own term is committed.
 
 
 def test_a_second_change_waits_for_the_first():
@@ -198,7 +198,7 @@ def test_the_changes_of_two_leaders_never_have_majorities_that_miss_each_other()
     assert ["later"] == group.start(1, 2).converge()
 
 
-# Rule 4: a leader hands over before its demotion.
+# Rule V4: a leader hands over before its demotion.
 
 
 def test_a_leader_is_demoted_by_the_successor_that_it_names(four):
@@ -213,7 +213,7 @@ def test_a_leader_is_demoted_by_the_successor_that_it_names(four):
     assert (1, 2) == four.voters_of(0)
 
 
-# Rule 5: a demoted broker gets that entry only once it is committed.
+# Rule V5: a demoted broker gets that entry only once it is committed.
 
 
 def test_the_loss_of_a_leader_that_has_reached_only_the_demoted_broker_stops_nothing():
@@ -228,7 +228,7 @@ def test_the_loss_of_a_leader_that_has_reached_only_the_demoted_broker_stops_not
     group.commit(1, create("t"), seconds=10)
 
 
-# Rule 6: everybody is answered, and only members count.
+# Rule V6: everybody is answered, and only members count.
 
 
 def test_a_broker_that_missed_its_promotion_gives_its_vote(four):
@@ -298,7 +298,7 @@ def test_a_former_voter_that_never_heard_of_its_demotion_deposes_nobody():
     assert (0, term) == (group.leader, group[3].status.term)
 
 
-# Rule 7: every broker may have forgotten a promotion.
+# Rule V7: every broker may have forgotten a promotion.
 
 
 @pytest.mark.parametrize("loss", ["wiped", "restored"])

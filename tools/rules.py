@@ -1,0 +1,107 @@
+"""Write docs/rules.md from the files that state the numbered rules.
+
+python -m tools.rules            print the page
+python -m tools.rules --write    replace docs/rules.md
+"""
+
+# ruff: noqa: T201 -- a command line
+
+from __future__ import annotations
+
+import ast
+import posixpath
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).resolve().parent.parent
+PAGE = ROOT / "docs" / "rules.md"
+
+
+class Family(NamedTuple):
+    """The rules whose numbers begin with one letter, and the one file that states them."""
+
+    title: str
+    letter: str
+    source: str
+
+
+FAMILIES = (
+    Family("Replication", "", "tests/sim/spec/rules.py"),
+    Family("The journal", "J", "docs/decisions/0030-one-journal-for-small-writes.md"),
+    Family("A start", "S", "kbroker/storage/files/durable.py"),
+    Family("Voters", "V", "docs/decisions/0036-voters-change-one-at-a-time.md"),
+    Family("Histories", "L", "tests/sim/spec/lineage.py"),
+    Family("The backup", "B", "tests/sim/spec/backup.py"),
+)
+
+HEAD = """# Numbered rules
+
+Comments cite these rules where the code keeps them.
+`python -m tools.rules --write` generates this page from the linked files.
+A *member* is a replica in the in-sync set, and its *position* is how far the leader counts its log."""
+
+_NUMBER = r"[A-Z]?\d+[a-z]?\b"
+# A row of a table, `| J1. Text | ...`, or a line of a docstring, `Rule S1: text`.
+_STATED = re.compile(rf"^(?:\| ({_NUMBER})\. (.+?) \||Rule ({_NUMBER}): (.+))", re.MULTILINE)
+# A citation may go on in the next line of its comment.
+_GAP = r"(?: |\n *(?:# )?)"
+_CITED = re.compile(rf"\b[Rr]ules?{_GAP}({_NUMBER}(?:(?:,|,?{_GAP}(?:and|or|to)){_GAP}{_NUMBER})*)")
+
+
+def stated(family: Family, root: Path = ROOT) -> list[tuple[str, str]]:
+    """Return the number and the text of each rule of a family, in order. A number that is stated twice comes twice."""
+    text = (root / family.source).read_text()
+    found = [(row or line, cell or rest) for row, cell, line, rest in _STATED.findall(text)]
+    if family.letter == "J":  # until the journal's table has its letter
+        found += [(f"J{number}", rule) for number, rule in found if number.isdigit()]
+        found = [each for each in found if not each[0].isdigit()]
+    if family.source.endswith(".py"):
+        found += _of_dictionaries(ast.parse(text))
+    return sorted(found, key=lambda each: (int(re.sub(r"\D", "", each[0])), each[0]))
+
+
+def _of_dictionaries(module: ast.Module) -> Iterator[tuple[str, str]]:
+    for node in module.body:
+        match node:
+            case ast.Assign([ast.Name(name)], ast.Dict(keys, values)) if name.endswith("RULES"):
+                for key, value in zip(keys, values, strict=True):
+                    if key is not None:  # else `**OTHER_RULES`
+                        yield ast.literal_eval(key), ast.literal_eval(value)
+
+
+def cited(text: str) -> list[str]:
+    """Return the numbers that a text cites. One without a small letter may stand for its parts: 4 for 4a and 4b."""
+    return [number for numbers in _CITED.findall(text) for number in re.findall(_NUMBER, numbers)]
+
+
+def page(root: Path = ROOT) -> str:
+    """Return the whole page."""
+    parts = [HEAD]
+    for family in FAMILIES:
+        parts += [f"## {family.title}", f"From [`{family.source}`]({_from_docs(family.source)})."]
+        parts += [
+            f"**{number}.** {_sentence(rule, posixpath.dirname(family.source))}"
+            for number, rule in stated(family, root)
+        ]
+    return "\n\n".join(parts) + "\n"
+
+
+def _from_docs(path: str) -> str:
+    return posixpath.relpath(path, "docs")
+
+
+def _sentence(rule: str, folder: str) -> str:
+    """Return a rule as a sentence of the page, with links that lead where they did in its own folder."""
+    rule = re.sub(r"(?<=\]\()[^)#:]+(?=[)#])", lambda link: _from_docs(f"{folder}/{link[0]}"), rule)
+    rule = re.sub(r"(?<!`)\b__\w+", r"`\g<0>`", rule)  # Markdown takes the name of an internal topic for bold
+    return f"{rule[0].upper()}{rule[1:].removesuffix('.')}."
+
+
+if __name__ == "__main__":
+    if sys.argv[1:] == ["--write"]:
+        PAGE.write_text(page())
+    else:
+        print(page(), end="")
