@@ -52,7 +52,7 @@ nav:
           - Move from Kafka: moving.md
       - Secure:
           - Listeners and users: security.md
-          - Certificates: certificates.md
+          - TLS certificates: certificates.md
           - ACLs and audit: authorization.md
           - Quotas: quotas.md
       - Operate:
@@ -65,7 +65,7 @@ nav:
           - Add and remove brokers: resizing.md
           - Voters: voters.md
           - Upgrade: upgrading.md
-          - Back up: backup.md
+          - Backup: backup.md
           - Recover: recovery.md
           - Change a Helm release: kubernetes-changes.md
   - Reference:
@@ -86,10 +86,15 @@ nav:
       - Failures in a cluster: failures.md
       - Damage and repair: damage.md
       - Performance: performance.md
-      - Architecture: architecture.md
-      - Waiting and long work: scheduling.md
-      - Numbered rules: rules.md
-      - Decisions: decisions/README.md
+      - Design:
+          - Architecture: architecture.md
+          - How replication works: design-replication.md
+          - How storage works: design-storage.md
+          - How the cluster works: design-cluster.md
+          - How the backup works: design-backup.md
+          - Waiting and long work: scheduling.md
+          - Numbered rules: rules.md
+          - Decisions: decisions/README.md
   - Project:
       - Changes: repository/CHANGELOG.md
       - Contributing: repository/CONTRIBUTING.md
