@@ -32,6 +32,8 @@ _CODE_OR_LINK = re.compile(
     r"^ *(?P<fence>`{3,}).*?^ *(?P=fence)$|`[^`\n]*`|\]\((?P<path>[^)\s#:]+)(?P<anchor>#[^)\s]*)?\)",
     re.DOTALL | re.MULTILINE,
 )
+# The search has no weight for a page, and these name every subject: they would stand before the page of the subject.
+_BACKGROUND = ("CHANGELOG.md", "docs/decisions/", "tests/")
 _NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
 
 
@@ -79,7 +81,7 @@ def _markdown_of(path: Path, root: Path) -> str:
         return _NOT_SEARCHED + title + "".join(entries)
     text = path.read_text(encoding="utf-8")
     if path.suffix == ".md":
-        return text
+        return _NOT_SEARCHED + text if path.relative_to(root).as_posix().startswith(_BACKGROUND) else text
     fence = "```" + max(re.findall("`+", text), key=len, default="")
     return f"{_NOT_SEARCHED}{title}{fence}{path.suffix[1:] or 'text'}\n{text.rstrip()}\n{fence}\n"
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from kbroker.testing import Cluster
+from kbroker.testing import Cluster, SchemaRegistry
 from tests.browser.chromium import chromium
 from tests.support.console import console
 
@@ -112,7 +112,12 @@ def main():
     parser.add_argument("--all", type=Path, metavar="DIR")
     parser.add_argument("pages", nargs="*", help="with --all: only these")
     arguments = parser.parse_args()
-    with Cluster(3) as cluster, console(cluster.bootstrap_servers) as running, chromium() as browser:
+    with (
+        Cluster(3) as cluster,
+        SchemaRegistry(cluster) as registry,
+        console(cluster.bootstrap_servers, "--schema-registry", registry.url) as running,
+        chromium() as browser,
+    ):
         producer, (consumer, _payer) = fill(cluster)
         if arguments.all:
             shoot_all(browser, running, producer, arguments.all, arguments.pages)

@@ -1,5 +1,7 @@
 """The site's source has a page for all that the manual links to, and its navigation has every page."""
 
+import re
+
 import pytest
 import yaml
 
@@ -35,6 +37,15 @@ def test_a_linked_folder_is_a_list_of_its_titles(tmp_path):
     assert site["why/README.md"].endswith("\n- [1: one](1.md)\n")
 
 
+def test_the_search_leaves_out_the_changelog_and_the_decisions(tmp_path):
+    pages = {"docs/a.md": "[new](../CHANGELOG.md)", "CHANGELOG.md": "", "docs/decisions/1.md": ""}
+
+    site = site_of(tmp_path, pages)
+
+    assert 3 == len(site)
+    assert ["a.md"] == [place for place, text in site.items() if "search:\n  exclude: true" not in text]
+
+
 def test_code_and_other_hosts_stay_as_they_are(tmp_path):
     text = "`f[0](x)` [a](https://example.com/a) [b](#b)\n\n    ```python\n    f[0](x)\n    ```\n"
 
@@ -45,6 +56,13 @@ def test_code_and_other_hosts_stay_as_they_are(tmp_path):
 def test_a_link_to_what_the_repository_lacks_names_its_page(link, tmp_path):
     with pytest.raises(manual.BrokenLink, match=f"docs/a.md links to {link},"):
         site_of(tmp_path, {"docs/a.md": f"[x]({link})"})
+
+
+def test_the_commands_of_the_first_page_are_the_tested_ones_of_the_readme():
+    def commands(page):
+        return re.findall(r"^\$ (.*?)(?: +#.*)?$", (manual.ROOT / page).read_text(), re.MULTILINE)
+
+    assert commands("README.md")[:3] == commands("docs/README.md")
 
 
 def pages_in(entry):
