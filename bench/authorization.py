@@ -32,7 +32,7 @@ def authorization(bench: Bench, name: str) -> None:
     requests = {
         "acl_fetch": frames.fetch("used", 0, 0, max_bytes=1),
         "acl_produce": produce,
-        # a byte behind the request keeps it from the fast path, as several partitions would
+        # a byte behind the request keeps it from the pass
         "acl_produce_common": struct.pack(">i", len(produce) - 3) + produce[4:] + b"\1",
     }
     beside = replace(bench, folder=bench.folder / "authorization")

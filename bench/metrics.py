@@ -341,7 +341,7 @@ METRICS = (
     _less(
         "acl_produce", "server CPU that 10,000 ACLs add to a small Produce", "us/request", limit=0.3, digits=2
     ),
-    _less("acl_produce_common", "the same without the fast path", "us/request", limit=0.3, digits=2),
+    _less("acl_produce_common", "the same by the handler", "us/request", limit=0.3, digits=2),
     _less("acl_fetch", "the same for a small Fetch", "us/request", limit=0.3, digits=2),
     _less("scrape", "scrape of 10,000 partitions with a group's lag in each", "ms", limit=200.0),
     _less("scrape_p99", "the same: 99th percentile of a produce during scrapes", "ms", digits=2),

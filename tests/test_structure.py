@@ -101,7 +101,6 @@ def test_imports_point_one_way():
 # Fields of a Slot that the path of a small request sets in line: a call would cost it a per cent.
 SET_FOR_SPEED = {
     "kbroker/server/dispatch.py": {"answer.queue", "answer.version", "answer.correlation_id"},
-    "kbroker/server/produce_fast_path.py": {"slot.queue", "slot.version", "slot.correlation_id"},
 }
 
 

@@ -6,16 +6,14 @@ from kbroker.cluster.state import Change
 from kbroker.config import ResourceType
 from kbroker.observe.logs import get_logger
 from kbroker.security.acls import Acl
-from kbroker.server.connections import Connections
 from kbroker.server.services import Services
 
 
 class Changes:
     """Passes changes on from `follow` until `stop`."""
 
-    def __init__(self, services: Services, connections: Connections) -> None:
+    def __init__(self, services: Services) -> None:
         self._services = services
-        self._connections = connections
         self._held: list[Change] | None = None
         self._stopped = False
 
@@ -75,9 +73,7 @@ class Changes:
             get_logger("security").warning("this broker ignores the ACLs", cure="set authorizer.class.name")
         if services.authorizer is not None:
             services.authorizer.follow(added, removed)
-            self._connections.leave_fast_paths()
             services.sessions.recheck()
 
     def _follow_quotas(self) -> None:
         self._services.quotas.load(self._services.cluster.state.quotas)
-        self._connections.leave_fast_paths()

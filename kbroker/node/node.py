@@ -367,7 +367,7 @@ class Node:
         return _Parts(
             storage=storage,
             services=services,
-            changes=Changes(services, self.connections),
+            changes=Changes(services),
             dispatcher=Dispatcher(
                 services,
                 APIS | OWN_APIS,

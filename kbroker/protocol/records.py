@@ -17,7 +17,7 @@ from kbroker.protocol.record import Record as Record
 # base offset i64, batch length i32, partition leader epoch i32, magic i8, CRC u32, attributes i16, last offset delta
 # i32, base timestamp i64, max timestamp i64, producer id i64, producer epoch i16, base sequence i32, record count i32
 HEADER: Final = Struct(">qiibIhiqqqhii")
-HEADER_BYTES: Final = HEADER.size  # 61
+HEADER_BYTES: Final = 61
 LOG_OVERHEAD: Final = 12  # base offset and length: what `batch_length` does not count
 CRC_START: Final = 21  # the CRC covers attributes to the end; base offset and leader epoch lie before it
 
@@ -37,7 +37,8 @@ _CRC_AT: Final = Struct(">I")  # at byte 17
 _ATTRIBUTES_AT: Final = Struct(">h")  # at byte 21
 _MAX_TIMESTAMP_AT: Final = Struct(">q")  # at byte 35
 _PRODUCER_ID_AT: Final = Struct(">q")  # at byte 43
-_PLACE: Final = Struct(">qii")  # at byte 0: base offset, batch length (as it is), leader epoch
+_UNPACK_HEADER: Final = HEADER.unpack_from
+_PACK_PLACE: Final = Struct(">qii").pack_into  # at byte 0: base offset, batch length (as it is), leader epoch
 _CRC_PART: Final = Struct(">hiqqqhii")
 _BEFORE_CRC: Final = Struct(">qiibI")
 
@@ -97,7 +98,7 @@ class RecordBatch:
             self.producer_epoch,
             self.base_sequence,
             self.count,
-        ) = HEADER.unpack_from(view)
+        ) = _UNPACK_HEADER(view)
         self.view = view
         self.size = self.batch_length + 12
 
@@ -153,7 +154,7 @@ class RecordBatch:
 
     def stamp(self, base_offset: int, epoch: int) -> None:
         """Write base offset and leader epoch into the buffer. The CRC does not cover them."""
-        _PLACE.pack_into(self.view, 0, base_offset, self.batch_length, epoch)
+        _PACK_PLACE(self.view, 0, base_offset, self.batch_length, epoch)
         self.base_offset = base_offset
         self.epoch = epoch
 

@@ -56,6 +56,7 @@ _FIELDS_BYTES: Final = 32
 
 _NOT_A_CLIENTS: Final = CONTROL | LOG_APPEND_TIME  # attributes that a client has no business to set
 _TIMESTAMP_MAX: Final = 2**63 - 1
+_MACHINE_INTEGER_MAX: Final = 2**60  # compiled code computes with much larger ones as objects
 _COUNT: Final = Struct(">i")  # the number of records, last in a batch's header
 _COUNT_AT: Final = HEADER_BYTES - _COUNT.size
 _CODEC_AT: Final = 22  # the low byte of the attributes
@@ -71,6 +72,8 @@ class ProduceConfig(Protocol):
     @property
     def max_decompressed_message_bytes(self) -> int: ...
     @property
+    def segment_bytes(self) -> int: ...
+    @property
     def compression_type(self) -> str: ...
     @property
     def cleanup_policy(self) -> frozenset[str]: ...
@@ -82,6 +85,44 @@ class ProduceConfig(Protocol):
     def message_timestamp_after_max_ms(self) -> int: ...
 
 
+class BatchRules:
+    """The values of a topic's config and of the broker that each batch is held against.
+
+    Compiled code reads a field of this class at no cost, and one of the config by a look-up.
+    """
+
+    __slots__ = (
+        "after_max_ms",
+        "before_max_ms",
+        "by_time",
+        "config",
+        "decompressed_max",
+        "size_max",
+        "unchanged_bytes_max",
+        "walk",
+        "walks_lengths",
+    )
+
+    def __init__(
+        self,
+        config: ProduceConfig,
+        decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX,
+        walk: bool = True,
+    ) -> None:
+        self.config = config
+        self.decompressed_max = decompressed_max
+        self.walk = walk  # False: records are read only for their keys or timestamps
+        self.size_max = config.max_message_bytes
+        self.walks_lengths = walk and "compact" not in config.cleanup_policy  # and needs no key
+        self.by_time = config.message_timestamp_type == "CreateTime"
+        # A batch beyond a shortened limit is checked against the config's own.
+        self.before_max_ms = min(config.message_timestamp_before_max_ms, _MACHINE_INTEGER_MAX)
+        self.after_max_ms = min(config.message_timestamp_after_max_ms, _MACHINE_INTEGER_MAX)
+        # up to this size a batch is stored with its producer's codec and timestamps, and fits a segment
+        is_unchanged = self.by_time and config.compression_type == "producer"
+        self.unchanged_bytes_max = config.segment_bytes if is_unchanged else 0
+
+
 class RecordsRejected(KafkaError):
     """A batch is refused because of some records: (index in the batch, reason), for the response's `record_errors`."""
 
@@ -91,22 +132,17 @@ class RecordsRejected(KafkaError):
 
 
 def check_produced(
-    view: memoryview,
-    config: ProduceConfig,
-    now_ms: int,
-    topic_partition: object = "",
-    decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX,
-    walk: bool = True,
+    view: memoryview, rules: BatchRules, now_ms: int, topic_partition: object = ""
 ) -> RecordBatch:
     """Check the one batch in `view` and return it. KafkaError says what is wrong with it.
 
-    Without `walk` (kbroker.produce.validation=batch) records are read only if their keys or timestamps must be checked.
     Two fields are corrected in the view: a timestamp type that only a broker may set, and a wrong maximum timestamp.
     """
     # Nearly all batches pass here in one go; `check_header` says what is wrong with the others, or puts it right.
     size = len(view)
     if size < HEADER_BYTES:
         raise _no_batch(view)
+    config = rules.config
     batch = RecordBatch(view)
     count = batch.count
     attributes = batch.attributes
@@ -114,7 +150,7 @@ def check_produced(
         batch.size != size
         or batch.magic != 2
         or batch.base_offset
-        or size > config.max_message_bytes
+        or size > rules.size_max
         or crc32c(view[21:]) != batch.crc
         or count <= 0
         or batch.last_offset_delta != count - 1
@@ -124,18 +160,17 @@ def check_produced(
         batch = check_header(view, config)
     if (  # as `_careful` says, written out
         attributes & CODEC_MASK
-        or not walk
-        or "compact" in config.cleanup_policy
+        or not rules.walks_lengths
         or (
-            config.message_timestamp_type == "CreateTime"
+            rules.by_time
             and (
-                batch.max_timestamp > now_ms + config.message_timestamp_after_max_ms
-                or now_ms > config.message_timestamp_before_max_ms
+                batch.max_timestamp > now_ms + rules.after_max_ms
+                or now_ms > rules.before_max_ms
                 or (batch.base_timestamp < 0 and _careful(batch, config, now_ms))
             )
         )
     ):
-        check_records(batch, config, now_ms, topic_partition, decompressed_max, walk)
+        check_records(batch, config, now_ms, topic_partition, rules.decompressed_max, rules.walk)
         return batch
     claimed = batch.max_timestamp - batch.base_timestamp
     try:

@@ -21,7 +21,7 @@ from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker
 from kbroker.protocol.records import TRANSACTIONAL, RecordBatch
-from kbroker.protocol.validation import check_header, check_produced, check_slices, is_big
+from kbroker.protocol.validation import BatchRules, check_header, check_produced, check_slices, is_big
 from kbroker.replication.recompression import (
     RECOMPRESSED_ON_LOOP_BYTES_MAX,
     check_stored_size,
@@ -111,6 +111,7 @@ class Partition:
         "_limits",
         "_monotonic",
         "_on_waiting",
+        "_rules",
         "_settle_requested",
         "_turn",
         "_unknown_producers",
@@ -157,6 +158,7 @@ class Partition:
         self.traffic = traffic  # shared by the topic's partitions
         self.config = config
         self._limits = limits
+        self._rules: BatchRules | None = None  # made of `config` by the first append
         self._turn = turn
         self._unknown_producers = unknown_producers
         self._wall_ms = clock.wall_ms
@@ -303,24 +305,12 @@ class Partition:
         and the caller waits for that like for a new one (rule 19b). A transactional batch needs a `permit`.
         `now_ms`: the time, if the caller has read it for many batches.
         """
-        config = self.config
         if not self.is_leader or self.leading is not None or self.is_restoring:
-            config = self._check_may_append(acks)
+            self._check_may_append(acks)
         if not now_ms:
             now_ms = self._wall_ms()
-        decompressed_max, walk = self._limits
-        batch = check_produced(records, config, now_ms, self.tp, decompressed_max, walk)
-        if (
-            batch.producer_id >= 0
-            or batch.attributes & TRANSACTIONAL
-            or config.compression_type != "producer"
-            or config.message_timestamp_type != "CreateTime"
-            or batch.size > config.segment_bytes
-        ):
-            return self._append_checked(batch, config, now_ms, permit)
-        base = self.log.append(batch, self.leader_epoch)
-        self.traffic.appended(batch.size, batch.count)
-        return Appended(self._history, base, base + batch.last_offset_delta + 1, -1)
+        batch = check_produced(records, self._batch_rules(), now_ms, self.tp)
+        return self._append_checked(batch, now_ms, permit)
 
     def is_slow(self, records: memoryview) -> bool:
         """Tell whether a batch takes too long for one step of the loop, so that it needs `append_in_slices`."""
@@ -351,16 +341,16 @@ class Partition:
         yield from check_slices(batch, config, now_ms, self.tp, limits.decompressed_max, limits.walk)
         if config.compression_type != "producer" and len(records) > RECOMPRESSED_ON_LOOP_BYTES_MAX:
             batch = yield in_thread(threads, recompressed, batch, config, limits.decompressed_max)
-        return self._append_checked(batch, self._check_may_append(acks), now_ms, permit)
+        self._check_may_append(acks)
+        return self._append_checked(batch, now_ms, permit)
 
     def append_own(self, batch: RecordBatch, permit: Permit | None = None) -> Appended:
         """Append a batch that this broker built itself, in a writable buffer, as with acks=all.
 
         Its content and its sequence numbers are not validated.
         """
-        return self._append_checked(
-            batch, self._check_may_append(COMMITTED), self._wall_ms(), permit, own=True
-        )
+        self._check_may_append(COMMITTED)
+        return self._append_checked(batch, self._wall_ms(), permit, own=True)
 
     def append_marker(self, marker: EndMarker) -> Appended:
         """Append the marker that ends a producer's transaction, as with acks=all. KafkaError if it is outdated."""
@@ -404,14 +394,14 @@ class Partition:
             raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, self.leading.shortage)
         return self.config
 
+    def _batch_rules(self) -> BatchRules:
+        rules = self._rules
+        if rules is None or rules.config is not self.config:
+            rules = self._rules = BatchRules(self.config, self._limits.decompressed_max, self._limits.walk)
+        return rules
+
     def _append_checked(
-        self,
-        batch: RecordBatch,
-        config: TopicConfig,
-        now_ms: int,
-        permit: Permit | None,
-        *,
-        own: bool = False,
+        self, batch: RecordBatch, now_ms: int, permit: Permit | None, *, own: bool = False
     ) -> Appended:
         log = self.log
         if batch.attributes & TRANSACTIONAL:
@@ -440,23 +430,29 @@ class Partition:
             ):
                 self._unknown_producers.check(self, batch)
         append_time_ms = -1
-        has_codec = config.compression_type != "producer"
-        if has_codec:
-            batch = recompressed(batch, config, self._limits.decompressed_max)
-        if not own and (has_codec or batch.size > config.segment_bytes):
-            check_stored_size(batch, config)
-        if config.message_timestamp_type == "LogAppendTime":
-            batch.stamp_append_time(now_ms)
-            append_time_ms = now_ms
+        if batch.size > self._batch_rules().unchanged_bytes_max:
+            config = self.config
+            has_codec = config.compression_type != "producer"
+            if has_codec:
+                batch = recompressed(batch, config, self._limits.decompressed_max)
+            if not own and (has_codec or batch.size > config.segment_bytes):
+                check_stored_size(batch, config)
+            if config.message_timestamp_type == "LogAppendTime":
+                batch.stamp_append_time(now_ms)
+                append_time_ms = now_ms
         base = log.append(batch, self.leader_epoch)
         self.traffic.appended(batch.size, batch.count)
         return Appended(self._history, base, base + batch.last_offset_delta + 1, append_time_ms)
 
     def when(self, appended: Appended, durability: int, timeout_ms: int, waiter: Waiter) -> None:
         """Call `waiter(NONE)` when `appended` is WRITTEN or COMMITTED, or with the error that ended the wait."""
+        self.when_before(appended, durability, self._monotonic() + timeout_ms * 0.001, waiter)
+
+    def when_before(self, appended: Appended, durability: int, deadline: float, waiter: Waiter) -> None:
+        """Wait as `when` does, until a `deadline` in monotonic seconds."""
         if appended.history != self._history:  # the records may be lost: the client must send them again
             return waiter(self._history_ended_by)
-        entry = (appended.end, self._monotonic() + timeout_ms * 0.001, waiter)
+        entry = (appended.end, deadline, waiter)
         if durability == COMMITTED:
             waiters = self._committed_waiters
             if waiters is None:

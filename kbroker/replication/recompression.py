@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from kbroker.config import TopicConfig
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.records import CODEC_MASK, RecordBatch, recompress
 
 # A batch up to this size is given another codec on the loop: gzip, the slowest, takes 7 ms for it.
-RECOMPRESSED_ON_LOOP_BYTES_MAX = 128 * 1024
+RECOMPRESSED_ON_LOOP_BYTES_MAX: Final = 128 * 1024
 
 # compression.type: what the topic's batches must be compressed with, whatever the producer chose
 CODECS = {

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
 from operator import countOf
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 from uuid import UUID
 
 from kbroker.cluster.state import Change, ClusterState, PartitionState, Topic
@@ -156,6 +156,13 @@ class Replicas:
         if found is not None:
             return found
         return self._open(self._state.topics_by_id.get(UUID(bytes=topic_id)), partition)
+
+    def open_ones(self, *, by_id: bool) -> dict[Any, Partition]:
+        """Return the table of the open partitions by topic name or id, and index. It stays current, and is only read.
+
+        A change may have put off work for a partition: only one that `is_leader` may be used without `get`.
+        """
+        return self._by_id if by_id else self._by_name
 
     def if_open(self, topic: str, partition: int) -> Partition | None:
         """Return a partition without opening it; None if it has no data and was not used since the start."""

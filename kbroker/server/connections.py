@@ -260,11 +260,6 @@ class Connections:
         if self._buffers.trim() or self._open:
             self._schedule_frame_check()
 
-    def leave_fast_paths(self) -> None:
-        """Let the next Produce of each connection go the common way, where quotas are looked up."""
-        for connection in self._open:
-            connection.context.leave_fast_path()
-
     def pause_all(self) -> None:
         """Read no more requests; responses are still sent."""
         for connection in list(self._open):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 from struct import Struct as Layout
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.net.connection import Connection
@@ -28,18 +28,16 @@ from kbroker.server.handlers.api_versions import unsupported_version
 from kbroker.server.services import Services
 
 if TYPE_CHECKING:
-    from kbroker.server.produce_fast_path import ProduceFastPath
+    from kbroker.server.produce_pass import ProducePass
     from kbroker.server.request_meters import RequestMeters
 
 logger = logs.get_logger("server")
 
-# A connection that left its fast path this often changes between partitions: it gets none any more.
-FAST_PATHS_LOST_MAX = 16
-
 _LOGIN_APIS = (17, API_VERSIONS, 36)  # with SaslHandshake and SaslAuthenticate
 
 # api key and version as one number, correlation id, size of the client id (-1: null): every request header begins so
-_HEADER = Layout(">Iih")
+_HEADER: Final = Layout(">Iih").unpack_from
+_HEADER_BYTES: Final = 10
 
 
 class FrameHandler(Protocol):
@@ -75,8 +73,6 @@ class Peer:
         "client_bytes",
         "client_id",
         "dispatcher",
-        "fast_path",
-        "fast_paths_lost",
         "ip",
         "listener",
         "lost",
@@ -98,8 +94,6 @@ class Peer:
         self.accesses: dict[int, Access] = {}  # by api key, where there is an authorizer
         self.client_bytes = b""  # the client id as it came in the latest request
         self.client_id: str | None = None
-        self.fast_path: ProduceFastPath | None = None  # for the next Produce, if it is like the last
-        self.fast_paths_lost = 0  # fast paths that the next Produce did not fit
         # open responses whose `on_lost` is called if the connection ends before them
         self.lost: dict[Slot, None] | None = None
 
@@ -108,21 +102,18 @@ class Peer:
         self.principal = principal
         self.accesses.clear()
 
-    def leave_fast_path(self) -> None:
-        """Serve the next Produce by its handler."""
-        self.fast_path = None
-
 
 class _ServedApi:
     """An API at one version, with its handler and its decoder loaded."""
 
-    __slots__ = ("decode", "fast_path_of", "flexible", "handler", "is_read", "key", "meter", "version")
+    __slots__ = ("decode", "flexible", "handler", "is_read", "key", "meter", "produce_pass", "version")
 
     def __init__(self, key: int, version: int, api: Api, meter: RequestMeter | None) -> None:
         self.meter = meter
         self.key = key
         self.version = version
-        self.handler, self.fast_path_of = api.load()
+        self.handler = api.load()
+        self.produce_pass: ProducePass | None = None  # serves the usual requests in place of the handler
         self.decode: Callable[[memoryview], Any] = decoder_of(REQUESTS[key], version)
         self.flexible = version >= flexible_from(key)
         self.is_read = api.is_read
@@ -152,15 +143,8 @@ class Dispatcher:
 
     def on_frame(self, connection: Connection, buffer: memoryview, start: int, end: int) -> None:
         """Serve the request in `buffer[start:end]`: decode it, call its handler, queue the response."""
-        key_and_version, correlation_id, client_size = _HEADER.unpack_from(buffer, start)
+        key_and_version, correlation_id, client_size = _HEADER(buffer, start)
         peer: Peer = connection.context
-        fast_path = peer.fast_path
-        if fast_path is not None and fast_path.key_and_version == key_and_version:
-            if fast_path.take(connection, buffer, start, end, correlation_id):
-                return
-            if not fast_path.congested:
-                peer.fast_path = None
-                peer.fast_paths_lost += 1
         row = self._served.get(key_and_version)
         if row is None:
             row = self._load_api(connection, buffer, start, end)
@@ -173,46 +157,33 @@ class Dispatcher:
                 peer, row.key, self._apis[row.key].needs
             )
         call = Call(row.version, peer, connection, access)
-        request = self._handle(connection, call, row, correlation_id, buffer[body:end])
-        if request is not None and row.fast_path_of is not None and self._allows_fast_path(peer, call):
-            peer.fast_path = row.fast_path_of(self._services, row.version, request, buffer, start, end)
-            if peer.fast_path is not None:
-                peer.fast_path.measure(row.meter)
-
-    def _allows_fast_path(self, peer: Peer, call: Call) -> bool:
-        return (
-            peer.fast_path is None
-            and peer.fast_paths_lost < FAST_PATHS_LOST_MAX
-            and not (self._quotas.active and self._quotas.concerns(call))  # a fast path knows no quotas
-            and self._tracer is None  # nor headers of records
-        )
+        self._handle(connection, call, row, correlation_id, buffer[body:end])
 
     def _handle(
         self, connection: Connection, call: Call, row: _ServedApi, correlation_id: int, body: memoryview
-    ) -> Any:
-        """Call the handler and queue its answer. Return the request if the handler returns a slot, else None."""
+    ) -> None:
+        """Call the handler and queue its answer."""
         responses = connection.responses
         quotas = self._quotas
         began = quotas.now() if quotas.timed and not self._is_logging_in(connection, row) else 0.0
         meter = row.meter
         arrived = 0.0 if meter is None else meter.now()
         try:
-            request = row.decode(body)
-            if meter is not None and self._tracer is not None:
-                meter = _begin_trace(self._tracer, meter, call, request, arrived)
             answer: Any
-            if row.is_read and len(body) <= ordered_reads.REQUEST_BYTES_MAX and responses.has_open_slot():
-                handle = partial(row.handler, self._services, call, request)
-                answer = ordered_reads.after_earlier(responses, self._services.clock, handle)
+            passed = None if row.produce_pass is None else row.produce_pass.read(body)
+            if passed is not None:
+                answer = passed.serve(call)
             else:
-                answer = row.handler(self._services, call, request)
-            is_slot = type(answer) is Slot
-            if not isinstance(answer, Message) and not is_slot and answer is not NO_RESPONSE:
+                request = row.decode(body)
+                if meter is not None and self._tracer is not None:
+                    meter = _begin_trace(self._tracer, meter, call, request, arrived)
+                answer = self._call_handler(connection, call, row, request, len(body))
+            if type(answer) is not Slot and not isinstance(answer, Message) and answer is not NO_RESPONSE:
                 failed = partial(self._failed, connection, call, row, meter, arrived)
                 answer = self._driver.start(
                     call, answer, failed, partial(quotas.handled, call) if began else None
                 )
-            if isinstance(answer, Message):
+            if type(answer) is not Slot and isinstance(answer, Message):
                 if began:
                     quotas.handled(call, quotas.now() - began)
                 if responses.stamp is not None:
@@ -221,23 +192,30 @@ class Dispatcher:
                 if meter is not None:
                     meter.count_errors(answer)
                     meter.ended(arrived)
-                return None
+                return
         except ProtocolError:
             _count_failure(meter, arrived, ErrorCode.INVALID_REQUEST)
             raise
         except Exception as error:  # noqa: BLE001 - a door: one request's failure ends its connection, nothing else
             self._failed(connection, call, row, meter, arrived, error)
-            return None
+            return
         if began:
             quotas.handled(call, quotas.now() - began)
         if type(answer) is Slot:
             if meter is not None:
                 answer.measure(meter, arrived)
             self._put_slot(connection, row.version, correlation_id, answer)
-            return request if is_slot else None
-        if meter is not None:
+        elif meter is not None:
             meter.ended(arrived)
-        return None
+
+    def _call_handler(
+        self, connection: Connection, call: Call, row: _ServedApi, request: Any, size: int
+    ) -> Any:
+        responses = connection.responses
+        if row.is_read and size <= ordered_reads.REQUEST_BYTES_MAX and responses.has_open_slot():
+            handle = partial(row.handler, self._services, call, request)
+            return ordered_reads.after_earlier(responses, self._services.clock, handle)
+        return row.handler(self._services, call, request)
 
     def _is_logging_in(self, connection: Connection, row: _ServedApi) -> bool:
         """Return whether a request belongs to a login: a stranger must not use up the quota of a client id."""
@@ -272,8 +250,10 @@ class Dispatcher:
         row = self._served[key << 16 | version] = _ServedApi(key, version, api, meter)
         if self._authorizer is not None:
             row.handler = self._authorizer.guard(row.handler, api.needs)
-        if self._interceptor is not None:  # a fast path would go past it
-            row.handler, row.fast_path_of = self._interceptor.around(row.handler, key), None
+        if self._interceptor is not None:
+            row.handler = self._interceptor.around(row.handler, key)
+        elif self._tracer is None:  # both need the decoded request
+            row.produce_pass = api.load_pass(self._services, version)
         return row
 
     def _refuse_version(
@@ -350,12 +330,12 @@ def _read_header(
     peer: Peer, buffer: memoryview, start: int, end: int, client_size: int, flexible: bool
 ) -> int:
     """Note the request's client id in `peer`. Return where the request's body begins."""
-    body = start + _HEADER.size
+    body = start + _HEADER_BYTES
     if client_size > 0:
-        client = buffer[body : body + client_size]
+        client = buffer[body : body + client_size].tobytes()  # a view is compared item by item
         body += client_size
         if client != peer.client_bytes:
-            peer.client_bytes = bytes(client)
+            peer.client_bytes = client
             peer.client_id = decode_request_header(buffer, start, end).client_id
     elif peer.client_bytes:
         peer.client_bytes, peer.client_id = b"", None

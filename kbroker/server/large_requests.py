@@ -25,6 +25,8 @@ A = TypeVar("A")
 R = TypeVar("R")
 
 Answer = Message | Slot | NoResponse
+# Steps that have paused may return this in place of an answer: it gets the request's slot, bound, and fills it later.
+Filler = Callable[[Slot], None]
 
 
 class Awaited(Generic[T]):
@@ -234,6 +236,10 @@ class _Running:
 
     def _answering(self, answer: Any, *, many: bool) -> Steps[None]:
         """Give the answer. The response to many items is waited for and encoded before the next request is read."""
+        if callable(answer):
+            self.slot.drop_on_lost()
+            filler: Filler = answer
+            return filler(self.slot)
         if isinstance(answer, Slot):
             if not many:
                 return self._follow(answer, self._give)

@@ -32,7 +32,7 @@ class InsideClient(ExternalBroker):
 
     def ask(self, request: Message, version: int) -> Any:
         """Have a request handled, and return its response."""
-        handler, _ = APIS[request.API_KEY].load()
+        handler = APIS[request.API_KEY].load()
 
         async def handle(node: Node) -> Any:
             call = Call(version, self._caller)

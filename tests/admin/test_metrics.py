@@ -76,7 +76,7 @@ def test_promtool_has_no_complaint_about_the_page(client, ask):
 @pytest.mark.parametrize("acks", [-1, 1, 0])
 def test_each_produce_is_counted_once_with_its_bytes_and_records(client, port, acks):
     client.create("orders", 2)
-    for partition in (0, 0, 0, 1):  # the second and the third take the fast path
+    for partition in (0, 0, 0, 1):  # the second and the third take the pass
         client.send(produce_request("orders", BATCH, acks=acks, partition=partition), 9)
         if acks:
             client.receive()
@@ -117,7 +117,7 @@ def test_a_fetch_that_waits_for_more_counts_its_bytes_once(broker, client, port)
 def test_errors_are_counted_on_every_path_that_a_response_takes(client, port):
     client.create("orders")
     produce(client, "orders")
-    produce(client, "orders", BATCH[:-1] + b"?")  # on the fast path
+    produce(client, "orders", BATCH[:-1] + b"?")  # refused in the pass
     fetch(client, "orders", 99)
     large = produce_request("missing", BATCH)
     large.topic_data *= 2000

@@ -18,9 +18,9 @@ from kbroker.protocol.validation import (
     CAREFUL_SLICE_RECORDS,
     RECORD_ERRORS_MAX,
     SLICE_RECORDS,
+    BatchRules,
     RecordsRejected,
     check_header,
-    check_produced,
     check_records,
     check_slices,
     is_big,
@@ -46,6 +46,10 @@ COMPACTED = topic_config(cleanup_policy=frozenset({"compact", "delete"}))
 APPEND_TIME = topic_config(message_timestamp_type="LogAppendTime")
 ALL_CODECS = [pytest.param(codec, id=name) for name, codec in CODECS.items()]
 REAL_CODECS = ALL_CODECS[1:]
+
+
+def check_produced(view: memoryview, config, now_ms: int, topic_partition="", **limits) -> RecordBatch:
+    return validation.check_produced(view, BatchRules(config, **limits), now_ms, topic_partition)
 
 
 def refusal(batch: bytes, config=CONFIG, **options) -> KafkaError:

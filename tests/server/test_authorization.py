@@ -41,6 +41,7 @@ from tests.support.raw_client import (
     produce_request,
     stored,
 )
+from tests.support.served import passed
 from tests.support.waiting import eventually
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -85,22 +86,22 @@ def asking_for(*names):
 @pytest.mark.parametrize(
     "change", [deleting(), creating(deny("WRITE", "TOPIC", "*"))], ids=["removed", "denied"]
 )
-def test_a_producer_on_the_fast_path_is_denied_at_once(stage, change):
+def test_a_producer_whose_requests_take_the_pass_is_denied_at_once(stage, change):
     set_acls(stage.admin, allow("WRITE", "TOPIC", "t"))
     for _ in range(2):
         assert [] == errors(stage.anne.ask(produce_request("t", three()), 9))
-    assert stage.broker.call(lambda node: any(each.context.fast_path for each in node.connections._open))
+    assert stage.broker.call(lambda node: any(map(passed, node.connections._open)))
 
     stage.admin.ask(change, 3)
 
-    for _ in range(2):  # a denied request opens no fast path
+    for _ in range(2):
         assert [DENIED] == errors(stage.anne.ask(produce_request("t", three()), 9))
     stage.anne.send(produce_request("t", three(), acks=0), 9)
     assert stage.anne.closed()
     assert 6 == len(stored(stage.admin, "t"))
 
 
-def test_a_denied_network_ends_the_fast_path_and_gets_no_producer_id(stage):
+def test_a_denied_network_writes_no_more_and_gets_no_producer_id(stage):
     new_id = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=0)
     set_acls(stage.admin, allow("WRITE", "TOPIC", "t", host="127.0.0.0/8"))
     for request, version in [(new_id, 4), *[(produce_request("t", three()), 9)] * 2]:

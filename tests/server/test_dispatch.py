@@ -202,10 +202,7 @@ def test_the_ranges_are_those_of_the_messages():
 
 @pytest.mark.parametrize("api", APIS.values(), ids=lambda api: api.handler)
 def test_every_row_leads_to_a_handler(api):
-    handler, fast_path_of = api.load()
-
-    assert callable(handler)
-    assert (fast_path_of is None) == (api.fast_path_of is None)
+    assert callable(api.load())
 
 
 def test_produce_is_advertised_from_0_and_served_from_3():

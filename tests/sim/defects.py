@@ -253,11 +253,11 @@ def _keep_the_producers(truncate_to, log, *arguments, **named):
         return truncate_to(log, *arguments, **named)
 
 
-@_wraps("19b", Partition, "when")
-def _answer_duplicates_at_once(when, partition, appended, durability, timeout_ms, waiter):
+@_wraps("19b", Partition, "when_before")
+def _answer_duplicates_at_once(when, partition, appended, durability, deadline, waiter):
     if appended.end <= partition.log.flushed:
         return waiter(ErrorCode.NONE)
-    return when(partition, appended, durability, timeout_ms, waiter)
+    return when(partition, appended, durability, deadline, waiter)
 
 
 @_wraps("22", Following, "take")

@@ -68,6 +68,7 @@ def topic_config(**changes) -> SimpleNamespace:
     """What validation reads of a topic's config, with Kafka's defaults."""
     defaults = {
         "max_message_bytes": 1_048_588,
+        "segment_bytes": 1 << 30,
         "compression_type": "producer",
         "cleanup_policy": frozenset({"delete"}),
         "message_timestamp_type": "CreateTime",

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from kbroker.net.buffers import Budget, Buffers
+from kbroker.net.connection import Connection
 from kbroker.net.split_frame import BUDGET_STEP
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import RESPONSES
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
-from kbroker.server.apis import APIS
+from kbroker.server.apis import APIS, Api
 from kbroker.server.dispatch import Dispatcher, Peer
 from tests.support.fake_net import Wire
 from tests.support.services import CALLER, House
@@ -21,10 +23,10 @@ TURNS_MAX = 10_000  # of a loop, for one request
 class Stand:
     """Connections that are served in a house, with a budget for all; what its handlers leave to do is done by hand."""
 
-    def __init__(self, house: House) -> None:
+    def __init__(self, house: House, apis: Mapping[int, Api] = APIS, **options: Any) -> None:
         self.house = house
         self.buffers = Buffers(Budget(LIMIT))
-        self._dispatcher = Dispatcher(house.services, APIS)
+        self._dispatcher = Dispatcher(house.services, apis, **options)
 
     def wire(self) -> Wire:
         wire = Wire(
@@ -33,12 +35,24 @@ class Stand:
             turn=self.house.broker.turn,
             frame_size_max=100 << 20,
         )
-        wire.connection.context = Peer(CALLER["listener"], CALLER["principal"], dispatcher=self._dispatcher)
+        wire.connection.context = Peer(
+            CALLER["listener"], CALLER["principal"], ip=CALLER["ip"], dispatcher=self._dispatcher
+        )
         return wire
 
     def finish(self) -> None:
         self.house.loop.finish()
         self.house.broker.settle()
+
+
+def passed(connection: Connection) -> int:
+    """The Produce requests that the connection's broker has served without the handler."""
+    return passed_by(connection.context.dispatcher)
+
+
+def passed_by(dispatcher: Dispatcher) -> int:
+    rows = dispatcher._served.values()
+    return sum(row.produce_pass.served for row in rows if row.produce_pass is not None)
 
 
 def pieces(message: Any, version: int) -> list[bytes]:

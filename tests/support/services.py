@@ -213,10 +213,10 @@ class House:
 
     # The broker's own log directory, for handlers that look at partitions
 
-    def open_disk(self, *, fsync: bool = False) -> None:
+    def open_disk(self, *, fsync: bool = False, disk: MemoryDisk | None = None) -> None:
         """Host partitions in a real log directory; with `fsync` the broker's threads sync it, when they are let."""
         folder = self.folder / "logs"
-        broker = Broker(RealDisk(), str(folder), fsync=fsync)
+        broker = Broker(RealDisk(), str(folder), fsync=fsync) if disk is None else Broker(disk, fsync=fsync)
         broker.directory.open(NODE, CLUSTER_ID)
         self.broker, self.directory = broker, broker.directory
         self.partitions = Replicas(

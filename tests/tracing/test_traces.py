@@ -88,7 +88,7 @@ def batch_of(*traceparents, **options):
 @pytest.mark.parametrize("codec", [compression.NONE, compression.ZSTD])
 def test_a_produce_continues_the_trace_of_its_record_down_to_the_fsync(collector, codec):
     with traced(collector) as client:
-        produce(client, "orders")  # would open the fast path
+        produce(client, "orders")  # opens the log, so that the next one could take the pass
         produce(client, "orders", batch_of(traceparent(7), codec=codec))
 
     append, fsync, wait, request = collector.spans

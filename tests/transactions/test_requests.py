@@ -271,7 +271,7 @@ def test_a_verification_from_before_the_marker_is_void(scene):
         partition.append(memoryview(bytearray(producer.batch("t", 0, b"late"))), -1, granted[partition])
 
 
-def test_a_fast_path_takes_no_transactional_batch(scene):
+def test_the_pass_takes_no_transactional_batch(scene):
     producer, client = scene.producer(), scene.sim.client
     scene.wait(producer.send("t", 0, b"open"))
     for _ in range(3):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from kbroker.cooperative import PAUSE, STEP_SECONDS, Steps, Work, is_large, slices
 from kbroker.errors import ErrorCode, KafkaError
@@ -33,7 +33,9 @@ from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 FIRST_WITH_TOPIC_IDS: Final = 13
-ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
+ACKS_NONE: Final = 0
+ACKS_LEADER: Final = WRITTEN
+ACKS_ALL: Final = COMMITTED
 # The client id that may write to internal topics, as in Kafka: that of its brokers' and tools' own clients.
 ADMIN_CLIENT_ID: Final = "__admin_client"
 # Bytes of batches after which the loop serves others, before it checks the next batch of a request.
@@ -46,6 +48,14 @@ CONGESTED_MS_MIN: Final = 1000
 Response = ProduceResponse | Slot | NoResponse
 
 
+class Stored(NamedTuple):
+    """A batch that the pass has appended, and its log's start offset at that moment."""
+
+    partition: Partition
+    appended: Appended
+    log_start: int
+
+
 def handle_produce(services: Services, call: Call, request: ProduceRequest) -> Response | Steps[Response]:
     """Produce: v3-13 (0-2 are advertised, as Kafka 4 does, and closed).
 
@@ -56,13 +66,18 @@ def handle_produce(services: Services, call: Call, request: ProduceRequest) -> R
     v3 record batch v2 · v8 per-record errors (KIP-467) · v9 flexible · v10 the leader in errors (KIP-951) · v11
     TRANSACTION_ABORTABLE · v12 adds its partitions to the transaction (KIP-890) · v13 topic ids (KIP-516)
     """
+    if services.quotas.active:
+        services.quotas.produced(
+            call, sum(len(_view(data)) for topic in request.topic_data for data in topic.partition_data)
+        )
+    return produce_all(services, call, request)
+
+
+def produce_all(services: Services, call: Call, request: ProduceRequest) -> Response | Steps[Response]:
+    """Serve a request that is counted for the quota."""
     acks = request.acks
     topics = request.topic_data
     produce = _Produce(services, call, request)
-    if services.quotas.active:
-        services.quotas.produced(
-            call, sum(len(_view(data)) for topic in topics for data in topic.partition_data)
-        )
     if acks not in (ACKS_ALL, ACKS_NONE, ACKS_LEADER):
         produce.refused = KafkaError(ErrorCode.INVALID_REQUIRED_ACKS)
     elif request.transactional_id is not None:
@@ -84,6 +99,21 @@ def handle_produce(services: Services, call: Call, request: ProduceRequest) -> R
             produce.append(topic, data, found[number], answers, now_ms)
             number += 1
     return produce.answer()
+
+
+def produce_rest(
+    services: Services, call: Call, request: ProduceRequest, outcomes: list[Stored | KafkaError]
+) -> Steps[Response]:
+    """Serve a request that the pass has begun and counted for the quota. `outcomes` are those of its first batches."""
+    produce = _Produce(services, call, request)
+    number = 0
+    for position, topic in enumerate(request.topic_data):
+        answers = produce.answers_of(position, topic)
+        for data in topic.partition_data[: len(outcomes) - number]:
+            answers.append(produce.adopt(topic, data, outcomes[number]))
+            data.records = None
+            number += 1
+    return _produce_slowly(call, request, produce, many=False)
 
 
 def _is_slow(partition: Partition | None, records: memoryview) -> bool:
@@ -286,9 +316,17 @@ class _Produce:
             records = _view(data)
             permit = None if self.permits is None else self.permits.of(partition, records)
             appended = partition.append(records, self._acks, permit, now_ms)
-            answers.append(self._accept(data, partition, appended))
+            answers.append(self._accept(data, partition, appended, partition.log.start))
         except KafkaError as error:
             answers.append(self._refuse(topic, data, error))
+
+    def adopt(
+        self, topic: TopicProduceData, data: PartitionProduceData, outcome: Stored | KafkaError
+    ) -> PartitionProduceResponse:
+        """Return the answer for a batch that the pass has appended, or tried to."""
+        if isinstance(outcome, KafkaError):
+            return self._refuse(topic, data, outcome)
+        return self._accept(data, outcome.partition, outcome.appended, outcome.log_start)
 
     def append_in_slices(
         self, topic: TopicProduceData, data: PartitionProduceData, answers: list[PartitionProduceResponse]
@@ -304,7 +342,7 @@ class _Produce:
             appended = yield from partition.append_in_slices(
                 _view(data), self._acks, self._services.background, permit
             )
-            answers.append(self._accept(data, partition, appended))
+            answers.append(self._accept(data, partition, appended, partition.log.start))
         except KafkaError as error:
             answers.append(self._refuse(topic, data, error))
 
@@ -357,9 +395,9 @@ class _Produce:
         return found
 
     def _accept(
-        self, data: PartitionProduceData, partition: Partition, appended: Appended
+        self, data: PartitionProduceData, partition: Partition, appended: Appended, log_start: int
     ) -> PartitionProduceResponse:
-        answer = _accepted(data.index, appended.base, appended.append_time_ms, partition.log.start)
+        answer = _accepted(data.index, appended.base, appended.append_time_ms, log_start)
         self._waiting.append(_Wait(partition, appended, answer))
         if self._trace is not None:
             self._trace.appended(partition, appended)
@@ -372,7 +410,7 @@ class _Produce:
         answer = PartitionProduceResponse(index=data.index)
         if self._failed is None:
             self._failed = answer
-        fill_refusal(answer, error)
+        _fill_refusal(answer, error)
         return answer
 
     def answer(self) -> Response:
@@ -421,7 +459,13 @@ class _Produce:
         return later
 
 
-def fill_refusal(answer: PartitionProduceResponse, error: KafkaError) -> None:
+def fill_late_error(answer: PartitionProduceResponse, error: ErrorCode) -> None:
+    """Say in `answer` why the wait for an appended batch has ended."""
+    answer.error_code = error
+    answer.base_offset = answer.log_append_time_ms = answer.log_start_offset = -1
+
+
+def _fill_refusal(answer: PartitionProduceResponse, error: KafkaError) -> None:
     """Say in `answer` why nothing was appended."""
     answer.error_code = error.code
     answer.error_message = error.message
@@ -474,8 +518,6 @@ class _Wait:
         whole, self._whole = self._whole, None  # no cycle stays for the garbage collector
         assert whole is not None
         if error:
-            answer = self._answer
-            answer.error_code = error
-            answer.base_offset = answer.log_append_time_ms = answer.log_start_offset = -1
+            fill_late_error(self._answer, error)
             whole.failed = True
         whole.one_less()

@@ -103,10 +103,6 @@ class Quotas:
 
     # -- limits
 
-    def concerns(self, call: CountedCall) -> bool:
-        """Tell whether this client's produce requests are counted."""
-        return any(self._limit(key, call) is not None for key in (PRODUCE, REQUEST))
-
     def _limit(self, key: str, call: CountedCall) -> Limit | None:
         return self.limit_of(key, call.principal.partition(":")[2], call.client_id or "")
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import errno
 import random
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -32,7 +31,6 @@ from tests.support.services import House
 from tests.support.storage import batch
 
 BROKEN, WHOLE = 0, 1
-CALL: Any = SimpleNamespace(access=None, version=11)
 
 
 @pytest.fixture
@@ -136,9 +134,9 @@ async def test_a_fetch_that_raises_leaves_no_watcher_and_no_timer(house, monkeyp
     if when == "before the wait":
         monkeypatch.setattr(house.broker.clock, "call_at", breaks)
         with pytest.raises(RuntimeError):
-            handle_fetch(house.services, CALL, fetch_request(WHOLE))
+            handle_fetch(house.services, house.call(11), fetch_request(WHOLE))
     else:
-        later = handle_fetch(house.services, CALL, fetch_request(WHOLE))
+        later = handle_fetch(house.services, house.call(11), fetch_request(WHOLE))
         later.bind(wire.connection.responses, 11, 1)
         assert partition._watchers
         monkeypatch.setattr(type(house.partitions), "get", breaks)

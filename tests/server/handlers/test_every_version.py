@@ -444,7 +444,7 @@ async def test_requests_and_answers_fit_their_version(tmp_path, key, version):
     for request in REQUESTS_OF[key](version):
         sent = b"".join(map(bytes, encode(request, version)))
         arrived = decode(REQUESTS[key], version, memoryview(sent), 0, len(sent))
-        answer = await house.ask(APIS[key].load()[0], arrived, version=version)
+        answer = await house.ask(APIS[key].load(), arrived, version=version)
 
         left = encode_response(answer, version, 7)
         frame = left if isinstance(left, bytes) else b"".join(map(bytes, left))

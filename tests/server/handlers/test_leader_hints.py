@@ -14,7 +14,7 @@ from kbroker.server.handlers.fetch import handle_fetch
 from kbroker.server.handlers.leader_epochs import handle_offset_for_leader_epoch
 from kbroker.server.handlers.list_offsets import handle_list_offsets
 from kbroker.server.handlers.produce import handle_produce
-from tests.support.served import Stand, pieces
+from tests.support.served import Stand, passed, pieces
 from tests.support.services import NODE, PLAIN, House
 from tests.support.storage import batch
 
@@ -121,12 +121,12 @@ async def test_a_fenced_broker_takes_no_records_and_names_no_leader_until_it_is_
     assert 1 == response.responses[0].partition_responses[0].base_offset
 
 
-def test_waiting_and_later_requests_of_a_fast_path_name_the_new_leader(house):
+def test_waiting_and_later_requests_name_the_new_leader(house):
     house.create("shared", replicas=[NODE, 2])
     wire = Stand(house).wire()
     request = pieces(producing(house, "shared", acks=-1), 12)
     wire.arrive(*request, *request)
-    assert wire.connection.context.fast_path is not None
+    assert 1 == passed(wire.connection)  # the first one has opened the log
 
     fence(house, NODE)
     wire.arrive(*request)

@@ -355,4 +355,4 @@ def test_without_quotas_no_client_is_looked_up():
 
     house.quotas.load({})
 
-    assert (False, False) == (house.quotas.active, house.quotas.concerns(house.call()))
+    assert (False, None) == (house.quotas.active, house.quotas.limit_of(PRODUCE, "ANONYMOUS", "raw"))

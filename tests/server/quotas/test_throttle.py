@@ -219,26 +219,6 @@ def test_another_client_is_not_told_to_wait(connect):
     assert 0 == answer.throttle_time_ms
 
 
-def test_clients_with_a_produce_quota_get_no_fast_path(broker, connect):
-    def fast_path():
-        return broker.call(
-            lambda node: any(each.context.fast_path is not None for each in node.connections._open)
-        )
-
-    client = connect()
-    client.create("fast")
-    client.ask(produce_request("fast", batch(200)), 9)
-    assert fast_path()
-
-    limit(client, CLIENT, producer_byte_rate=10**9)
-    assert not fast_path()
-    client.ask(produce_request("fast", batch(200)), 9)
-    assert not fast_path()
-    limit(client, CLIENT, producer_byte_rate=None)
-    client.ask(produce_request("fast", batch(200)), 9)
-    assert fast_path()
-
-
 @pytest.mark.parametrize("session", [True, False])
 def test_a_reader_beyond_its_limit_gets_nothing_and_goes_on_where_it_was(connect, session):
     name = f"fetched-{session}"

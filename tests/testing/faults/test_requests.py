@@ -27,7 +27,7 @@ def test_an_error_happens_once_and_the_record_is_not_written(kafka_faults, clien
 
 
 def test_a_fault_hits_a_connection_that_repeats_its_produce(kafka_faults, client):
-    """Such a connection takes the fast path of any other broker."""
+    """Such requests take the pass in any other broker."""
     kafka_faults.error("Produce", ErrorCode.NOT_LEADER_OR_FOLLOWER, nth=4, times=2)
 
     assert [0, 0, 0, 6, 6, 0] == [write(client, b"order") for _ in range(6)]
