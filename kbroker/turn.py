@@ -23,6 +23,8 @@ SHARES_SECONDS_MAX: Final = 0.002
 class Writer(Protocol):
     """An item with bytes for a file: a partition's log."""
 
+    __slots__ = ()
+
     def write_out(self) -> None: ...
 
     def failed(self, error: BaseException) -> None: ...
@@ -30,6 +32,8 @@ class Writer(Protocol):
 
 class Borrower(Protocol):
     """An item with views of a buffer that will be reused: a partition's log, with batches that are not written yet."""
+
+    __slots__ = ()
 
     def return_views(self) -> None: ...
 
@@ -39,6 +43,8 @@ class Borrower(Protocol):
 class Syncer(Protocol):
     """An item that starts a group of fsyncs: a log directory's flusher."""
 
+    __slots__ = ()
+
     def begin(self) -> None: ...
 
     def failed(self, error: BaseException) -> None: ...
@@ -46,6 +52,8 @@ class Syncer(Protocol):
 
 class Settler(Protocol):
     """A partition whose log was written or flushed, or whose role changed. `settle` alone raises its high watermark."""
+
+    __slots__ = ()
 
     def settle(self) -> None: ...
 
@@ -55,6 +63,8 @@ class Settler(Protocol):
 class Sender(Protocol):
     """An item with responses to send: a connection."""
 
+    __slots__ = ()
+
     def send_out(self) -> None: ...
 
     def failed(self, error: BaseException) -> None: ...
@@ -62,6 +72,8 @@ class Sender(Protocol):
 
 class Sharer(Protocol):
     """An item with more work than one turn should take: a connection that receives or sends many bytes."""
+
+    __slots__ = ()
 
     def take_share(self) -> None: ...
 

@@ -26,7 +26,7 @@ from kbroker.protocol.frames import encode_response
 from kbroker.protocol.wire import Message
 from kbroker.seams import Buffer, Threads
 from kbroker.storage.segments.region import Region
-from kbroker.turn import Turn
+from kbroker.turn import Sender, Sharer, Turn
 
 # Bytes of responses in memory on one connection, above which it is not read from until they are sent. A slow reader
 # holds this much and no more (file regions count nothing: they are read when they can be sent).
@@ -60,7 +60,7 @@ class Owner(Protocol):
         """Close at once. Idempotent."""
 
 
-class ResponseQueue:
+class ResponseQueue(Sender, Sharer):
     """The responses that one connection has not sent yet, in the order of their requests."""
 
     __slots__ = (

@@ -31,6 +31,14 @@ INVITATION: Final = Struct(">16sii")
 # number, kind, epoch, offset, high watermark, log start, bytes of batches
 PART: Final = Struct(">qbiqqqi")
 
+# For the entries of each batch: compiled code would look these up in their layout at every use.
+PART_BYTES: Final[int] = PART.size
+PROGRESS_BYTES: Final[int] = PROGRESS.size
+pack_part: Final = PART.pack
+unpack_part: Final = PART.unpack_from
+pack_progress: Final = PROGRESS.pack
+unpack_progress: Final = PROGRESS.unpack_from
+
 # Kinds of a PART. The last two end the fetch.
 RECORDS: Final = 0  # batches below `offset`, or none. All have `epoch`, unless that is -1
 THROTTLED_RECORDS: Final = 1  # the same, and they count against follower.replication.throttled.rate

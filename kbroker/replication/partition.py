@@ -31,7 +31,7 @@ from kbroker.replication.transaction_rules import EndMarker, Permit, check_batch
 from kbroker.seams import Clock
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments.region import Region
-from kbroker.turn import Turn
+from kbroker.turn import Settler, Turn
 
 if TYPE_CHECKING:
     from kbroker.replication.roles import FollowerRole, LeaderRole
@@ -72,6 +72,8 @@ class Appended:
 class Watcher(Protocol):
     """A reader that is told when the watermark, the log's start or the role of a partition moves."""
 
+    __slots__ = ()
+
     def partition_moved(self) -> None: ...
 
 
@@ -101,7 +103,7 @@ def _call_watcher(watcher: Watcher) -> None:
         logger.exception("a watcher failed", raised)
 
 
-class Partition:
+class Partition(Settler):
     """A hosted partition. `lead` makes it serve; every change of role raises or replaces the epoch."""
 
     __slots__ = (

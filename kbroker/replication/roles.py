@@ -14,6 +14,8 @@ from kbroker.errors import ErrorCode
 class LeaderRole(Protocol):
     """The role of a leader that has followers."""
 
+    __slots__ = ()
+
     shortage: str | None  # why acks=all is refused
 
     @property
@@ -35,6 +37,8 @@ class LeaderRole(Protocol):
 class FollowerRole(Protocol):
     """The role of a replica that does not lead."""
 
+    __slots__ = ()
+
     in_sync: bool
     leader_watermark: int
 
@@ -49,11 +53,14 @@ class FollowerRole(Protocol):
     def end(self) -> None: ...
 
 
-class _Resigned:
+class _Resigned(FollowerRole):
     """The `FollowerRole` of a replica between two roles. It fetches nothing, serves nobody and commits nothing."""
 
-    in_sync = False
-    leader_watermark = 0
+    __slots__ = ("in_sync", "leader_watermark")
+
+    def __init__(self) -> None:
+        self.in_sync = False
+        self.leader_watermark = 0
 
     def update(self, *, in_sync: bool) -> bool:
         return False

@@ -16,7 +16,7 @@ from kbroker.protocol.messages.fetch import (
     PartitionData,
 )
 from kbroker.protocol.wire import compile_builder
-from kbroker.replication.partition import Partition
+from kbroker.replication.partition import Partition, Watcher
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random
 from kbroker.security.acls import Resource
@@ -64,12 +64,14 @@ _answer_of: Final = compile_builder(
 class WaitingRequest(Protocol):
     """A Fetch request that waits for records in a session's partitions."""
 
+    __slots__ = ()
+
     def ready(self) -> None: ...
 
     def answer_now(self) -> None: ...
 
 
-class SessionPartition:
+class SessionPartition(Watcher):
     """One partition of a session, with the next offset to read."""
 
     __slots__ = (

@@ -8,21 +8,24 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 from kbroker.net.regions import LOADS_MAX, read_threads
 from kbroker.seams import Timer
 from kbroker.server.services import Services
 from kbroker.storage.segments.scan import NotCached
+from kbroker.turn import Settler
 
 # A request waits no longer than this, whatever it says: while its connection is not read from nobody sees that the
 # client has gone, and its session's slot and what it follows stay taken. As long as systems keep their half of a closed
 # connection; the default of clients is half a second.
-WAIT_MS_MAX = 60_000
+WAIT_MS_MAX: Final = 60_000
 
 
 class Reader(Protocol):
     """A request that waits for records."""
+
+    __slots__ = ()
 
     def look(self) -> None:
         """Read, with `ReadStep.waits` as `wait`. Then call `load` or `wait_for_records`, or answer."""
@@ -31,7 +34,7 @@ class Reader(Protocol):
         """End the request: `look` has raised."""
 
 
-class ReadStep:
+class ReadStep(Settler):
     """Calls `look` of one request until `end`."""
 
     __slots__ = (

@@ -12,8 +12,8 @@ from kbroker.model import BrokerId
 from kbroker.net.connection import Connection
 from kbroker.net.streams import LOUD_BYTES_MIN
 from kbroker.replication.context import ReplicationContext
-from kbroker.replication.follower.leader_link import LeaderLink
-from kbroker.replication.follower.role import Following
+from kbroker.replication.follower.leader_link import LeaderLink, LinkUser
+from kbroker.replication.follower.role import Fetching, Following
 from kbroker.replication.frames import (
     ANSWER,
     ANSWERS_IN_FLIGHT_MAX,
@@ -21,16 +21,18 @@ from kbroker.replication.frames import (
     ENTRIES_MAX,
     FORGET,
     INVITATION,
-    PART,
+    PART_BYTES,
     REQUEST,
     RESTART,
     THROTTLED_RECORDS,
     VERSION,
     frame_of,
+    unpack_part,
 )
 from kbroker.replication.throttle import PORTION_SECONDS
 from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
 from kbroker.storage.log import PartitionLog
+from kbroker.turn import Settler
 
 # Ticks of the link between two tries of a partition whose records could not be appended.
 RETRY_TICKS: Final = 2
@@ -38,11 +40,13 @@ RETRY_TICKS: Final = 2
 _NO_RECORDS: Final = memoryview(b"")
 
 
-class Fetcher:
+class Fetcher(Fetching, LinkUser, Settler):
     """Fetches the open partitions that one broker leads, and opens those that it has records of."""
 
     def __init__(self, leader: BrokerId, context: ReplicationContext, connections: PeerConnections) -> None:
         self._context = context
+        self._turn = context.turn
+        self._counters = context.counters
         self._link = LeaderLink(leader, self, connections=connections, clock=context.clock)
         self._connection: Connection | None = None
         self._broker_epoch = -1
@@ -134,13 +138,13 @@ class Fetcher:
         """Take an answer of the leader."""
         version, invitations, parts = ANSWER.unpack_from(frame, at)
         at += ANSWER.size
-        if version != VERSION or at + invitations * INVITATION.size + parts * PART.size > end:
+        if version != VERSION or at + invitations * INVITATION.size + parts * PART_BYTES > end:
             raise ProtocolError(f"a leader's answer of version {version} cannot be read")
         for _ in range(invitations):
             topic_id, index, epoch = INVITATION.unpack_from(frame, at)
             at += INVITATION.size
             self._open(topic_id, index, epoch)
-        turn = self._context.turn
+        turn = self._turn
         if turn.borrowers is not None or end - at <= COPIED_BATCH_BYTES_MAX:
             return self._take_parts(frame, at, end, parts)
         turn.lend()  # the batches of a partition are written with one call
@@ -152,8 +156,8 @@ class Fetcher:
     def _take_parts(self, frame: memoryview, at: int, end: int, parts: int) -> None:
         total = throttled = 0
         for _ in range(parts):
-            number, kind, epoch, offset, watermark, start, size = PART.unpack_from(frame, at)
-            at += PART.size + size
+            number, kind, epoch, offset, watermark, start, size = unpack_part(frame, at)
+            at += PART_BYTES + size
             if size < 0 or at > end:
                 raise ProtocolError("a leader's answer ends within its records")
             total += size
@@ -177,11 +181,10 @@ class Fetcher:
 
     def _count(self, size: int, throttled: int) -> None:
         """Confirm an answer now if the leader may be waiting for that; else the report of its flush does it."""
-        context = self._context
-        context.counters.received(size)
+        self._counters.received(size)
         self._taken += 1
         if throttled:
-            context.follower_throttle.take(throttled, context.clock.monotonic())
+            self._context.follower_throttle.take(throttled, self._context.clock.monotonic())
             self._renew_portion()
         if self._taken >= ANSWERS_IN_FLIGHT_MAX or size >= LOUD_BYTES_MIN:
             self._request_due = True
@@ -232,7 +235,7 @@ class Fetcher:
     def _ask_turn(self) -> None:
         if not self._settle_asked:
             self._settle_asked = True
-            self._context.turn.settle(self)
+            self._turn.settle(self)
 
     def settle(self) -> None:
         """Send requests, once all partitions have settled in this turn."""

@@ -25,6 +25,8 @@ BACKOFF_SECONDS_MAX = 1.0
 class LinkUser(Protocol):
     """The fetcher, as its link calls it."""
 
+    __slots__ = ()
+
     def connected(self, connection: Connection) -> None: ...
 
     def disconnected(self) -> None: ...

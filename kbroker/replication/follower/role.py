@@ -10,7 +10,8 @@ from kbroker.errors import KafkaError, ProtocolError
 from kbroker.observe import logs
 from kbroker.protocol.records import split_batches
 from kbroker.replication.context import ReplicationContext
-from kbroker.replication.frames import FETCH, PROGRESS
+from kbroker.replication.frames import FETCH, pack_progress
+from kbroker.replication.roles import FollowerRole
 from kbroker.storage.checks.spot_checks import check_epochs
 from kbroker.storage.salvage import salvage
 from kbroker.storage.truncation import Truncation
@@ -28,6 +29,8 @@ SAVE_AGAIN_SECONDS: Final = 5.0
 class Fetching(Protocol):
     """A `Fetcher`, as the roles of its partitions call it."""
 
+    __slots__ = ()
+
     def fetch(self, following: Following) -> None: ...
 
     def fetch_later(self, following: Following) -> None: ...
@@ -39,7 +42,7 @@ class Fetching(Protocol):
     def log_moved(self) -> None: ...
 
 
-class Following:
+class Following(FollowerRole):
     """One leader epoch of a follower. Without a fetcher the partition has no leader."""
 
     __slots__ = (
@@ -135,7 +138,7 @@ class Following:
     def progress(self) -> bytes:
         """Return the PROGRESS entry: the flushed end, never the appended one (rule 1a)."""
         self._reported = self.partition.log.flushed
-        return PROGRESS.pack(self.number, self._reported, self._saved_start, self._has_readers)
+        return pack_progress(self.number, self._reported, self._saved_start, self._has_readers)
 
     def _report(self) -> None:
         if self._fetcher is not None and self.number != NO_FETCH:

@@ -11,14 +11,14 @@ from kbroker.observe import logs
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.frames import REQUEST, VERSION
 from kbroker.replication.leader.reviews import Reviews
-from kbroker.replication.leader.role import Leading, role_of
+from kbroker.replication.leader.role import Leader, Leading, role_of
 from kbroker.replication.leader.session import FollowerSession
 from kbroker.replication.partition import Partition
 
 logger = logs.get_logger("replication")
 
 
-class Followers:
+class Followers(Leader):
     """The leader's side of one broker."""
 
     def __init__(self, context: ReplicationContext, log: ReplicatedLog) -> None:

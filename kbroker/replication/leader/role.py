@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from kbroker.errors import ErrorCode
 from kbroker.replication.leader.in_sync import InSyncSet, InSyncView, Position
+from kbroker.replication.roles import LeaderRole
 
 if TYPE_CHECKING:
     from kbroker.replication.partition import Partition
@@ -14,6 +15,8 @@ if TYPE_CHECKING:
 
 class Leader(Protocol):
     """The part of a broker that serves the roles of all its led partitions."""
+
+    __slots__ = ()
 
     def review_later(self, leading: Leading) -> None: ...
 
@@ -24,6 +27,8 @@ class Leader(Protocol):
 
 class Session(Protocol):
     """A `FollowerSession`, as its fetches call it."""
+
+    __slots__ = ()
 
     broker_epoch: int
 
@@ -106,7 +111,7 @@ class Feed:
         return news
 
 
-class Leading:
+class Leading(LeaderRole):
     """One leader epoch of a partition with followers."""
 
     __slots__ = (

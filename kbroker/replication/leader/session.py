@@ -23,20 +23,23 @@ from kbroker.replication.frames import (
     FETCH,
     FORGET,
     INVITATION,
-    PART,
-    PROGRESS,
+    PART_BYTES,
+    PROGRESS_BYTES,
     RECORDS,
     REQUEST,
     RESTART,
     SIZE,
     VERSION,
+    pack_part,
+    unpack_progress,
 )
 from kbroker.replication.leader.divergence import Fetch, check_grounds, correction
-from kbroker.replication.leader.role import Feed, Leading, role_of
+from kbroker.replication.leader.role import Feed, Leading, Session, role_of
 from kbroker.replication.leader.throttles import Throttles
 from kbroker.replication.leader.tombstones import admit
 from kbroker.storage.checks.spot_checks import check_edges
 from kbroker.storage.segments.region import Region, base_offset_at
+from kbroker.turn import Settler
 
 logger = logs.get_logger("replication")
 
@@ -48,7 +51,7 @@ WATERMARK_SECONDS: Final = 0.025
 BEGINS_MAX: Final = 200
 
 
-class FollowerSession:
+class FollowerSession(Session, Settler):
     """The fetches of one follower. They end with its connection."""
 
     def __init__(self, connection: Connection, broker_epoch: int, context: ReplicationContext) -> None:
@@ -56,6 +59,8 @@ class FollowerSession:
         self.broker: int = connection.context
         self.broker_epoch = broker_epoch
         self._context = context
+        self._turn = context.turn
+        self._counters = context.counters
         self._feeds: dict[int, Feed] = {}  # by number
         # the follower's cluster state is newer, or the log could not be read
         self._early: dict[int, Fetch] = {}
@@ -104,7 +109,7 @@ class FollowerSession:
         """Take a request of the follower."""
         _, _, taken, portion, ping, forgets, fetches, reports = REQUEST.unpack_from(frame, at)
         at += REQUEST.size
-        if at + forgets * FORGET.size + fetches * FETCH.size + reports * PROGRESS.size != end:
+        if at + forgets * FORGET.size + fetches * FETCH.size + reports * PROGRESS_BYTES != end:
             raise ProtocolError("the size of a follower's request is not that of its entries")
         if fetches or reports:
             self._quiet_reviews = 0
@@ -117,9 +122,9 @@ class FollowerSession:
             self._begin_soon(Fetch(*FETCH.unpack_from(frame, at)))
             at += FETCH.size
         for _ in range(reports):
-            number, flushed, start, has_readers = PROGRESS.unpack_from(frame, at)
+            number, flushed, start, has_readers = unpack_progress(frame, at)
             self._report(number, flushed, start, has_readers)
-            at += PROGRESS.size
+            at += PROGRESS_BYTES
         if ping:
             self._sign_of_life_due = True
         if ping or self._ready:
@@ -186,7 +191,7 @@ class FollowerSession:
             self._early[fetch.number] = fetch
             return self._retry_later()
         if mend is not None:
-            self._corrections.append(PART.pack(fetch.number, mend[0], mend[1], mend[2], 0, 0, 0))
+            self._corrections.append(pack_part(fetch.number, mend[0], mend[1], mend[2], 0, 0, 0))
             return self._ask_turn()
         if position.fetch_began(fetch.end):  # the follower may have refused what it was sent
             self._context.checks.read_from(leading.partition, fetch.end)
@@ -261,7 +266,7 @@ class FollowerSession:
     def _ask_turn(self) -> None:
         if not self._settle_asked:
             self._settle_asked = True
-            self._context.turn.settle(self)
+            self._turn.settle(self)
 
     def settle(self) -> None:
         """Send answers, once all partitions have settled in this turn."""
@@ -280,7 +285,7 @@ class FollowerSession:
                     break
             if answer.record_bytes:
                 self._in_flight += 1
-                self._context.counters.sent(answer.record_bytes)
+                self._counters.sent(answer.record_bytes)
             if answer.parts:
                 responses.put(answer.frame())
 
@@ -322,7 +327,7 @@ class FollowerSession:
         if feed.mark_sent(log.start, partition.high_watermark, offset):
             start = feed.leading.in_sync.start_for(self.broker, log.start)
             answer.add(
-                PART.pack(feed.number, kind, epoch, offset, partition.high_watermark, start, size), region
+                pack_part(feed.number, kind, epoch, offset, partition.high_watermark, start, size), region
             )
         return answer.record_bytes < ANSWER_BYTES_MAX
 
@@ -335,7 +340,7 @@ class FollowerSession:
     def _restart(self, feed: Feed, answer: _Answer) -> bool:
         """End a fetch whose next records were deleted before they were sent."""
         first = feed.leading.partition.log.first_batch_offset()
-        answer.add(PART.pack(feed.number, RESTART, -1, first, 0, 0, 0), None)
+        answer.add(pack_part(feed.number, RESTART, -1, first, 0, 0, 0), None)
         self.remove(feed)
         return True
 
@@ -385,7 +390,7 @@ class _Answer:
 
     def frame(self) -> bytes | list[Any]:
         """Return the frame, whole or in pieces."""
-        size = ANSWER.size + self._invitations * INVITATION.size + self.parts * PART.size + self.record_bytes
+        size = ANSWER.size + self._invitations * INVITATION.size + self.parts * PART_BYTES + self.record_bytes
         self._pieces[0] = SIZE.pack(size) + ANSWER.pack(VERSION, self._invitations, self.parts)
         return self._pieces if self._has_regions else b"".join(self._pieces)
 

@@ -24,10 +24,11 @@ from kbroker.server.fetch_sessions import (
     ReadResult,
     SessionPartition,
     TopicKey,
+    WaitingRequest,
 )
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.large_requests import Awaited
-from kbroker.server.read_step import ReadStep
+from kbroker.server.read_step import Reader, ReadStep
 from kbroker.server.services import Services
 from kbroker.storage.segments.region import Region
 
@@ -108,7 +109,7 @@ def _session_of(services: Services, call: Call, request: FetchRequest) -> FetchS
     return session
 
 
-class _Fetch:
+class _Fetch(WaitingRequest, Reader):
     """One request while it is looked at and, perhaps, waits. Keeps nothing of the request but a few numbers: it may be
     large, and name a partition many times.
 
