@@ -211,6 +211,33 @@ def test_the_watermark_of_a_restarted_leader_comes_from_its_checkpoint(sim):
     assert ErrorCode.OFFSET_NOT_AVAILABLE == refusal(sim, sim.client.list_offset("t", 0, at=sim[0]))
 
 
+def test_watermarks_need_no_frames_of_their_own_while_another_partition_gets_records(sim, monkeypatch):
+    create(sim, partitions=2)
+    sim.wait(sim.client.produce("t", 1, b"opens"))
+    write(sim, b"opens")
+    sim.run(1)
+    sizes, frame = [], session._Answer.frame
+
+    def noted(answer):
+        if answer.parts:
+            sizes.append(answer.record_bytes)
+        return frame(answer)
+
+    monkeypatch.setattr(session._Answer, "frame", noted)
+
+    write(sim, b"rare")
+    for _ in range(10):
+        sim.wait(sim.client.produce("t", 1, b"frequent"))
+        sim.run(0.3 * session.WATERMARK_SECONDS)
+
+    assert [2, 2] == [replica(sim[each]).high_watermark for each in (1, 2)]
+    assert (2 * 11, False) == (len(sizes), 0 in sizes)
+
+    sim.run(2 * session.WATERMARK_SECONDS)
+
+    assert [11, 11] == [sim[each].node.partitions.if_open("t", 1).high_watermark for each in (1, 2)]
+
+
 # -- divergence
 
 
@@ -560,6 +587,16 @@ def test_a_follower_serves_a_record_only_once_it_is_committed(racks):
 
     syncs(racks[0]).release()
     assert [b"b"] == [each.value for each in records_in(racks.wait(reading, 0.02).records)]
+
+
+def test_the_first_consumer_of_a_follower_does_not_wait_for_a_watermark_that_was_put_off(racks, monkeypatch):
+    racks.run(1)
+    monkeypatch.setattr(session, "WATERMARK_SECONDS", 60)
+    write(racks, b"b")
+
+    answer = racks.wait(racks.client.fetch("t", 0, 1, rack="c", wait_ms=1000, at=racks[2]))
+
+    assert [b"b"] == [each.value for each in records_in(answer.records)]
 
 
 def test_a_follower_never_makes_a_consumer_reset_its_position(racks):

@@ -90,6 +90,8 @@ class Feed:
 
     def report(self, flushed: int, start: int, has_readers: bool) -> None:
         """Take the follower's progress."""
+        if has_readers and not self._has_readers:  # the watermark that waits for records is urgent now
+            self.leading.partition.log_moved()
         self._has_readers = has_readers
         self.position.report(self.session.broker_epoch, flushed, start)
         self.leading.follower_moved(self.position)

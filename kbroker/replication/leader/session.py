@@ -45,8 +45,9 @@ logger = logs.get_logger("replication")
 
 # Bytes of batches in one answer, beyond the first batch. A small write waits behind two such answers at most.
 ANSWER_BYTES_MAX: Final = 2_000_000
-# A new high watermark waits so long for records to go with.
-WATERMARK_SECONDS: Final = 0.025
+# A new high watermark goes with its partition's next records. After a whole round of this length it goes with those of any
+# partition, and after a round without an answer it goes alone. So it waits for three rounds at most.
+WATERMARK_SECONDS: Final = 0.05
 # Fetches that begin in one turn: each reads epochs and headers. After a change of the leader thousands come at once.
 BEGINS_MAX: Final = 200
 
@@ -67,7 +68,9 @@ class FollowerSession(Session, Settler):
         self._queued: dict[int, None] = {}  # those of `_early` that begin in the next turns
         self._begun = 0  # since the last turn that was left to `_queued`
         self._ready: dict[Feed, None] = {}  # with something to send, in the order of their turns
-        self._later: dict[Feed, None] = {}  # with a new watermark alone
+        self._later: dict[Feed, int] = {}  # with a new watermark alone, and the round in which that began
+        self._round = 0
+        self._is_round_quiet = False  # no partition was put into an answer in this round
         self._held: dict[Feed, None] = {}  # throttled, or their logs could not be read
         self._invitations: deque[bytes] = deque()
         self._corrections: deque[bytes] = deque()
@@ -235,18 +238,34 @@ class FollowerSession(Session, Settler):
             self._ask_turn()
 
     def send_later(self, feed: Feed) -> None:
-        """Put a partition into an answer within WATERMARK_SECONDS."""
-        self._later[feed] = None
-        if not self._later_timer_set:
-            self._later_timer_set = True
-            clock = self._context.clock
-            clock.call_at(clock.monotonic() + WATERMARK_SECONDS, self._send_watermarks)
+        """Put a partition into an answer within three times WATERMARK_SECONDS."""
+        if feed not in self._later:
+            self._later[feed] = self._round
+            if not self._later_timer_set:
+                self._begin_round()
 
-    def _send_watermarks(self) -> None:
+    def _begin_round(self) -> None:
+        self._later_timer_set = self._is_round_quiet = True
+        clock = self._context.clock
+        clock.call_at(clock.monotonic() + WATERMARK_SECONDS, self._end_round)
+
+    def _end_round(self) -> None:
         self._later_timer_set = False
-        later, self._later = self._later, {}
-        for feed in later:
-            self.send_soon(feed)
+        self._round += 1
+        if self._is_round_quiet:
+            later, self._later = self._later, {}
+            for feed in later:
+                self.send_soon(feed)
+        elif self._later:
+            self._begin_round()
+
+    def _add_old_watermarks(self) -> None:
+        """Put the watermarks that have waited for a whole round into the answer that is about to be sent."""
+        self._is_round_quiet = False
+        for feed, began in self._later.items():  # the oldest first
+            if began >= self._round - 1:
+                break
+            self._ready[feed] = None
 
     def _retry_later(self) -> None:
         if not self._held_timer_set:
@@ -279,6 +298,8 @@ class FollowerSession(Session, Settler):
                 answer.add(part, None)
             responses.put(answer.frame())
         while self._ready and self._in_flight < ANSWERS_IN_FLIGHT_MAX:
+            if self._is_round_quiet:
+                self._add_old_watermarks()
             answer = _Answer([])
             for feed in list(islice(self._ready, ENTRIES_MAX)):
                 if not self._add(feed, answer):
@@ -320,6 +341,7 @@ class FollowerSession(Session, Settler):
         except KafkaError:  # the log has said why
             return self._hold(feed)
         del self._ready[feed]
+        self._later.pop(feed, None)
         if region is not None and offset < log.written:
             self._ready[feed] = None
         size = 0 if region is None else region.size
