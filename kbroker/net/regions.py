@@ -27,19 +27,25 @@ READ_THREADS_MAX: Final = 6
 LOADS_MAX: Final = 8
 
 
+def piece_in_memory(region: Region) -> bytes | None:
+    """Return the next bytes of `region` if its file keeps them in memory. Called before each other function here.
+
+    OSError if the log was truncated since the response's header was made: the bytes may be of another history.
+    """
+    if region.stale:
+        raise OSError("the answer's file was truncated before it was sent")
+    # One share: the bytes may be a copy, which is made again if the socket takes only a part.
+    return region.file.from_memory(region.at, min(region.size, SHARE_BYTES))
+
+
 def next_piece(region: Region, stream: Stream, buffers: Buffers, taken: int) -> Buffer | None:
     """Return the next bytes of `region`, valid until the next send. None: they are not in the page cache.
 
     `taken`: bytes of the send buffer that earlier pieces of this send may have.
     """
-    if region.stale:
-        # the log was truncated since the response's header was made: these bytes may be of another history
-        raise OSError("the answer's file was truncated before it was sent")
     size = region.size
     if size >= REGION_MAP_MIN:
         size = min(size, stream.piece_max)
-    elif (kept := region.file.from_memory(region.at, size)) is not None:
-        return kept
     try:
         if (
             size >= REGION_MAP_MIN
@@ -65,7 +71,7 @@ def needs_no_copy(region: Region, stream: Stream) -> bool:
         or region.size < REGION_SENDFILE_MIN
     ):
         return False
-    return not region.stale and region.file.map(region.at + region.size) is not None
+    return region.file.map(region.at + region.size) is not None
 
 
 def send_piece(region: Region, stream: Stream) -> int:

@@ -16,6 +16,7 @@ from kbroker.net.regions import (
     REGION_MAP_MIN,
     needs_no_copy,
     next_piece,
+    piece_in_memory,
     read_ahead,
     read_threads,
     send_piece,
@@ -322,7 +323,8 @@ class ResponseQueue(Sender, Sharer):
                 pieces.append(item)
                 size += len(item)
             elif type(item) is Region and not has_large and (item.size < REGION_MAP_MIN or not taken):
-                if needs_no_copy(item, self._stream):
+                data: Buffer | None = piece_in_memory(item)
+                if data is None and needs_no_copy(item, self._stream):
                     if pieces:
                         break
                     if (sent := send_piece(item, self._stream)) >= 0:
@@ -331,7 +333,8 @@ class ResponseQueue(Sender, Sharer):
                         if not item.size:
                             waiting.popleft()
                         return sent
-                data = next_piece(item, self._stream, self._buffers, taken)
+                if data is None:
+                    data = next_piece(item, self._stream, self._buffers, taken)
                 if data is None:
                     self._load(item)
                     must_load = True

@@ -817,6 +817,19 @@ def many_regions(file: FakeFile, sizes: list[int]) -> tuple[list, bytes]:
     return parts, whole
 
 
+@pytest.mark.parametrize("size", [100, 40_000, 1 << 20])
+@pytest.mark.parametrize("send_max", [1 << 40, 30_001])
+def test_a_region_that_its_file_keeps_in_memory_is_neither_read_nor_mapped(size, send_max):
+    file = SimpleNamespace(from_memory=lambda at, size: DATA[at : at + size])
+    region = region_of(file, 5, size)
+    region.mark_final()
+    wire = Wire(lambda *_: [b"header", region, b"end"], sock=FakeSocket(send_max=send_max))
+
+    wire.arrive(frame(ONE))
+
+    assert b"header" + DATA[5 : 5 + size] + b"end" == wire.sent
+
+
 def test_the_end_of_a_file_is_sent_without_a_map_which_the_next_append_would_outdate():
     file = FakeFile(DATA)
     wire = Wire(lambda *_: [region_of(file, len(DATA) - 100_000, 100_000)])

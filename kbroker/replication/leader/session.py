@@ -398,15 +398,15 @@ class _Answer:
         self.parts = self.record_bytes = 0
 
     def add(self, part: bytes, region: Region | None) -> None:
-        """Add a PART and its batches. Small regions are read now, so that one call sends all of them.
+        """Add a PART and its batches. Those in memory and small regions are taken now, so that one call sends all of them.
 
-        The connection reads large ones when it sends them, and closes if their log was cut meanwhile (rule 22).
+        The connection reads the others when it sends them, and closes if their log was cut meanwhile (rule 22).
         """
         self.parts += 1
         self._pieces.append(part)
         if region is not None:
             self.record_bytes += region.size
-            data = _read_if_cached(region) if region.size < REGION_MAP_MIN else None
+            data = _read_now(region)
             self._pieces.append(region if data is None else data)
             self._has_regions = self._has_regions or data is None
 
@@ -417,9 +417,9 @@ class _Answer:
         return self._pieces if self._has_regions else b"".join(self._pieces)
 
 
-def _read_if_cached(region: Region) -> bytes | memoryview | None:
+def _read_now(region: Region) -> bytes | memoryview | None:
     kept = region.file.from_memory(region.at, region.size)
-    if kept is not None:
+    if kept is not None or region.size >= REGION_MAP_MIN:
         return kept
     view = memoryview(bytearray(region.size))
     try:
