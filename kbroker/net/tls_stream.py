@@ -5,8 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable
-from contextlib import suppress
-from typing import Any, ClassVar, Final, Protocol
+from typing import Any, ClassVar, Final, Protocol, cast
 
 from kbroker.seams import Buffer
 
@@ -70,11 +69,10 @@ class TlsStream:
             self._handshake()
         got = 0
         size = len(view)
-        # called for each record of 16 KiB; `recv_into` is one more Python function around it
-        read: Any = self._sock.read
+        read = self._session().read
         try:
             while got < size:
-                count = read(size - got, view[got:])
+                count: int = read(size - got, view[got:])
                 if not count:
                     break
                 got += count
@@ -88,6 +86,16 @@ class TlsStream:
         except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
             pass  # ended without close_notify, as most Kafka clients do
         return got
+
+    def _session(self) -> Any:
+        """Return OpenSSL's side of the socket, a private part of SSLSocket in every Python 3.
+
+        A read or a write moves one record of 16 KiB, and the socket's own methods add an interpreted call to each.
+        """
+        session = cast(Any, self._sock)._sslobj
+        if session is None:
+            raise OSError("the connection is closed")
+        return session
 
     def _handshake(self) -> None:
         if self._delegate is not None:
@@ -128,12 +136,14 @@ class TlsStream:
         self._retry = None
         sent = 0
         view = memoryview(data)[: self.piece_max]
-        corked = len(view) >= _CORKED_BYTES_MIN
+        size, write = len(view), self._session().write
+        corked = size >= _CORKED_BYTES_MIN
         if corked:
             self._cork(True)
         try:
-            while sent < len(view):
-                sent += self._sock.send(view[sent:])
+            while sent < size:
+                count: int = write(view[sent:])
+                sent += count
         except (ssl.SSLWantWriteError, ssl.SSLWantReadError):
             # What OpenSSL refused must come again with the same bytes and length: it is the rest of what the caller has
             # in front, so keep a copy and tell what went.
@@ -147,12 +157,17 @@ class TlsStream:
 
     def _cork(self, on: bool) -> None:
         if _CORK:
-            with suppress(OSError):  # a broken socket fails its next send too
+            try:
                 self._sock.setsockopt(socket.IPPROTO_TCP, _CORK, on)
+            except OSError:
+                pass  # a broken socket fails its next send too
 
     def pending(self) -> bool:
         """Return whether decrypted bytes are ready that the socket will not announce."""
-        return self._established and self._sock.pending() > 0
+        if not self._established:
+            return False
+        session = cast(Any, self._sock)._sslobj
+        return session is not None and bool(session.pending())
 
     def wants_write(self) -> bool:
         """Return whether the handshake goes on only when the socket is writable."""
