@@ -466,6 +466,11 @@ class Slot:
                 return queue.close(error)
             self.fill_encoded(encoded)
 
+    def takes_encoded(self) -> bool:
+        """Tell whether the response would be sent as it is given: no relay takes it, and it gets no throttle time."""
+        queue = self.queue
+        return queue is not None and queue.open and queue.stamp is None
+
     def fill_encoded(self, encoded: Encoded) -> None:
         """Give the response as a whole encoded frame. The slot is bound."""
         queue = self.queue

@@ -113,6 +113,7 @@ class Partition(Settler):
         "_limits",
         "_monotonic",
         "_on_waiting",
+        "_role_start",
         "_rules",
         "_settle_requested",
         "_turn",
@@ -183,6 +184,7 @@ class Partition(Settler):
         )  # only `append_restored` writes, and no client reads
         self.leader: BrokerId = NO_BROKER
         self.leader_epoch: int = NO_EPOCH
+        self._role_start = log.end  # a leader has appended all records from here on itself
         # One of the two is set where the partition has other replicas.
         self.leading: LeaderRole | None = None
         self.following: FollowerRole | None = None
@@ -233,6 +235,7 @@ class Partition(Settler):
         before, led = self.leader_epoch, self.is_leader
         assert epoch >= before, f"{self.tp}: leader epoch {epoch} after {before}"
         self.leader, self.leader_epoch, self.is_leader = leader, epoch, leads
+        self._role_start = self.log.end
         self._replace_roles(leading, following)
         if self.is_replicated:
             self.log.save_found_start()
@@ -548,11 +551,14 @@ class Partition(Settler):
         return region
 
     def may_have_emptied(self, offset: int) -> bool:
-        """Tell whether a read at `offset` may meet batches that compaction has emptied, here or at an earlier leader."""
+        """Tell whether a read at `offset` may meet batches that compaction has emptied, here or at an earlier leader.
+
+        Asked only where the log has records.
+        """
         log = self.log
-        if not log.may_have_gaps:
-            return False
         is_newest = self.is_leader and offset >= log.segments[-1].base
+        if (is_newest and offset >= self._role_start) or not log.may_have_gaps:
+            return False
         return not (is_newest and self.epoch_at(offset) == self.leader_epoch)
 
     @property

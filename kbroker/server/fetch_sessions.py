@@ -9,18 +9,13 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.protocol.messages.fetch import (
-    AbortedTransaction,
-    EpochEndOffset,
-    FetchPartition,
-    PartitionData,
-)
-from kbroker.protocol.wire import compile_builder
+from kbroker.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition
 from kbroker.replication.partition import Partition, Watcher
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random
 from kbroker.security.acls import Resource
 from kbroker.server.call import Access
+from kbroker.server.fetch_answers import PartitionAnswer, TopicKey
 from kbroker.storage.segments.region import Region
 from kbroker.storage.segments.scan import NotCached
 from kbroker.storage.sifting import sift
@@ -40,25 +35,13 @@ CHARACTERS_PER_PARTITION: Final = 128
 # Partitions of idle sessions that are let go in one turn of the loop: a few milliseconds.
 PARTITIONS_PER_SWEEP = 10_000
 
-DEBUGGING_REPLICA_ID = -2  # of kafka-replica-verification, which reads every replica
+DEBUGGING_REPLICA_ID: Final = -2  # of kafka-replica-verification, which reads every replica
 
-FINAL_EPOCH = -1  # a full request that opens no session
-INITIAL_EPOCH = 0  # a full request that opens one
-NO_SESSION = 0
+FINAL_EPOCH: Final = -1  # a full request that opens no session
+INITIAL_EPOCH: Final = 0  # a full request that opens one
+NO_SESSION: Final = 0
 
 NO_ABORTED: list[AbortedTransaction] = []  # shared by most answers: never add to it
-
-TopicKey = str | bytes  # the name up to v12, the topic id from v13 on
-
-_answer_of: Final = compile_builder(
-    PartitionData,
-    "partition_index",
-    "high_watermark",
-    "last_stable_offset",
-    "log_start_offset",
-    "aborted_transactions",
-    "records",
-)
 
 
 class WaitingRequest(Protocol):
@@ -133,7 +116,7 @@ class SessionPartition(Watcher):
             self.watched = False
             self.partition.unwatch(self)
 
-    def is_changed(self, data: PartitionData) -> bool:
+    def is_changed(self, data: PartitionAnswer) -> bool:
         """Tell whether the high watermark or the log start differs from the last response."""
         return data.high_watermark != self.sent_watermark or data.log_start_offset != self.sent_start
 
@@ -156,13 +139,13 @@ class SessionPartition(Watcher):
 
     def read(
         self, partitions: Replicas, room: int, *, at_least_one: bool, wait: bool = True
-    ) -> PartitionData:
+    ) -> PartitionAnswer:
         """Read the next records, at most `room` bytes. Without `wait`, raises NotCached in place of reading the disk."""
         access = self.session.access
         if not (
             access is None or self.topic in access.topics or access.allows(Resource.TOPIC, self.topic, True)
         ):
-            return _error_of(self.index, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+            return self._refusal(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         partition = self.partition
         try:
             if partition is None or partition.gone is not None:
@@ -195,28 +178,34 @@ class SessionPartition(Watcher):
             if decided:
                 aborted = NO_ABORTED if region is None else _aborted_in(partition, self.offset, region)
         except KafkaError as error:
-            return _error_of(self.index, error.code)
-        return _answer_of(
-            self.index, partition.high_watermark, partition.last_stable_offset, log.start, aborted, records
+            return self._refusal(error.code)
+        return PartitionAnswer(
+            self.topic,
+            self.index,
+            partition.high_watermark,
+            partition.last_stable_offset,
+            log.start,
+            records=records,
+            aborted=aborted,
         )
 
-    def _nearer_replica(self, partition: Partition, rack: str) -> PartitionData | None:
+    def _nearer_replica(self, partition: Partition, rack: str) -> PartitionAnswer | None:
         """Return the answer that sends the consumer to a follower in its rack (KIP-392); None: it reads here."""
         if partition.following is not None:
             partition.following.note_reader()
         replica = -1 if partition.leading is None else partition.leading.read_replica(rack, self.offset)
         if replica < 0:
             return None
-        return PartitionData(
-            partition_index=self.index,
-            high_watermark=partition.high_watermark,
-            last_stable_offset=partition.last_stable_offset,
-            log_start_offset=partition.log.start,
-            preferred_read_replica=replica,
-            records=b"",
+        return PartitionAnswer(
+            self.topic,
+            self.index,
+            partition.high_watermark,
+            partition.last_stable_offset,
+            partition.log.start,
+            read_replica=replica,
         )
 
-    def _diverging_epoch(self, partition: Partition) -> PartitionData | None:
+    def _diverging_epoch(self, partition: Partition) -> PartitionAnswer | None:
         """Return where the reader's last epoch ended, if its next offset is beyond that (KIP-595); else None.
 
         KafkaError OFFSET_OUT_OF_RANGE for an epoch that the log does not know, as Kafka answers.
@@ -226,14 +215,17 @@ class SessionPartition(Watcher):
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
         if epoch == self.last_fetched_epoch and end >= self.offset:
             return None
-        return PartitionData(
-            partition_index=self.index,
-            high_watermark=partition.high_watermark,
-            last_stable_offset=partition.last_stable_offset,
-            log_start_offset=partition.log.start,
+        return PartitionAnswer(
+            self.topic,
+            self.index,
+            partition.high_watermark,
+            partition.last_stable_offset,
+            partition.log.start,
             diverging_epoch=EpochEndOffset(epoch=epoch, end_offset=end),
-            records=b"",
         )
+
+    def _refusal(self, error: ErrorCode) -> PartitionAnswer:
+        return PartitionAnswer(self.topic, self.index, -1, -1, -1, error_code=error)
 
 
 def _aborted_in(partition: Partition, offset: int, region: Region) -> list[AbortedTransaction]:
@@ -243,17 +235,13 @@ def _aborted_in(partition: Partition, offset: int, region: Region) -> list[Abort
     return [AbortedTransaction(producer_id=each.producer_id, first_offset=each.first) for each in found]
 
 
-def _error_of(index: int, error: ErrorCode) -> PartitionData:
-    return PartitionData(partition_index=index, error_code=error, high_watermark=-1, records=b"")
-
-
 class ReadResult:
     """The records, errors and offsets that were read from a session's ready partitions."""
 
     __slots__ = ("answers", "failed", "is_behind", "not_cached", "sifted_headers", "size")
 
     def __init__(self) -> None:
-        self.answers: list[tuple[SessionPartition, PartitionData]] = []
+        self.answers: list[tuple[SessionPartition, PartitionAnswer]] = []
         self.size = 0  # bytes of records
         self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
         self.is_behind = False  # a partition has more records than one read gives: answer without waiting
@@ -379,17 +367,15 @@ class FetchSession:
             except NotCached as headers:
                 found.not_cached[entry] = headers.with_traceback(None)
                 continue
-            records = data.records
-            size = records.size if type(records) is Region else len(records or b"")
-            if size:
-                found.size += size
+            if data.size:
+                found.size += data.size
                 found.sifted_headers += entry.sifted_headers
                 if entry.is_behind or found.sifted_headers >= SIFTED_HEADERS_MAX:
                     found.is_behind = True
                 del ready[entry]  # to the end: the next read begins with the others
                 ready[entry] = None
                 found.answers.append((entry, data))
-            elif data.error_code or data.diverging_epoch is not None or data.preferred_read_replica >= 0:
+            elif data.is_refusal():
                 found.failed = True
                 found.answers.append((entry, data))
             else:
@@ -419,7 +405,6 @@ class FetchSession:
         for entry in unsent_changes:
             data = entry.read(partitions, 0, at_least_one=False)
             if data.error_code or entry.is_changed(data):
-                data.records = b""
                 found.answers.append((entry, data))
 
     def mark_all_ready(self) -> None:
@@ -431,9 +416,11 @@ class FetchSession:
         for entry in self.ready:
             entry.watch()
 
-    def mark_sent(self, answers: list[tuple[SessionPartition, PartitionData]]) -> None:
-        """Remember the watermarks and log starts of a response."""
+    def mark_sent(self, answers: list[tuple[SessionPartition, PartitionAnswer]]) -> None:
+        """Remember the watermarks and log starts of a response, and count its records."""
         for entry, data in answers:
+            if data.size and entry.partition is not None:
+                entry.partition.traffic.fetched(data.size)
             entry.sent_watermark = data.high_watermark
             entry.sent_start = data.log_start_offset
 

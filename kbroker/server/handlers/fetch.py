@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from kbroker.cooperative import STEP_SECONDS, Steps, Work, is_large, slices
 from kbroker.errors import KafkaError
-from kbroker.net.responses import Slot
+from kbroker.net.responses import Encoded, Slot
 from kbroker.observe import logs
 from kbroker.protocol.messages.fetch import (
     FetchableTopicResponse,
@@ -13,9 +15,9 @@ from kbroker.protocol.messages.fetch import (
     FetchResponse,
     FetchTopic,
     ForgottenTopic,
-    PartitionData,
 )
 from kbroker.server.call import Call, Pause
+from kbroker.server.fetch_answers import FIRST_WITH_TOPIC_IDS, PartitionAnswer, TopicKey, plain_frame
 from kbroker.server.fetch_sessions import (
     FINAL_EPOCH,
     INITIAL_EPOCH,
@@ -23,24 +25,21 @@ from kbroker.server.fetch_sessions import (
     FetchSession,
     ReadResult,
     SessionPartition,
-    TopicKey,
     WaitingRequest,
 )
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.large_requests import Awaited
 from kbroker.server.read_step import Reader, ReadStep
 from kbroker.server.services import Services
-from kbroker.storage.segments.region import Region
 
 logger = logs.get_logger("server")
 
-FIRST_WITH_TOPIC_IDS = 13
 # While a request waits for more partitions than these, its connection is not read from, as in Kafka: of smaller ones a
 # connection may have net.responses.UNANSWERED_MAX, some 10 MB of what they follow.
-WAITING_PARTITIONS_MAX = 100
+WAITING_PARTITIONS_MAX: Final = 100
 # Partitions that are read between two looks at the clock: each may have to be opened first.
-READ_AT_ONCE = 50
-READ_COMMITTED = 1
+READ_AT_ONCE: Final = 50
+READ_COMMITTED: Final = 1
 
 
 Topics = dict[TopicKey, FetchableTopicResponse]
@@ -206,15 +205,34 @@ class _Fetch(WaitingRequest, Reader):
 
     def answer(self, found: ReadResult) -> FetchResponse:
         """Return the response with what was found."""
+        return self._message(found) if self._complete(found) else self._throttled_response()
+
+    def _complete(self, found: ReadResult) -> bool:
+        """Charge the quota, and add the partitions that have only new offsets. False: the client is beyond its quota."""
         quotas = self._services.quotas
         if quotas.active and not quotas.fetched(self._call, found.size):
-            return self._throttled_response()
+            return False
         self._session.add_unsent_changes(found, self._services.partitions)
+        return True
+
+    def _message(self, found: ReadResult) -> FetchResponse:
         topics: Topics = {}
         self._add(topics, found.answers)
         return self._response(topics, found)
 
-    def _add(self, topics: Topics, answers: list[tuple[SessionPartition, PartitionData]]) -> None:
+    def _plain_frame(self, found: ReadResult) -> Encoded | None:
+        """Return the encoded response to a request that has waited. None: that takes a message."""
+        slot, session = self._slot, self._session
+        if slot is None or not self._by_id or not slot.takes_encoded():
+            return None
+        frame = plain_frame([data for _, data in found.answers], session.id, slot.correlation_id)
+        if frame is not None:
+            session.mark_sent(found.answers)
+            if session.id == NO_SESSION:
+                session.end()
+        return frame
+
+    def _add(self, topics: Topics, answers: list[tuple[SessionPartition, PartitionAnswer]]) -> None:
         """Put these answers into the response, and remember what the reader knows then."""
         for entry, data in answers:
             key = entry.topic
@@ -225,11 +243,7 @@ class _Fetch(WaitingRequest, Reader):
                     if isinstance(key, str)
                     else FetchableTopicResponse(topic_id=key, partitions=[])
                 )
-            topic.partitions.append(data)
-            records = data.records
-            size = records.size if type(records) is Region else len(records or b"")
-            if size and entry.partition is not None:
-                entry.partition.traffic.fetched(size)
+            topic.partitions.append(data.message())
         self._session.mark_sent(answers)
 
     def _response(self, topics: Topics, found: ReadResult) -> FetchResponse:
@@ -306,10 +320,17 @@ class _Fetch(WaitingRequest, Reader):
             self.failed(error)
 
     def _finish(self, found: ReadResult) -> None:
-        response = self.answer(found)
+        response: FetchResponse | Encoded
+        if self._complete(found):
+            response = self._plain_frame(found) or self._message(found)
+        else:
+            response = self._throttled_response()
         later = self._stop_waiting()
         if later is not None:
-            later.fill(response)
+            if isinstance(response, FetchResponse):
+                later.fill(response)
+            else:
+                later.fill_encoded(response)
         self._resume_connection()
 
     def _stop_waiting(self) -> Slot | None:

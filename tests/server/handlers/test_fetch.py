@@ -407,16 +407,20 @@ def test_a_session_grows_and_forgets(client, topic):
     assert [1, 2] == indexes(client.ask(session_request(topic, session, 3, 1, forgotten=[0]), 12))
 
 
-def test_a_session_waits_for_any_of_its_partitions(connect, topic):
+@pytest.mark.parametrize("version", [12, 18])
+def test_a_session_waits_for_any_of_its_partitions(connect, topic, version):
     writer, reader = connect(), connect()
-    writer.create(topic, 3)
-    session = open_session(reader, topic, 0, 1, 2)
-    reader.send(session_request(topic, session, 1, **PATIENT), 12)
+    topic_id = writer.create(topic, 3)
+    name = topic if version < 13 else topic_id
+    session = open_session(reader, name, 0, 1, 2, version=version)
+    reader.send(session_request(name, session, 1, **PATIENT), version)
     assert reader.silent()
 
     produce(writer, topic, b"a", partition=2)
 
-    assert [2] == indexes(reader.receive())
+    answer = reader.receive()
+    assert (session, [2], [(0, 0)]) == (answer.session_id, indexes(answer), offsets(data_of(answer)))
+    assert [] == indexes(reader.ask(session_request(name, session, 2, 2, offset=1), version))
 
 
 def test_a_partition_that_joins_a_session_is_named_in_the_first_answer_even_after_a_wait(client, topic):
