@@ -79,6 +79,7 @@ nav:
       - Streams groups: streams-groups.md
       - Differences from Kafka: differences.md
       - Not supported: not-supported.md
+      - Limits: limits.md
       - Known bugs of clients: client-bugs.md
       - Glossary: glossary.md
   - Explanation:
