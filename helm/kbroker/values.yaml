@@ -163,7 +163,7 @@ provisioning:
   tolerations: null
   affinity: {}
 
-# Kubernetes refuses to change these after the install; docs/kubernetes.md says how a volume grows.
+# Kubernetes refuses to change these after the install; docs/kubernetes-changes.md says how a volume grows.
 persistence:
   enabled: true  # false: the records end with the pod
   size: 8Gi
