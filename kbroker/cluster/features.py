@@ -107,6 +107,17 @@ def check_level(level: int, brokers: Iterable[Broker]) -> None:
         )
 
 
+def guard_of(command: c.Command, level_in_use: int) -> c.UseLevel | None:
+    """Return the command that must come before `command` to keep older versions out, if it needs one.
+
+    An older version applies a config that it does not know, and so never learns that the config has a level.
+    """
+    if not isinstance(command, c.AlterConfigs | c.CreateTopics):
+        return None
+    level = level_of(command)
+    return c.UseLevel(level) if level > max(level_in_use, REPLICATION) else None
+
+
 def level_of(command: c.Command) -> int:
     """Return the level that every broker must know before `command` is proposed."""
     if isinstance(command, c.CreateTopics):

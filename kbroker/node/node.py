@@ -519,12 +519,22 @@ class Node:
 
     def _proposal(self, command: Command) -> Awaited[Any]:
         ended: Awaited[Any] = Awaited()
+
+        def propose(_: object = None, error: BaseException | None = None) -> None:
+            if error is None:
+                self.cluster.propose(command, ended.resume)
+            else:
+                ended.fail(error)
+
         try:
             features.check(command, self.cluster.state.brokers.values())
         except KafkaError as error:
             ended.fail(error)
         else:
-            self.cluster.propose(command, ended.resume)
+            if (guard := features.guard_of(command, self.cluster.state.level_in_use)) is None:
+                propose()
+            else:
+                self.cluster.propose(guard, propose)
         return ended
 
     def _create_topic(

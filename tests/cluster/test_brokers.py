@@ -66,6 +66,19 @@ def test_one_broker_of_a_lower_level_keeps_replicas_from_all_even_while_it_is_fe
     assert [(0, 2)] == place_in(scene.state, partitions=1, replication_factor=2, start=0)
 
 
+def test_the_first_config_of_a_level_follows_a_command_that_older_versions_understand():
+    def setting(name):
+        return c.AlterConfigs([c.ConfigChange(ResourceType.TOPIC, "t", [ConfigOp(name, 0, "true")])])
+
+    suspension, level = setting("kbroker.retention.suspended"), features.TOPIC_RESTORE
+    creation = c.CreateTopics([c.NewTopic("r", UUID(int=2), [(0,)], {"kbroker.restore.source": "x"})])
+    replicated = c.CreateTopics([c.NewTopic("r", UUID(int=2), [(0, 2)])])
+
+    assert [c.UseLevel(level)] * 2 == [features.guard_of(each, level - 1) for each in (suspension, creation)]
+    assert features.guard_of(suspension, level) is None
+    assert [None, None] == [features.guard_of(each, 0) for each in (setting("preallocate"), replicated)]
+
+
 def test_an_installed_snapshot_names_all_that_differs():
     scene = Scene((0,), (1,))
     scene.apply(c.CreateTopics([c.NewTopic("again", UUID(int=2), [(0,)])]))
