@@ -33,8 +33,13 @@ nav:
       - Install and start: installing.md
       - Connect a client: clients.md
   - In trouble:
+      - A broker is down: broker-down.md
+      - A disk is full or damaged: bad-disk.md
+      - A majority is lost: lost-majority.md
       - The cluster is lost: restore.md
       - A topic is deleted: deleted-topic.md
+      - A group is stuck: stuck-group.md
+      - An upgrade failed: failed-upgrade.md
   - How-to:
       - Run a job queue: job-queue.md
       - Test:
@@ -66,7 +71,7 @@ nav:
           - Voters: voters.md
           - Upgrade: upgrading.md
           - Backup: backup.md
-          - Recover: recovery.md
+          - Histories and old disks: recovery.md
           - Change a Helm release: kubernetes-changes.md
   - Reference:
       - Command line: cli.md

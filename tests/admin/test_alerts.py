@@ -98,17 +98,18 @@ def watched_cluster(stack, unused_targets):
     return cluster, clients, targets
 
 
-def test_each_alert_has_a_test_here_and_its_runbook_line_in_the_docs():
-    page = (ROOT / "docs" / "operating.md").read_text()
-    rows = [
-        "| {alert} | {labels[severity]} | {annotations[summary]} | {for} | {annotations[runbook]} |".format_map(
-            rule
-        )
+def test_each_alert_has_a_test_here_and_the_docs_have_its_page_or_its_advice():
+    text = (ROOT / "docs" / "operating.md").read_text()
+    listed = re.findall(r"^- \[.*\]\((.*)\): (Kbroker.*)", text, re.MULTILINE)
+    in_docs = [(alert, page) for page, alerts in listed for alert in alerts.split(", ")]
+    in_docs += re.findall(r"^- (Kbroker\w+): (.*)", text, re.MULTILINE)
+    in_rules = [
+        (rule["alert"], re.sub(r".* See docs/(\S+)\.$", r"\1", rule["annotations"]["runbook"]))
         for rule in RULES
     ]
 
     assert {rule["alert"] for rule in RULES} == set(re.findall(r'fired\("(\w+)"', Path(__file__).read_text()))
-    assert rows == re.findall(r"^\| Kbroker.*", page, re.MULTILINE)
+    assert sorted(in_rules) == sorted(in_docs)
 
 
 def test_a_healthy_broker_raises_no_alert(watched, tmp_path):

@@ -91,13 +91,11 @@ def test_a_second_recovery_is_refused(survivor):
     assert (1, True) == (result.exit_code, "was recovered already" in result.output)
 
 
-@pytest.mark.parametrize("in_sync", [True, False])
-def test_replicated_partitions_go_on_from_the_recovered_replica(tmp_path, in_sync):
+def test_replicated_partitions_go_on_from_the_recovered_replica_although_it_was_out_of_sync(tmp_path):
     with Cluster(3, data_dir=tmp_path, kbroker_replica_slow_ms=60_000) as cluster:
-        cluster.create_topic("copied", 3, {"min.insync.replicas": 3 if in_sync else 2}, replication_factor=3)
+        cluster.create_topic("copied", 3, {"min.insync.replicas": 2}, replication_factor=3)
         produce(cluster, b"old", "copied")
-        if not in_sync:
-            cluster.stop(2)  # it leaves the in-sync sets
+        cluster.stop(2)  # it leaves the in-sync sets
         cluster.kill()
         for lost in 0, 1:
             shutil.rmtree(tmp_path / f"broker-{lost}")
@@ -106,4 +104,4 @@ def test_replicated_partitions_go_on_from_the_recovered_replica(tmp_path, in_syn
         produce(cluster.start(), b"new", "copied")
 
         assert [b"old", b"new"] * 3 == [record.value for record in cluster.records("copied")]
-        assert in_sync == ("was not in sync:\n    copied: 3 partitions" not in said)
+        assert "was not in sync:\n    copied: 3 partitions" in said

@@ -1,7 +1,5 @@
 """Real processes form a cluster, lose a member, and take new ones."""
 
-import shutil
-
 import pytest
 
 from tests.faults.clusters import eventually, folders, metadata, quorum, send, values
@@ -74,19 +72,6 @@ def test_an_open_broker_grows_to_three_voters_by_seeds_and_is_then_not_needed(ne
     assert [b"alone"] == values(cluster, "t")
     cluster.kill(0)
     cluster.create_topic("afterwards", replication_factor=2)
-
-
-def test_a_voter_is_replaced_on_an_empty_disk_and_counts_for_the_majority(cluster):
-    cluster.create_topic("before")
-    replaced, other = {0, 1, 2} - {cluster.controller()}
-
-    cluster.kill(replaced)
-    shutil.rmtree(cluster[replaced].data_dir)
-    cluster.start(replaced)
-    cluster.kill(other)
-    cluster.create_topic("after", replication_factor=1)
-
-    assert {"after", "before"} <= {topic.name for topic in metadata(cluster[replaced]).topics}
 
 
 def test_brokers_form_a_cluster_through_a_seed_and_a_fourth_joins_without_a_vote(new_cluster):

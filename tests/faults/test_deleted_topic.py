@@ -7,7 +7,6 @@ import subprocess
 import sys
 import threading
 from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, Producer
@@ -17,14 +16,10 @@ from kbroker.bucket.restore import points, topics
 from kbroker.bucket.store import BucketRefused
 from kbroker.config.bucket_url import parse_bucket_url
 from tests.faults.clusters import WAIT_SECONDS, eventually, partition_of
+from tests.faults.reader import Reader
 from tests.support.points import HandMade, batch_at
-from tests.support.shown_commands import as_pattern, commands_in
 
 pytestmark = pytest.mark.faults
-
-PAGE = Path(__file__).parents[2] / "docs" / "deleted-topic.md"
-SHOWN_URL = "s3://backups/prod"
-(COMMAND, RESTORED), (_, REFUSED) = commands_in(PAGE.read_text())
 
 
 def started(cluster, command):
@@ -98,28 +93,35 @@ def wait_for_point(url, has):
     return eventually(row, "a point", such_that=lambda found: found and has(found), despite=BucketRefused)
 
 
-def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets_in_both_ways(
+def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets_in_all_ways(
     new_cluster, tmp_path
 ):
     url = (tmp_path / "bucket").as_uri()
     cluster = new_cluster(3, kbroker_bucket_url=url, kbroker_bucket_interval_ms=300).start()
-    cluster.create_topic("orders", 2)
-    cluster.produce("orders", *map(str, range(100)))
-    assert [b"0", b"1", b"2"] == consumed(cluster, "orders", 3)
+    for topic in "payments", "orders":
+        cluster.create_topic(topic, 2)
+        cluster.produce(topic, *map(str, range(100)))
+        assert [b"0", b"1", b"2"] == consumed(cluster, topic, 3)
+    reader = Reader("deleted-topic.md", cluster, tmp_path, {"s3://backups/prod": url})
+    output(started(cluster, "kbroker backup now"))
+    cluster.delete_topic("payments")
+
+    reader.types("kbroker backup restore")
+
+    assert [b"3"] == consumed(cluster, "payments", 1)
     with producing(cluster):
         deleted = wait_for_point(url, lambda row: row.end > 100)
         # `Cluster.delete_topic` waits until the name is gone, and the producer may be faster.
         output(started(cluster, "kbroker topic delete orders"))
         wait_for_point(url, lambda row: row.topic_id != deleted.topic_id and row.end)
 
-        refused = output(started(cluster, COMMAND.replace(SHOWN_URL, url)), code=1)
-        assert re.fullmatch(as_pattern(REFUSED.replace(SHOWN_URL, url)), refused, re.DOTALL), refused
+        refused = reader.types("kbroker backup restore", status=1)
         beside, deletion, in_place = re.findall(r"(?m)^ +(kbroker .*)$", refused)
         output(started(cluster, beside))
     output(started(cluster, deletion))
-    restored = output(started(cluster, in_place))
+    assert "groups with restored offsets: billing" in output(started(cluster, in_place))
 
-    assert re.search(as_pattern(RESTORED), restored, re.DOTALL), restored
+    reader.has_finished()
     records = [
         [(each.offset, each.value) for each in cluster.records(name)]
         for name in ("orders", "orders-restored")

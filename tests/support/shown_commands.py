@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.support.waiting import LIMIT_S
 
-COLUMNS = 110
+COLUMNS = 200  # so wide that no table is folded
 
 
 def commands_in(text):

@@ -72,7 +72,7 @@ def pages_in(entry):
 
 
 def test_the_navigation_and_the_first_page_name_every_page_and_no_other():
-    pages = {path.name for path in (manual.ROOT / "docs").glob("*.md")}
+    pages = {path.name for path in (manual.ROOT / "docs").glob("*.md")} - {"usage.md"}  # only for old links
     navigation = pages_in(yaml.safe_load((manual.ROOT / "mkdocs.yml").read_text())["nav"])
     first = (manual.ROOT / "docs/README.md").read_text()
 

@@ -13,8 +13,8 @@ groups:
           summary: A broker does not answer scrapes
           description: Prometheus cannot scrape {{ or $labels.instance "any broker" }}.
           runbook: >-
-            Read the last line of the broker's log, which names cause and cure. If the broker runs, check that
-            Prometheus can reach `kbroker.admin.host`.
+            Read the last line of the broker's log, which names cause and cure. If the broker runs, check that Prometheus
+            can reach `kbroker.admin.host`. See docs/broker-down.md.
 
       - alert: KbrokerNotReady
         expr: kbroker_ready == 0
@@ -26,7 +26,8 @@ groups:
           description: >-
             {{ $labels.instance }} runs but is not ready.
           runbook: >-
-            `/readyz` gives the reason. Recovery after a crash logs its progress. A drain ends only with a restart.
+            `/readyz` gives the reason. Recovery after a crash logs its progress. A drain ends only with a restart. See
+            docs/broker-down.md.
 
       - alert: KbrokerRestarting
         expr: changes(process_start_time_seconds{job="kbroker"}[30m]) >= 3
@@ -38,8 +39,8 @@ groups:
           description: >-
             {{ $labels.instance }} has restarted {{ $value }} times.
           runbook: >-
-            Read the log of the previous run. If it ends without a message, the system has probably killed the broker
-            for memory, so raise the limit.
+            Read the log of the previous run. If it ends without a message, the system has probably killed the broker for
+            memory, so raise the limit. See docs/broker-down.md.
 
       - alert: KbrokerDiskAlmostFull
         expr: kbroker_log_dir_free_bytes / kbroker_log_dir_capacity_bytes < 0.15
@@ -50,7 +51,8 @@ groups:
           summary: Less than 15 % of the disk is free
           description: >-
             {{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk free.
-          runbook: Enlarge the volume, or lower `retention.ms` or `retention.bytes` of the largest topics.
+          runbook: >-
+            Enlarge the volume, or lower `retention.ms` or `retention.bytes` of the largest topics. See docs/bad-disk.md.
 
       - alert: KbrokerWritesRefused
         expr: kbroker_log_dir_writable == 0
@@ -63,7 +65,7 @@ groups:
             {{ $labels.instance }} is out of disk space, file descriptors or memory.
           runbook: >-
             The log says what ran out. Enlarge the volume or raise the limit, and the broker goes on by itself. Never
-            remove segments by hand.
+            remove segments by hand. See docs/bad-disk.md.
 
       - alert: KbrokerPartitionsOffline
         expr: kbroker_offline_partitions > 0
@@ -89,7 +91,7 @@ groups:
             {{ $labels.instance }} does not reach a majority of the voters.
           runbook: >-
             Start the voters that are missing, or repair the network between them. Until then no topic can be changed and
-            no leader moves.
+            no leader moves. See docs/lost-majority.md.
 
       - alert: KbrokerOtherHistory
         expr: sum without (history) (kbroker_other_history_brokers) > 0
@@ -101,8 +103,8 @@ groups:
           description: >-
             {{ $labels.instance }} meets {{ $value }} of the brokers of another history, which may take writes too.
           runbook: >-
-            `kbroker cluster status` names its brokers. Choose one history, stop the brokers of the other, and follow
-            docs/recovery.md.
+            `kbroker cluster status` names its brokers. Choose one history, and stop the brokers of the other. See
+            docs/recovery.md#two-histories-run.
 
       - alert: KbrokerBrokersFenced
         expr: kbroker_fenced_brokers > 0
@@ -113,7 +115,9 @@ groups:
           summary: A broker of the cluster serves no clients
           description: >-
             {{ $labels.instance }} counts {{ $value }} of the brokers as fenced.
-          runbook: The controller's log names the broker and the reason. Start it, or unregister one that is gone for good.
+          runbook: >-
+            The controller's log names the broker and the reason. Start it, or unregister one that is gone for good. See
+            docs/broker-down.md.
 
       - alert: KbrokerPartitionsLeaderless
         expr: kbroker_leaderless_partitions > 0
@@ -125,7 +129,7 @@ groups:
           description: >-
             {{ $labels.instance }} knows no leader for {{ $value }} of the cluster's partitions.
           runbook: >-
-            `kbroker topic describe` names their replicas. Start these brokers with their data.
+            `kbroker topic describe` names their replicas. Start these brokers with their data. See docs/broker-down.md.
 
       - alert: KbrokerUnderReplicated
         expr: kbroker_under_replicated_partitions > 0
@@ -138,7 +142,7 @@ groups:
             {{ $labels.instance }} lacks a follower for {{ $value }} of its partitions.
           runbook: >-
             `kbroker topic describe` shows which broker is missing. Start it, or check its disk and network. Stop no other
-            broker meanwhile.
+            broker meanwhile. See docs/broker-down.md.
 
       - alert: KbrokerUnderMinIsr
         expr: kbroker_under_min_isr_partitions > 0
@@ -149,7 +153,9 @@ groups:
           summary: Partitions refuse writes with acks=all
           description: >-
             {{ $labels.instance }} has too few in-sync replicas for {{ $value }} of its partitions.
-          runbook: Bring the missing replicas back, as for KbrokerUnderReplicated. Writes then resume by themselves.
+          runbook: >-
+            Bring the missing replicas back, as for KbrokerUnderReplicated. Writes then resume by themselves. See
+            docs/broker-down.md.
 
       - alert: KbrokerRackAtRisk
         # Brokers that are down and replicas that lag have their own alerts.
@@ -163,7 +169,7 @@ groups:
             {{ $labels.instance }} finds that the cluster cannot lose rack {{ $labels.rack }} ({{ $labels.cause }}).
           runbook: >-
             `kbroker cluster status` gives the reason and the fix. Replicas that had to share a rack spread by themselves
-            once the missing rack is back.
+            once the missing rack is back. See docs/resizing.md#racks.
 
       - alert: KbrokerLogDamaged
         expr: kbroker_damaged_partitions > 0
@@ -175,8 +181,9 @@ groups:
           description: >-
             {{ $labels.instance }} cannot read parts of {{ $value }} of its partitions.
           runbook: >-
-            The log names the partition. Check the disk. A cluster repairs the replica, or logs `repair waits` with the fix.
-            With one replica, restore the file from a backup or move consumers past the segment, then restart.
+            The log names the partition. Check the disk. A cluster repairs the replica, or logs `repair waits` with the
+            fix. With one replica, restore the file from a backup or move consumers past the segment, then restart. See
+            docs/bad-disk.md.
 
       - alert: KbrokerRecordsPutAside
         expr: kbroker_put_aside_offsets > 0
@@ -189,7 +196,7 @@ groups:
             {{ $labels.instance }} has put {{ $value }} committed offsets aside.
           runbook: >-
             The line `committed records put aside` names the folder. Read it with `kbroker dump-log`, and produce again
-            what is needed. The alert ends with a restart.
+            what is needed. The alert ends with a restart. See docs/damage.md#committed-records-that-are-put-aside.
 
       - alert: KbrokerCompactionStopped
         expr: kbroker_uncleanable_partitions > 0
@@ -295,7 +302,7 @@ groups:
             Group {{ $labels.group | printf "%q" }} stands still in {{ $value }} partitions of {{ $labels.topic }}.
           runbook: >-
             `kbroker group describe` names each partition's member, whose log says why. If the group no longer reads the
-            topic, delete these offsets.
+            topic, delete these offsets. See docs/stuck-group.md.
 
       - alert: KbrokerDeadLettersWait
         expr: kbroker_dead_letters_waiting > 0
@@ -308,6 +315,7 @@ groups:
             {{ $value }} records of group {{ $labels.group | printf "%q" }} wait for their dead letters ({{ $labels.reason }}).
           runbook: >-
             `kbroker group describe` gives the reason and the fix. The partition stops once its window of records is full.
+            See docs/stuck-group.md.
 
       - alert: KbrokerGroupRebalancing
         expr: avg_over_time(kbroker_group_rebalancing[10m]) > 0.5
@@ -318,7 +326,8 @@ groups:
           summary: A group rebalances more than half of the time
           description: Group {{ $labels.group | printf "%q" }} does not become stable.
           runbook: >-
-            The log has a line for each rebalance. Look for a member that restarts or exceeds `max.poll.interval.ms`.
+            The log has a line for each rebalance. Look for a member that restarts or exceeds `max.poll.interval.ms`. See
+            docs/stuck-group.md.
 
       # transaction.max.timeout.ms is 15 minutes by default: its coordinator should have ended an older one.
       - alert: KbrokerTransactionStuck
@@ -332,7 +341,7 @@ groups:
             A partition of {{ $labels.instance }} shows read_committed consumers nothing behind an open transaction.
           runbook: >-
             Run `kbroker transaction list` and `kbroker transaction find-hanging`. Bring back the brokers that
-            `__transaction_state` lacks, or abort the transaction.
+            `__transaction_state` lacks, or abort the transaction. See docs/stuck-group.md.
 
       - alert: KbrokerBackupBehind
         expr: kbroker_backup_unsaved_seconds > 3 * kbroker_backup_interval_seconds
