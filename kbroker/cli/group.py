@@ -60,7 +60,10 @@ async def list_(session: Session, state: str | None) -> None:
 @group_argument
 @remote
 async def describe(session: Session, group: str) -> None:
-    """Show a group's members, offsets and lag, and the transactions, retries or dead letters that it waits for."""
+    """Show a group's members, offsets and lag, and the transactions, retries or dead letters that it waits for.
+
+    docs/stuck-group.md has the steps for a group that makes no progress.
+    """
     from kbroker.client.group_kinds import SHARE
     from kbroker.client.groups import describe_group
 

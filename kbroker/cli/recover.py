@@ -46,7 +46,7 @@ def recover(data_dir: Path, dry_run: bool, yes: bool) -> None:
 
     Stop all brokers first. The directory of any broker will do, with or without a vote. Take the one whose log ends
     in the highest term, and then at the highest entry: --dry-run shows both. While a majority of the voters has its
-    disks this is not needed: start the others on empty directories.
+    disks this is not needed: start the others on empty directories. docs/lost-majority.md has all steps.
     """
     disk, path = RealDisk(), str(data_dir.absolute())
     try:
@@ -81,7 +81,7 @@ def _recover(disk: Disk, path: str, *, dry_run: bool, yes: bool) -> None:
     recovery.carry_out(disk, folder, found, SystemRandom(), time_ms=time.time_ns() // 1_000_000)
     click.echo(
         f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.\n"
-        f"Remove the folder `{CLUSTER_FOLDER}` from every other data directory that is left, and nothing else.\n"
+        f"Remove the folder `{CLUSTER_FOLDER}` from the data directory of every other broker, and nothing else.\n"
         f"Then start broker {node_id}, and after it all other brokers: those whose disks are gone on empty directories.\n"
         "Each partition goes on from its latest log. Hold no unclean election.\n"
         "Keep the brokers that were given up switched off: until they reach a recovered broker, they may take writes.\n"

@@ -53,7 +53,8 @@ if TYPE_CHECKING:
 @click.option(
     "--restore",
     metavar="URL",
-    help="Fill an empty data directory from the backup at gs://, s3://, az:// or file://. Give it to every broker.",
+    help="Fill an empty data directory from the backup at gs://, s3://, az:// or file://. Give it to every broker "
+    "(docs/restore.md).",
 )
 @click.option(
     "--at", metavar="TIME", help="Restore the newest whole point up to this time [default: the newest]."

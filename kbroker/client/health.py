@@ -13,7 +13,8 @@ from kbroker.protocol.messages.metadata import MetadataResponsePartition
 from kbroker.racks import Copies, Risk, rack_risks
 
 NO_MAJORITY_CURE = (
-    "start the missing voters; if their disks are lost, kbroker recover makes a cluster of the rest"
+    "start the missing voters; if their disks are lost, kbroker recover makes a cluster of the rest "
+    "(docs/lost-majority.md)"
 )
 _FORK_KINDS = {1: "recovery", 2: "restore"}
 _REPLACED = "it holds a log from before `kbroker recover`: stop it, and remove the folder `cluster` from its data directory"
@@ -128,6 +129,8 @@ class Health:
         reasons = [f"reads or writes are refused by {some(refusing)}"] if refusing else []
         if not self._survey.quorum.has_majority:
             reasons.append(f"there is no controller: {NO_MAJORITY_CURE}")
+        elif refusing:
+            reasons.append("see docs/broker-down.md")
         return "; ".join(reasons)
 
     @property

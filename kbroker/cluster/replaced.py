@@ -29,5 +29,5 @@ def sentence(folder: str) -> str:
     return (
         f"{folder} holds a log that `kbroker recover` has replaced: remove that folder, and this broker joins the "
         "recovered cluster with its partitions. Leave it off if a broker with its id has joined since. If the recovery "
-        "was a mistake, delete nothing, and undo it as docs/recovery.md says"
+        "was a mistake, delete nothing, and undo it as docs/recovery.md#undoing-a-mistaken-recovery says"
     )

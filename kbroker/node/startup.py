@@ -220,7 +220,7 @@ def check_level(state: ClusterState) -> None:
     if state.level_in_use > features.LEVEL:
         raise StartError(
             f"the cluster uses feature level {state.level_in_use}, and this version of kbroker knows "
-            f"{features.LEVEL}: start the version that its brokers ran last"
+            f"{features.LEVEL}: start the version that its brokers ran last (docs/failed-upgrade.md)"
         )
 
 

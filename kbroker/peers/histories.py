@@ -19,7 +19,7 @@ SIGHTINGS_MAX = 64
 _REPLACED_CURE = "remove the folder `cluster` from its data directory, and it joins the recovered cluster"
 _RIVAL_CURE = (
     "they never merge. Choose one, stop the brokers of the other, and start those on empty data directories: "
-    "see docs/recovery.md"
+    "see docs/recovery.md#two-histories-run"
 )
 
 

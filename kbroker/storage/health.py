@@ -18,6 +18,8 @@ from kbroker.storage.files.reserve import Reserve
 
 logger = logs.get_logger("storage")
 
+_MANUAL = "docs/bad-disk.md"
+
 # Free bytes at which a directory that was full takes writes again: with less the next batch might fill it once more.
 FREE_BYTES_AGAIN = 16 * 1024 * 1024
 FREE_SHARE_AGAIN = 100  # or that fraction of a small disk
@@ -135,7 +137,7 @@ class DirectoryHealth:
         is_shortage = error.errno in SCARCE
         if not self.refusing:
             what = "log directory cannot be written now" if is_shortage else "log directory full"
-            logger.error(what, path=self._path, partition=str(tp), error=str(error))
+            logger.error(what, path=self._path, partition=str(tp), error=str(error), see=_MANUAL)
         self.refusing = True
         self._shortage = str(error) if is_shortage else None
         self._checked = self._clock.monotonic()
@@ -159,7 +161,7 @@ class DirectoryHealth:
         """Take note of damage in the middle of a log: one log line for a partition, not one for every read."""
         if tp not in self._damaged:
             self._damaged.add(tp)
-            logger.error("log damaged", partition=str(tp), position=position, why=why)
+            logger.error("log damaged", partition=str(tp), position=position, why=why, see=_MANUAL)
             self._repair(tp)
 
     def file_removed(self, what: str) -> None:
@@ -190,7 +192,7 @@ class DirectoryHealth:
         """Refuse all writes until the next start. `tell`: call who asked for it by `when_failed`."""
         if self.failed is not None:
             return
-        logger.error("log directory failed", path=self._path, why=why)
+        logger.error("log directory failed", path=self._path, why=why, see=_MANUAL)
         self.failed = DiskFailed(
             f"log directory {self._path} failed: {why}; {cure_of(error)}, then start the broker again"
         )

@@ -87,6 +87,7 @@ async def restore(
     """Bring a topic back from the backup at URL into a running cluster, with its offsets and configs.
 
     A topic that has records is never overwritten. After an interruption, run the same command again.
+    docs/deleted-topic.md has an example.
     """
     from kbroker.cli.restore.run import run
 

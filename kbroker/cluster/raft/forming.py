@@ -18,7 +18,9 @@ from kbroker.cluster.voters import Voters
 
 Standings = Mapping[int, Standing]
 
-_RECOVER = "stop all brokers and run `kbroker recover` on the most recent data directory"
+_RECOVER = (
+    "stop all brokers and run `kbroker recover` on the most recent data directory (docs/lost-majority.md)"
+)
 
 
 class Source(NamedTuple):
