@@ -121,6 +121,7 @@ def _storage(sources: Sources) -> Parts:
     yield render(m.FSYNC_DURATION, sources.flushes.durations)
     yield render(m.JOURNAL_SYNCS, directory.journal.syncs)
     yield render(m.JOURNAL_LIVE, directory.journal.live_bytes)
+    yield render(m.TAIL_BYTES, directory.tails.size)
     yield render(m.PARTITION_SYNCS, directory.flusher.own_syncs)
     yield render(m.WRITABLE, _is_writable(directory.health))
     yield render(m.DAMAGED, len(directory.health.damaged))

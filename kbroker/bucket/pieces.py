@@ -67,7 +67,7 @@ class LogReader:
     def seen_from(self, offset: int) -> Steps[rows.Local]:
         """Return the facts that decide on a row which ends at `offset`."""
         log, beyond = self._log, 0
-        region = yield from self._find(offset, log.written, 0, min_one=True)
+        region = yield from self._find(offset, log.readable, 0, min_one=True)
         if region is not None:
             for segment in reversed(log.segments):
                 beyond += segment.size

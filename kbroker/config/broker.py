@@ -1057,9 +1057,9 @@ class BrokerOptions:
         "acknowledged records.",
     )  # fmt: skip
     kbroker_journal_bytes: int = option(
-        "kbroker.journal.bytes", INT, 64 << 20, at_least=0,
-        doc="Largest size of the journal, through which one fsync serves the small writes of all partitions. Each busy "
-        "partition is synced once for every half of it that is written. With 0, every write syncs its own segment.",
+        "kbroker.journal.bytes", INT, 256 << 20, at_least=0,
+        doc="Largest size of the journal, through which one fsync serves the small writes of all partitions. Only a "
+        "heavy load uses more than a quarter of it. With 0, every write syncs its own segment.",
     )  # fmt: skip
     kbroker_batch_decompressed_bytes_max: int = option(
         "kbroker.batch.decompressed.bytes.max", INT, 16 << 20, at_least=1024,

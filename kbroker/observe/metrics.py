@@ -196,6 +196,10 @@ JOURNAL_LIVE = _storage.add(
     Gauge, "kbroker_journal_live_bytes",
     help="Bytes in the journal that a start after a crash would replay. Near kbroker.journal.bytes the journal is full.",
 )
+TAIL_BYTES = _storage.add(
+    Gauge, "kbroker_tail_bytes",
+    help="Memory of the newest batches that are not written to their segments yet; the journal syncs them. At most 16 MiB.",
+)
 DISK_FREE = _storage.add(
     Gauge, "kbroker_log_dir_free_bytes",
     help="Free space in the file system of the log directory.",

@@ -52,7 +52,7 @@ class LogChecks:
     def read_from(self, partition: Partition, offset: int) -> None:
         """Check the batches around `offset` and behind it, unless the log is known to be damaged."""
         log = partition.log
-        if offset < log.written and not log.health.is_damaged(log.tp):
+        if offset < log.readable and not log.health.is_damaged(log.tp):
             self._add(LogCheck(log, offset, SUSPECT_BYTES), partition, lambda: None)
 
     def stop(self) -> None:

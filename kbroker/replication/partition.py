@@ -1,7 +1,7 @@
 """`Partition`: one partition's role, leader epoch and high watermark, and the waits for them.
 
 Decides when a record counts; its `PartitionLog` stores it. Knows no sockets: waiters and watchers are plain callables
-and objects. high_watermark <= log.flushed <= log.written <= log.end.
+and objects. high_watermark <= log.flushed <= log.written <= log.readable <= log.end.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from kbroker.replication.recompression import (
 )
 from kbroker.replication.transaction_rules import EndMarker, Permit, check_batch, check_marker
 from kbroker.seams import Clock
-from kbroker.storage.log import PartitionLog
+from kbroker.storage.log import Observer, PartitionLog
 from kbroker.storage.segments.region import Region
 from kbroker.turn import Settler, Turn
 
@@ -103,7 +103,7 @@ def _call_watcher(watcher: Watcher) -> None:
         logger.exception("a watcher failed", raised)
 
 
-class Partition(Settler):
+class Partition(Observer, Settler):
     """A hosted partition. `lead` makes it serve; every change of role raises or replaces the epoch."""
 
     __slots__ = (
@@ -330,7 +330,7 @@ class Partition(Settler):
     def when_less_congested(self, timeout_ms: int, waiter: Waiter) -> None:
         """Call `waiter` when it is worth asking `is_congested` again."""
         log = self.log
-        if log.written < log.end:
+        if log.readable < log.end:
             log.drain()
             self.when(Appended(self._history, log.end, log.end, -1), WRITTEN, timeout_ms, waiter)
         else:
@@ -463,6 +463,7 @@ class Partition(Settler):
             if waiters is None:
                 waiters = self._committed_waiters = deque()
         else:
+            self.log.write_through()
             waiters = self._written_waiters
             if waiters is None:
                 waiters = self._written_waiters = deque()

@@ -23,6 +23,8 @@ from kbroker.storage.files import presence
 from kbroker.storage.files.folders import make_folders
 from kbroker.storage.files.locks import NO_LOCKS
 from kbroker.storage.flushing.flusher import Flusher
+from kbroker.storage.flushing.tail_reserve import TAIL_RESERVE_FILE, TailReserve
+from kbroker.storage.flushing.tails import Tails
 from kbroker.storage.flushing.write_back import WriteBack
 from kbroker.storage.flushing.write_threads import WriteThreads
 from kbroker.storage.health import DirectoryHealth
@@ -105,6 +107,7 @@ class LogDirectory:
         self.journal = Journal(
             path,
             disk=disk,
+            clock=clock,
             threads=threads,
             queue=queue,
             random=random,
@@ -112,6 +115,10 @@ class LogDirectory:
             size_bytes=journal_bytes,
             mark=lambda journal_id: self._identify(lambda old: old._replace(journal_id=journal_id)),
         )
+        tail_reserve = TailReserve(
+            path, disk=disk, threads=threads, health=self.health, journal_bytes=journal_bytes
+        )
+        self.tails = Tails(tail_reserve, clock=clock, threads=threads, health=self.health)
         self.flusher = Flusher(
             turn, threads, clock, self.journal, self.health.fsync_failed, self.health.retry_flush
         )
@@ -147,6 +154,7 @@ class LogDirectory:
             fsync=fsync,
             flusher=self.flusher,
             journal=self.journal,
+            tails=self.tails,
             write_back=WriteBack(disk, threads),
             write_threads=WriteThreads(threads),
             indexes=self.indexes,
@@ -245,7 +253,15 @@ class LogDirectory:
         partitions = yield from self.folders.find(names, past_cache=self._last_run.is_careful and not clean)
         if self.identity.journal_id or any(name in names for name in JOURNAL_FILES):
             deleted = self.folders.deleted(names)
-            yield from self._last_run.replay(self.identity.journal_id, partitions, deleted, alone=self._alone)
+            yield from self._last_run.replay(
+                self.identity.journal_id,
+                partitions,
+                deleted,
+                tail_reserve=self.tails.reserve,
+                alone=self._alone,
+            )
+        if TAIL_RESERVE_FILE in names:
+            self.tails.reserve.remove()
         if mark is None:
             self._unchecked.begin(partitions)
         else:
@@ -357,6 +373,7 @@ class LogDirectory:
         """Save how far each log is flushed (and the high watermarks, as hints), in threads. Call it now and then."""
         if watermarks is not None:
             self.checkpoints.set_watermarks(watermarks)
+        self.tails.checkpoint()
         self._checkpointer.begin()
 
     @property
@@ -368,7 +385,7 @@ class LogDirectory:
     def idle(self) -> bool:
         """Whether nothing is being written, flushed, saved or deleted."""
         saved = self.journal.idle and self._checkpointer.idle and self.checkpoints.idle
-        return self.all_flushed and saved and self.folders.idle
+        return self.all_flushed and saved and self.folders.idle and self.tails.reserve.idle
 
     def save(self, done: Callable[[], None]) -> None:
         """Save all logs in threads, so that `close`, which follows `done`, hardly waits for the disk.
@@ -403,6 +420,7 @@ class LogDirectory:
         self.journal.close()
         for each in self.logs.values():
             each.close()
+        self.tails.reserve.remove()
         if self._unchecked:
             return
         if watermarks is not None:
@@ -420,6 +438,7 @@ class LogDirectory:
     def abandon(self) -> None:
         """Release the directory and leave its files as they are, as a crash would."""
         self.journal.release()
+        self.tails.release()
         self.checkpoints.release()
         self.folders.release()
         self.removals.release()
@@ -476,6 +495,10 @@ class LogDirectory:
         if self.health.failed is not None or self._lock is None:
             return
         if not self._lock.held:
+            if presence.is_missing(
+                self.disk, f"{self.path}/{LOCK_FILE}"
+            ):  # no other broker has the directory
+                self.tails.write_now()
             moved = presence.is_missing(self.disk, self.path)
             lock = f"{self.path}/{LOCK_FILE}, which keeps other processes from writing there,"
             self.health.file_removed("the directory" if moved else lock)
@@ -495,4 +518,5 @@ class LogDirectory:
         needed = set(self._written_files())
         gone = [path for path in missing if path in needed and presence.is_missing(self.disk, path)]
         if gone:
+            self.tails.write_now()
             self.health.file_removed(gone[0] if len(gone) == 1 else f"{gone[0]} (and {len(gone) - 1} more)")

@@ -13,7 +13,7 @@ from kbroker.errors import DiskFailed, ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, FolderSyncFailed, NotOpened
-from kbroker.storage.files.failures import OF_DAMAGE, SCARCE, cure_of, passes
+from kbroker.storage.files.failures import OF_DAMAGE, SCARCE, NotWritten, cure_of, passes
 from kbroker.storage.files.reserve import Reserve
 
 logger = logs.get_logger("storage")
@@ -180,8 +180,8 @@ class DirectoryHealth:
         self.fail(f"it could not be closed cleanly: {error}", error, tell=not passes(error))
 
     def fsync_failed(self, error: BaseException) -> None:
-        """Fail: an fsync failed, of any file. It is never repeated."""
-        self.fail(f"an fsync failed: {error}", error)
+        """Fail: an fsync failed, of any file, or the write before it. It is never repeated."""
+        self.fail(f"{'a write' if isinstance(error, NotWritten) else 'an fsync'} failed: {error}", error)
 
     def check_sync(self, error: BaseException | None) -> None:
         """Fail if `error` is that of a folder's fsync. For work that is repeated or given up after any other error."""
@@ -201,8 +201,12 @@ class DirectoryHealth:
             self._on_failure(self.failed)
 
     def retry_flush(self, flush: Callable[[], None], error: BaseException) -> bool:
-        """Call `flush` again soon if a file could not be opened for lack of descriptors. False for any other error."""
-        if not isinstance(error, NotOpened) or error.errno not in SCARCE or self.failed is not None:
+        """Call `flush` again soon if it lacked a descriptor, or room for a tail (rule J14). False for any other error."""
+        lacks_descriptor = isinstance(error, NotOpened) and error.errno in SCARCE
+        if (
+            not (lacks_descriptor or (isinstance(error, NotWritten) and passes(error)))
+            or self.failed is not None
+        ):
             return False
         self.try_again("flush put off", flush, error)
         return True

@@ -2,7 +2,8 @@
 
 Truth is the .log files, once a start has replayed the journal into them.
 Indexes, epochs and producer snapshots are rebuilt from them when missing or older.
-`start <= flushed <= written <= end`: flushed is on the disk for good, written is in the file, end was appended.
+`start <= flushed <= written <= readable <= end`: flushed is on the disk for good, written survives the process,
+readable is in the file or in its tail, end was appended.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from kbroker.storage.segment_list import Segments, has_room
 from kbroker.storage.segments import lookup, scan
 from kbroker.storage.segments.region import Region, base_offset_at, find_region, offset_after
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment, count_below
+from kbroker.turn import Borrower, Writer
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -51,14 +53,16 @@ logger = logs.get_logger("storage")
 class Observer(Protocol):
     """The log's Partition, which must know when the log moved."""
 
+    __slots__ = ()
+
     def log_moved(self) -> None:
-        """Take note that `written` or `flushed` moved."""
+        """Take note that `readable`, `written` or `flushed` moved."""
 
     def log_cut(self, end: int, error: BaseException) -> None:
         """Take note that a failed write or flush took back the records from `end` on."""
 
 
-class _NoObserver:
+class _NoObserver(Observer):
     __slots__ = ()
 
     def log_moved(self) -> None:
@@ -71,7 +75,7 @@ class _NoObserver:
 NOBODY = _NoObserver()
 
 
-class PartitionLog:
+class PartitionLog(Writer, Borrower):
     """The log of one partition. One owner calls it; threads flush and do large writes, with files only.
 
     Owns the offsets up to which records are appended and flushed. Batches that are not written yet have an owner of their
@@ -160,8 +164,13 @@ class PartitionLog:
 
     @property
     def written(self) -> int:
-        """Offset below which all batches are in the files."""
-        return self._unwritten.written
+        """Offset below which all batches survive the process: they are in the files, or flushed (rule J13)."""
+        return max(self._unwritten.written, self.flushed)
+
+    @property
+    def readable(self) -> int:
+        """Offset below which all batches can be read. Only a failed fsync takes one of these back (rule J14)."""
+        return self._unwritten.readable
 
     @property
     def segments(self) -> list[Segment]:
@@ -288,7 +297,7 @@ class PartitionLog:
             self.end = last + 1
             if batch.producer_id >= 0:
                 self.derived.note_batch(batch, base)
-            if not self._unwritten.add(batch, self):
+            if not self._unwritten.add(batch, self, journalled=self.unsynced.is_copying):
                 self._write(segment)
         except OSError as error:
             raise self._take_back(error) from error
@@ -378,17 +387,33 @@ class PartitionLog:
 
     # -- writing
 
+    def write_through(self) -> None:
+        """Write the waiting batches into the file, not into its tail: a producer waits for `written`, and for no fsync."""
+        self._unwritten.write_through()
+
     def write_out(self) -> None:
-        """Write the waiting batches into the file at the turn's end, and ask for the next flush."""
+        """Write the waiting batches into the file or its tail at the turn's end, and ask for the next flush."""
         self._unwritten.turn_ends()
-        self._write_or_take_back()
+        if not (self.unsynced.is_copying and self._hold()):
+            self._write_or_take_back()
         context = self.context
-        written = self._unwritten.written
+        readable = self._unwritten.readable
         if not context.fsync:
-            self.flushed = written
-        elif not self.unsynced.queued and self.flushed < written:
+            self.flushed = readable
+        elif not self.unsynced.queued and self.flushed < readable:
             context.flusher.add(self.unsynced)
         self.observer.log_moved()
+
+    def _hold(self) -> bool:
+        """Put the queued batches into the tail of the last segment, if that may have them."""
+        segment, size = self._active, self._unwritten.size
+        if segment is None or not size or (batches := self._unwritten.for_tail()) is None:
+            return False
+        self.context.tails.hold(self, segment.file, batches)
+        self.unsynced.add_written(segment, batches, size)
+        self._unwritten.held(self.end)
+        self.derived.mark_written()
+        return True
 
     def return_views(self) -> None:
         """Write the waiting batches into the file: the buffer that holds them is about to be reused."""
@@ -401,6 +426,8 @@ class PartitionLog:
         if segment is None or not unwritten.queued:
             return
         try:
+            if not unwritten.threaded and segment.file.is_being_written:
+                unwritten.leave_to_thread()
             if not unwritten.threaded:
                 self._write(segment)
             elif unwritten.in_flight is None:
@@ -410,7 +437,7 @@ class PartitionLog:
             self._take_back(error)
 
     def _write(self, segment: Segment) -> None:
-        """Write all batches into the file of the last segment now, those that were handed to a thread first. OSError."""
+        """Write all batches into the file of the last segment now, also its tail and those of a thread. OSError."""
         unwritten = self._unwritten
         write = unwritten.in_flight
         if write is not None:
@@ -422,6 +449,9 @@ class PartitionLog:
             batches = unwritten.batches
             self.unsynced.add_written(segment, batches, unwritten.write(segment.file, self.end))
             self.derived.mark_written()
+        elif unwritten.written < unwritten.readable:
+            segment.file.write_tail()
+            unwritten.tail_written()
 
     def thread_wrote(self, write: Write, result: None, error: BaseException | None) -> None:
         """Take note that a thread is done with `write`, unless the loop has ended it before."""
@@ -438,13 +468,13 @@ class PartitionLog:
             self._unwritten.ask_for_write(self)
 
     def _drop_unwritten(self) -> int:
-        """Forget the batches that are not in the file, which no thread changes afterwards. Returns `written`."""
+        """Forget the batches that are not readable. No thread writes them afterwards. Returns `readable`."""
         write = self._unwritten.in_flight
         if write is not None:
             write.cancel()
             self._end_write(write)
-        self._unwritten.go_on_at(self.written)
-        return self.written
+        self._unwritten.drop_queue()
+        return self.readable
 
     def is_congested(self, size: int) -> bool:
         """Return whether a producer should wait before it appends `size` bytes. `append` takes them all the same."""
@@ -454,7 +484,7 @@ class PartitionLog:
         # a roll would make the loop wait for the writes before it
         rolls = (
             segment is not None
-            and self.written < self.end
+            and self.readable < self.end
             and (segment.full or segment.size + size > self.config.segment_bytes)
         )
         return rolls or self._unwritten.is_full(size)
@@ -478,22 +508,22 @@ class PartitionLog:
         return self.damaged(error)
 
     def _take_back(self, error: OSError | scan.Damaged) -> KafkaError:
-        """Take back the batches that are not in the file, after a failed write. Returns the error for the client."""
-        written = self._drop_unwritten()
+        """Take back the batches that are not readable, after a failed write. Returns the error for the client."""
+        end = self._drop_unwritten()
         self.unsynced.skip_journal()  # a part of the failed write may be on the disk until the segment is synced
         segment = self._active
         if segment is not None and segment.size != segment.file.size:
             try:
-                segment.drop_unwritten(written)
+                segment.drop_unwritten(end)
             except (OSError, scan.Damaged) as second:
                 self._active = None
                 segment.unload()
-                logger.error("log not cut back", partition=str(self.tp), end=written, error=repr(second))
+                logger.error("log not cut back", partition=str(self.tp), end=end, error=repr(second))
                 error = second
-        self.end = written
-        self.derived.drop_unwritten(written)
+        self.end = end
+        self.derived.drop_unwritten(end)
         answer = self.write_failed(error)
-        self.observer.log_cut(written, answer)
+        self.observer.log_cut(end, answer)
         return answer
 
     def _refuse(self) -> None:
@@ -504,11 +534,11 @@ class PartitionLog:
     # -- flushing
 
     def flushed_to(self, end: int, cut_synced: bool) -> bool:
-        """Take note of a flush that went well. Return whether more is written."""
+        """Take note of a flush that went well. Return whether more is readable."""
         if end > self.flushed or cut_synced:
             self.flushed = max(self.flushed, end)
             self.observer.log_moved()
-        return self.flushed < self._unwritten.written
+        return self.flushed < self._unwritten.readable
 
     def flush_failed(self, error: BaseException) -> None:
         """Take out the records that are not flushed: after a failed fsync they may not be on the disk."""
@@ -568,7 +598,7 @@ class PartitionLog:
 
     def flush_cut(self) -> None:
         """Have the next flush make a truncation or a restart durable. `unsynced.has_cut` holds until then."""
-        if self.context.fsync and self.segments and self.written == self.end:
+        if self.context.fsync and self.segments and self.readable == self.end:
             self.unsynced.add_cut(self.segments[-1])
             self._active = None  # the next append passes `activate`
             if not self.unsynced.queued:
@@ -584,7 +614,7 @@ class PartitionLog:
         self._prepare_cut(end)
         producers = self.derived.prepare_truncation(end, producers)
         is_one_step, size = last is self.segments[-1], last.size
-        with closing(self.context.disk.hold(self.folder, last.file)) as folder:
+        with closing(self.context.disk.hold(self.folder, last.file.on_disk)) as folder:
             try:
                 self._segments.truncate(folder, last, end, position, sync=sync)
             except OSError as error:
@@ -790,7 +820,7 @@ class PartitionLog:
         else:  # indexes of a segment that was closed since the last flush: below the point they are trusted
             files += self.unsynced.others()
             journalled = self.context.journal.first_offset(self.topic_id, self.tp.partition)
-            if journalled is not None:  # rule 2 of the journal: the point vouches for synced segments only
+            if journalled is not None:  # rule J2: the point vouches for synced segments only
                 point = min(point, journalled)
         if segment is not None:
             files += segment.save()
@@ -850,7 +880,7 @@ class PartitionLog:
     def closed(self) -> None:
         """Take note that all that `closing` returned was done."""
         if self.broken is None and self.segments:
-            self.flushed = self.written
+            self.flushed = self.readable
 
     # -- the folder
 
@@ -863,6 +893,8 @@ class PartitionLog:
         """Close descriptors and drop memory maps. No thread writes afterwards."""
         if self._unwritten.threaded:
             self._drop_unwritten()
+        if self.deleted and self.segments:
+            self.segments[-1].give_up()
         self._segments.release()
 
     def moved(self, folder: str) -> None:
@@ -883,9 +915,9 @@ class PartitionLog:
         With `min_one` the first batch is included even if it is larger than `max_bytes`. None: there is nothing to
         read. Without `wait`, raises NotCached where batch headers would have to come from the disk.
         """
-        written = self._unwritten.written
-        if up_to > written:
-            up_to = written
+        readable = self._unwritten.readable
+        if up_to > readable:
+            up_to = readable
         if offset >= up_to:
             return None
         if offset < self._start.offset:
@@ -923,7 +955,7 @@ class PartitionLog:
     def end_of(self, region: Region, offset: int) -> int:
         """Return the offset behind the last batch of a region that was read just now, from `offset` on."""
         try:
-            return offset_after(region, self.segments, offset, self.written)
+            return offset_after(region, self.segments, offset, self.readable)
         except OSError as error:
             raise self.unreadable(error) from error
 

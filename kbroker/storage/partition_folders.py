@@ -313,7 +313,12 @@ class PartitionFolders:
             self._context.markers.remove(topic_id, index)
 
     def _delete_folder(self, tp: TopicPartition, log: PartitionLog | None = None) -> None:
-        name = self._rename(tp, "-delete")
+        try:
+            name = self._rename(tp, "-delete")
+        except OSError:
+            if log is not None:
+                log.release()  # rule J16: it does not learn of a later rename, and a new log gets its paths
+            raise
         self._doomed.discard(tp)
         if log is None:
             return self._remove(name, 0)

@@ -19,7 +19,8 @@ _Span = tuple[int, File, int, int]  # a base offset, a segment's file, and two p
 
 def salvage(log: PartitionLog, offset: int, done: Callable[[str | None, BaseException | None], None]) -> None:
     """Copy the batches from `offset` on in a thread. Call `done` with the new folder once it is durable."""
-    context, spans = log.context, []
+    context = log.context
+    spans: list[_Span] = []
     try:
         for segment in log.segments[count_below(log.segments, offset) :]:
             base, position = segment.base, 0

@@ -81,7 +81,7 @@ class Truncation:
         log = self._log
         if log.transactions is None and (known := log.producers.before(self._offset)) is not None:
             return known
-        if log.written < self._offset:
+        if log.readable < self._offset:
             return None
         segments = list(log.segments)
         loading = log.derived.snapshots().load(log.segments, self._offset)

@@ -15,6 +15,7 @@ from kbroker.config import Settings
 from kbroker.errors import GaveWay, StartError
 from kbroker.node.node import Node
 from kbroker.protocol.records import decode_records, split_batches
+from kbroker.storage.segments.segment import Segment
 from kbroker.turn import Turn
 from tests.sim.world.bucket import SimStore
 from tests.sim.world.disk import SimDisk
@@ -226,9 +227,16 @@ class SimBroker:
     def read(self, name: str) -> bytes:
         return self.disk.read(f"{DATA_DIR}/{name}")
 
+    def tail(self, topic: str, partition: int) -> bytes:
+        """Return the newest batches of a replica, which only the running broker's memory and its journal have."""
+        hosted = self.node.partitions.if_open(topic, partition) if self.opened else None
+        return b"" if hosted is None else b"".join(map(tail_of, hosted.log.segments[-1:]))
+
     def records(self, topic: str, partition: int) -> dict[int, bytes | None]:
         """Return the values in a replica's segments, by offset."""
-        data = b"".join(map(self.read, self.files(f"{topic}-{partition}/*.log")))
+        data = b"".join(map(self.read, self.files(f"{topic}-{partition}/*.log"))) + self.tail(
+            topic, partition
+        )
         batches = split_batches(memoryview(data)) if data else []
         return {each.offset: each.value for batch in batches for each in decode_records(batch)}
 
@@ -343,3 +351,9 @@ class SimBroker:
 
     def _note(self, text: str) -> None:
         self._log.note(self.name, text)
+
+
+def tail_of(segment: Segment) -> bytes:
+    """Return the batches that a segment's file lacks so far."""
+    file = segment._file
+    return (file and file.from_memory(file.on_disk.size, file.size - file.on_disk.size)) or b""

@@ -50,6 +50,7 @@ from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.recovery import last_run
 from kbroker.storage.segments.region import Region
+from kbroker.storage.segments.segment_file import SegmentFile
 from kbroker.transactions.hosted import HostedId
 from kbroker.transactions.machine import Status
 from kbroker.transactions.marker_sender import Delivery
@@ -133,9 +134,12 @@ def _send_votes_at_once(send, outbox, to, message):
 @_wraps("answer-before-fsync", Unsynced, "begin")
 def _count_a_flush_when_it_begins(begin, unsynced):
     steps, log = begin(unsynced), unsynced.log
-    log.flushed = log.written
+    log.flushed = log.readable
     log.observer.log_moved()
     return steps
+
+
+_returns("tail-never-written", SegmentFile, "write_tail", None)
 
 
 @_wraps("election-outside-the-set", Leadership, "unfenced")
@@ -161,7 +165,7 @@ def _elect_any_living_replica(keep_led, leadership, partition):
 @_wraps("1b", Leading, "settle")
 def _take_written_for_flushed(original, role):
     log = role.partition.log
-    with patch.object(log, "flushed", log.written):
+    with patch.object(log, "flushed", log.readable):
         return original(role)
 
 
@@ -269,7 +273,7 @@ def _take_batches_of_the_next_epoch(take, following, records, epoch, *arguments)
 @_wraps("23", Following, "settle")
 def _show_unflushed_records(settle, following):
     settle(following)
-    return min(following.leader_watermark, following.partition.log.written)
+    return min(following.leader_watermark, following.partition.log.readable)
 
 
 @_wraps("25b", InSyncSet, "update")

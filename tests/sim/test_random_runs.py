@@ -21,6 +21,7 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
     [
         ("vote-before-fsync", "sent before its fsync: Vote"),
         ("answer-before-fsync", "not on a majority of disks"),
+        ("tail-never-written", "not on a majority of disks|record lost"),
         ("election-outside-the-set", "record lost"),
         ("marker-before-decision", "marker before its decision"),
         ("acceptance-not-stored", "delivered after its acceptance"),

@@ -177,7 +177,7 @@ def test_a_thread_reads_the_cold_headers_of_a_search_for_the_first_start_offset(
         if "/t-0/" in file.path and not waited:
             if not wait:
                 raise BlockingIOError
-            waited.append(sys._getframe(1).f_code.co_qualname)
+            waited.append(sys._getframe(2).f_code.co_qualname)
         return read_into(file, view, at)
 
     with patch.object(MemoryFile, "read_into", read_cold):

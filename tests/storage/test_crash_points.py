@@ -26,6 +26,7 @@ CONFIG = config(
     retention_ms=-1,
     file_delete_delay_ms=0,
 )
+JOURNAL_BYTES = 128 << 10  # so small that tails begin after a few writes
 OTHER = TopicPartition("orders", 1)
 
 
@@ -41,7 +42,7 @@ class Life:
         self.open()
 
     def open(self) -> None:
-        self.broker = Broker(self.disk)
+        self.broker = Broker(self.disk, journal_bytes=JOURNAL_BYTES)
         self.broker.directory.open(0, "cluster")
         self.log = self.broker.directory.log(TP, TOPIC_ID, CONFIG)
         self.other = self.broker.directory.log(OTHER, TOPIC_ID, CONFIG)

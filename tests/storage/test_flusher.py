@@ -30,7 +30,7 @@ class Log:
         self.error: BaseException | None = None
 
     @property
-    def written(self) -> int:
+    def readable(self) -> int:
         self.flush_begins()
         return 0
 

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker
 from kbroker.protocol.records import RecordBatch, split_batches
+from kbroker.storage.journal.journal import JOURNAL_BYTES
 from tests.support.long import long_except, more_examples
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, ManualClock, batch, config, region_bytes
@@ -81,6 +82,8 @@ class Producer:
 class Lives:
     """One log, what its producers were told, and what chance does with it."""
 
+    journal_bytes = JOURNAL_BYTES
+
     def __init__(self, seed: int, *, transactions: bool = False) -> None:
         self.chance = chance = random.Random(seed)
         self.transactional = [Transactional(10 + number) for number in range(3 * transactions)]
@@ -129,7 +132,7 @@ class Lives:
     def _open(self) -> None:
         self.life += 1
         self.clock.timers.clear()
-        self.broker = Broker(self.disk, clock=self.clock)
+        self.broker = Broker(self.disk, clock=self.clock, journal_bytes=self.journal_bytes)
         self.broker.directory.random.seed(self.life)  # no life may make the names of another
         self.broker.directory.open(0, "cluster")
         self.log = self.broker.directory.log(TP, TOPIC_ID, self.config)
@@ -199,7 +202,7 @@ class Lives:
         self._lives(act)
         log = self.log
         assert log.broken is None
-        assert log.flushed <= log.written <= log.end
+        assert log.flushed <= log.written <= log.readable <= log.end
 
     def produce(self) -> None:
         producer = self.chance.choice(self.producers)
@@ -391,7 +394,7 @@ class Lives:
     def _batches(self) -> list[RecordBatch]:
         found: list[RecordBatch] = []
         offset = self.log.start
-        while (region := self.log.read(offset, up_to=self.log.written, max_bytes=1 << 20)) is not None:
+        while (region := self.log.read(offset, up_to=self.log.readable, max_bytes=1 << 20)) is not None:
             found += split_batches(memoryview(region_bytes(region)))
             offset = found[-1].next_offset
         return found
@@ -476,13 +479,56 @@ class LivesWithKills(LivesOnABadDisk, LivesWithTransactions):
             self.disk.kill()
 
 
-def live(seed: int, kind: type[Lives] = Lives) -> None:
+class LivesWithTails(LivesWithKills):
+    """Each life has a small journal and tails from its start. A kill must keep all that is `written`."""
+
+    journal_bytes = 48 << 10
+
+    def __init__(self, seed: int) -> None:
+        self.steps_with_tails = 0
+        self._kept = 0  # the next life begins with this end at least
+        self._is_open = False
+        super().__init__(seed)
+        self.config = config(segment_bytes=30_000, retention_ms=-1, index_interval_bytes=150)
+        self.log.configure(self.config)
+        self.faults = 3
+
+    def step(self) -> None:
+        life, readable = self.life, self.log.readable
+        super().step()
+        assert life != self.life or readable <= self.log.readable, "a readable batch was taken back"
+        self.steps_with_tails += any(each.file.size > each.file.on_disk.size for each in self.log.segments)
+
+    def turn(self) -> None:
+        if self.chance.random() < 0.1:
+            self.log.write_through()
+        super().turn()
+
+    def _between_lives(self) -> None:
+        if self._is_open and self.broker.directory.health.failed is None and self.chance.random() < 0.5:
+            self._kept = self.log.written
+            self.disk.kill()
+        else:
+            self._kept = 0
+            super()._between_lives()
+
+    def _open(self) -> None:
+        self._is_open = False
+        super()._open()
+        assert self._kept <= self.log.end, "a kill has lost what was written"
+        self._is_open = True
+        self.broker.directory.tails.reserve.note_journalled(self.journal_bytes)
+        self.broker.make_journal()
+
+
+def live(seed: int, kind: type[Lives] = Lives) -> Lives:
     """All the lives of one log."""
     lives = kind(seed)
     for _ in range(STEPS):
         lives.step()
     lives.disk.crash_at = None
     lives._lives(lives.settle)
+    return lives
 
 
 @pytest.mark.slow
@@ -527,6 +573,14 @@ def test_nothing_acknowledged_is_lost_in_sequences_of_kills_failed_fsyncs_restor
     seed: int,
 ) -> None:
     live(seed, LivesWithKills)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", long_except(range(0, 1000, 20), 0, 20))
+def test_nothing_acknowledged_is_lost_by_kills_full_disks_and_failed_writes_while_tails_are_unwritten(
+    first: int,
+) -> None:
+    assert sum(live(seed, LivesWithTails).steps_with_tails for seed in range(first, first + 20)) > STEPS
 
 
 @pytest.mark.parametrize("seed", FOUND.values(), ids=FOUND.keys())

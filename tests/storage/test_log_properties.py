@@ -40,7 +40,7 @@ class LogMachine(RuleBasedStateMachine):
         self._open()
 
     def _open(self) -> None:
-        self.broker = Broker(self.disk, fsync=self.fsync)
+        self.broker = Broker(self.disk, fsync=self.fsync, journal_bytes=32 << 10)  # tails begin soon
         self.broker.directory.open(0, "cluster")
         self.log = self.broker.directory.log(TP, TOPIC_ID, self.config)
         self.broker.settle()

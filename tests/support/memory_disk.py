@@ -125,8 +125,8 @@ class MemoryFile:
         inode.dirty(self.size)
         disk = self._disk
         disk.touch(inode)
-        room = disk.capacity - disk.used() if disk.capacity is not None else len(raw)
-        fits = raw[: max(room, 0)]
+        left_over = len(inode.data) - self.size  # of a failed write: it is written over
+        fits = raw if disk.capacity is None else raw[: left_over + max(disk.capacity - disk.used(), 0)]
         try:
             disk.operation("append", self.path)
         except Crashed:

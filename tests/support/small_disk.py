@@ -53,6 +53,8 @@ class SmallDisk:
         """Leave `leave` bytes free, or as few as the file system lets."""
         block = bytes(64 << 10)
         with self._ballast.open("ab", buffering=0) as file:
+            with suppress(OSError):  # most of it at once
+                os.posix_fallocate(file.fileno(), file.tell(), max(0, self.free_bytes() - leave - (2 << 20)))
             while (left := self.free_bytes() - leave) > 0:
                 try:
                     file.write(block[:left])

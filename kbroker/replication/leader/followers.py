@@ -115,7 +115,7 @@ class Followers(Leader):
             if self._sessions.get(session.broker) is not session:
                 return
             leading = role_of(partition)
-            if leading and partition.log.written and session.broker in leading.in_sync.positions:
+            if leading and partition.log.readable and session.broker in leading.in_sync.positions:
                 session.invite(leading)
             yield 1
 

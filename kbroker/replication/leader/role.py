@@ -67,7 +67,7 @@ class Feed:
         self._sent_watermark = self._sent_start = 0
         self._has_readers = False
         # offsets that the throttle of moves has yet to pay
-        self._backlog = leading.partition.log.written - offset
+        self._backlog = leading.partition.log.readable - offset
 
     @property
     def is_counted(self) -> bool:
@@ -82,7 +82,7 @@ class Feed:
     @property
     def loses_ground(self) -> bool:
         """Whether producers have taken back some of what the throttle of moves has paid for."""
-        return self.leading.partition.log.written - self.next_offset > self._backlog
+        return self.leading.partition.log.readable - self.next_offset > self._backlog
 
     def gain_ground(self, offset: int) -> None:
         """Count the records up to `offset` as paid for by the throttle of moves."""
@@ -179,18 +179,18 @@ class Leading(LeaderRole):
             done(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
     def settle(self) -> int:
-        """Pass on what was written, without waiting for the leader's fsync. Return the offset that is committed."""
+        """Pass on what is readable, without waiting for the leader's fsync. Return the offset that is committed."""
         partition = self.partition
         log = partition.log
-        start, written = log.start, log.written
+        start, readable = log.start, log.readable
         watermark = max(self.in_sync.committed(log.flushed), partition.high_watermark)  # rule 1b
         if partition.is_held:
             watermark = partition.high_watermark
         for feed in self.feeds.values():
-            feed.log_moved(start, watermark, written)
-        if watermark < written and not self._review_asked:
+            feed.log_moved(start, watermark, readable)
+        if watermark < readable and not self._review_asked:
             self.ask_for_review()
-        if not self._invited and written:
+        if not self._invited and readable:
             self._invited = True
             self._leader.invite(self)
         if self._deletions:
@@ -201,7 +201,7 @@ class Leading(LeaderRole):
         """Make followers that hold records from `end` on compare their logs again: a failed write took these back.
 
         Those are records of an earlier epoch, fetched just before the election. A record of this epoch is sent only once
-        it is written, and then only a failed fsync takes it back, after which nothing is written.
+        it is readable, and then only a failed fsync takes it back, after which nothing is written.
         """
         self.in_sync.cut(end)
         for feed in list(self.feeds.values()):
@@ -244,7 +244,7 @@ class Leading(LeaderRole):
         self._note_shortage()
         if self._deletions:
             self._end_deletions(now)
-        if self._deletions or self.in_sync.needs_review(self.partition.log.written):
+        if self._deletions or self.in_sync.needs_review(self.partition.log.readable):
             self.ask_for_review()
 
     # -- clients

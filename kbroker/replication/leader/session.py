@@ -317,22 +317,22 @@ class FollowerSession(Session, Settler):
         is_throttled = not feed.is_counted  # members never are: producers wait for them
         if is_throttled:
             allowed = self._throttles.allowance(feed)
-            if allowed <= 0 and feed.next_offset < log.written:
+            if allowed <= 0 and feed.next_offset < log.readable:
                 return self._hold(feed)
             room = min(room, allowed)
         offset, region, epoch = feed.next_offset, None, partition.leader_epoch
         try:
             if offset < log.start and offset < log.first_batch_offset():
                 return self._restart(feed, answer)
-            if offset < log.written:
+            if offset < log.readable:
                 first = max(offset, log.start)
-                region = log.read(first, up_to=log.written, max_bytes=room, min_one=not answer.record_bytes)
+                region = log.read(first, up_to=log.readable, max_bytes=room, min_one=not answer.record_bytes)
                 if region is not None:
                     if first < feed.leading.epoch_start:
                         region, epoch = _within_one_epoch(feed.leading, region, first)
                     offset = log.end_of(region, first)
                     # The follower checks the order within a part. The newest batches are found without their headers.
-                    if offset != log.written or first < max(
+                    if offset != log.readable or first < max(
                         partition.high_watermark, feed.leading.epoch_start
                     ):
                         check_edges(log, region, first, gaps=log.may_have_gaps or feed.leading.is_damaged)
@@ -342,7 +342,7 @@ class FollowerSession(Session, Settler):
             return self._hold(feed)
         del self._ready[feed]
         self._later.pop(feed, None)
-        if region is not None and offset < log.written:
+        if region is not None and offset < log.readable:
             self._ready[feed] = None
         size = 0 if region is None else region.size
         kind = self._throttles.charge(feed, size, offset) if is_throttled else RECORDS

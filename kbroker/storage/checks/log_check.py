@@ -52,8 +52,8 @@ class LogCheck:
     def _stretches(
         self, log: PartitionLog, offset: int, size: float, hint: Place | None
     ) -> Generator[Stretch, Verified, bool]:
-        goal, suspected = log.written, None  # a log may grow faster than it is checked
-        while (offset := max(offset, log.start)) < min(goal, log.written) and log.broken is None:
+        goal, suspected = log.readable, None  # a log may grow faster than it is checked
+        while (offset := max(offset, log.start)) < min(goal, log.readable) and log.broken is None:
             segment, truncations = log.segments[segment_number(log, offset)], log.truncations
             first = Place(segment.base, 0, segment.base)
             if hint is not None and hint.base == segment.base and hint.position <= segment.size:
@@ -100,12 +100,13 @@ def _place_before(segment: Segment, offset: int) -> Place | None:
 
 def _stretch_at(log: PartitionLog, segment: Segment, place: Place) -> Stretch:
     is_last = segment is log.segments[-1]
-    complete = not is_last or log.written == log.end
+    in_file = segment.file.on_disk.size if is_last else segment.size  # a check reads by the path (rule J11)
+    complete = not is_last or (log.readable == log.end and in_file >= segment.size)
     return Stretch(
         segment.paths[0],
         place.position,
         place.offset,
-        size=segment.size if complete else segment.file.size,
+        size=segment.size if complete else in_file,
         end=log.end if is_last else log.segments[segment_number(log, segment.base) + 1].base,
         complete=complete,
         gaps=log.may_have_gaps,

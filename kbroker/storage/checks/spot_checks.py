@@ -38,7 +38,7 @@ def check_epochs(log: PartitionLog, *offsets: int) -> None:
     """Check that the batches at these offsets have the leader epochs that `leader-epoch-checkpoint` gives them."""
     with _reporting(log):
         for offset in offsets:
-            region = log.read(offset, up_to=log.written, max_bytes=0) if offset >= log.start else None
+            region = log.read(offset, up_to=log.readable, max_bytes=0) if offset >= log.start else None
             if region is not None:
                 _check_epoch(log, next(scan.walk(region.file, region.at, region.at + region.size)))
 

@@ -19,6 +19,10 @@ class FoldersNotSynced(FolderSyncFailed):
     """The file system has no fsync for folders, so no new file is known to survive a power cut."""
 
 
+class NotWritten(OSError):
+    """A write failed before any fsync."""
+
+
 def passes(error: BaseException) -> bool:
     """Whether what failed may be tried again later in the same process. Never an fsync, whatever its error is."""
     if not isinstance(error, OSError) or isinstance(error, FolderSyncFailed):

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Disk
+    from kbroker.storage.flushing.tails import Tails
     from kbroker.storage.flushing.write_back import WriteBack
     from kbroker.storage.flushing.write_threads import WriteThreads
     from kbroker.storage.journal.journal import Journal
@@ -24,6 +25,7 @@ class FlushContext:
     turn: Turn
     fsync: bool  # False: files are synced by checkpoints only
     journal: Journal
+    tails: Tails
     write_back: WriteBack
     write_threads: WriteThreads
     markers: ReplicaMarkers | None  # of a broker in a cluster

@@ -18,7 +18,7 @@ from kbroker.storage.flushing.new_names import SharedFlush
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from kbroker.storage.journal.journal import Journal
-from kbroker.turn import Turn
+from kbroker.turn import Syncer, Turn
 
 # Threads that sync logs' own files at the same time. Parallel syncs share the disk's own group commit:
 # four do twice the work of one, more gain nothing.
@@ -47,7 +47,7 @@ QUEUED_PART = 8
 BEGUN_PER_TURN_MAX = 200
 
 
-class Flusher:
+class Flusher(Syncer):
     """Logs written since the last flush, and the flushes in progress.
 
     A log is in one flush at a time; what is written meanwhile makes the next group.

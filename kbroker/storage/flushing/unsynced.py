@@ -41,7 +41,7 @@ class FlushedLog(JournalledLog, Protocol):
     def folder(self) -> str: ...
 
     @property
-    def written(self) -> int: ...
+    def readable(self) -> int: ...
 
     def flushed_to(self, end: int, cut_synced: bool) -> bool:
         """Take note of a flush that went well. Return whether more is written."""
@@ -103,6 +103,11 @@ class Unsynced:
         return self._in_flight is not None
 
     @property
+    def is_copying(self) -> bool:
+        """Whether the journal is likely to sync the next small batch."""
+        return self._copying and not self.names_new
+
+    @property
     def journal_bytes(self) -> int:
         """Bytes of the batches, if the journal can do the next flush; else 0."""
         if self._copies is None or self.names_new or self._others or self._cut:
@@ -111,8 +116,8 @@ class Unsynced:
 
     # -- what was written
 
-    def add_written(self, segment: Segment, batches: list[bytes | memoryview], size: int) -> None:
-        """Take note that `batches`, of `size` bytes together, were written to the end of the segment's `.log`."""
+    def add_written(self, segment: Segment, batches: Sequence[bytes | memoryview], size: int) -> None:
+        """Take note that `batches`, of `size` bytes together, were added to the segment's `.log` or its tail."""
         self.add_segment(segment)
         self.size += size
         if self._copying:
@@ -121,9 +126,10 @@ class Unsynced:
             self.context.write_back.add(segment.file.path, self.size)
             self.size = 0
 
-    def _copy(self, segment: Segment, batches: list[bytes | memoryview], size: int) -> None:
+    def _copy(self, segment: Segment, batches: Sequence[bytes | memoryview], size: int) -> None:
         if (
-            self.size >= LARGE_BYTES_MIN
+            not batches  # a thread's large write has let go of them
+            or (self.size >= LARGE_BYTES_MIN and not self.context.journal.is_shared)
             or self.names_new
             or (size > JOURNALLED_BATCH_BYTES_MAX and max(map(len, batches)) > JOURNALLED_BATCH_BYTES_MAX)
             or not self.context.journal.takes_copies(size)
@@ -219,9 +225,10 @@ class Unsynced:
         self._segments = self._copies = None
         self._begin([segment.file])
         group.add(self.log, segment, self._position, self._end, copies, size)
+        self.context.tails.reserve.note_journalled(size)
 
     def _begin(self, files: list[File]) -> None:
-        self._in_flight, self._end = files, self.log.written
+        self._in_flight, self._end = files, self.log.readable
         self.size = 0
         self.files_removed = False
 
@@ -240,7 +247,7 @@ class Unsynced:
         Files marked as deleted are left out: they may go at any time.
         """
         log = self.log
-        ends = [*(each.base for each in log.segments[1:]), log.written]
+        ends = [*(each.base for each in log.segments[1:]), log.readable]
         for segment, end in zip(log.segments, ends, strict=False):
             if end > log.flushed or (self.has_cut and segment is log.segments[-1]):
                 self.add_segment(segment)
@@ -265,7 +272,7 @@ class Unsynced:
     def take(self) -> list[File]:
         """Take all files."""
         self.skip_journal()
-        files = [segment.file for segment in self._segments or ()]
+        files: list[File] = [segment.file for segment in self._segments or ()]
         self._segments = None
         return files + self.take_others()
 

@@ -1,4 +1,4 @@
-"""Batches that a log has appended and not yet written into the file of its last segment.
+"""Batches that a log has appended and not yet given to the file of its last segment, or to that file's tail.
 
 Decides who writes them: the loop, or a thread where the write may block.
 How far the log is appended, and what follows a write, is known to the log.
@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from functools import partial
 from mmap import mmap
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol, cast
 
+from kbroker.storage.flushing.unsynced import JOURNALLED_BATCH_BYTES_MAX
 from kbroker.storage.flushing.write_threads import SMALL_WRITE_BYTES_MAX, Write
+from kbroker.storage.segments.segment_file import SegmentFile
 from kbroker.turn import Borrower, Writer
 
 if TYPE_CHECKING:
     from kbroker.protocol.records import RecordBatch
-    from kbroker.seams import File
     from kbroker.storage.flushing.context import FlushContext
 
 # Batches up to this size are copied and written at the turn's end, all of a segment in one writev. Copying a larger one
@@ -40,7 +41,7 @@ class WritingLog(Writer, Borrower, Protocol):
 
 
 class UnwrittenBatches:
-    """The batches between offset `written` and the log's end, in order: the last bytes of its last segment."""
+    """The batches between offset `readable` and the log's end, in order: the last bytes of its last segment."""
 
     __slots__ = (
         "_backlog_bytes",
@@ -48,17 +49,20 @@ class UnwrittenBatches:
         "_context",
         "_draining",
         "_lent",
+        "_must_write",
         "_quick_writes_needed",
         "_size",
         "_write_asked",
         "in_flight",
+        "readable",
         "threaded",
         "written",
     )
 
     def __init__(self, context: FlushContext) -> None:
         self._context = context
-        self.written = 0  # all batches below are in the file
+        self.readable = 0  # all batches below are in the file or in its tail
+        self.written = 0  # all batches below are in the file; those of a tail may be there too by now
         self.in_flight: Write | None = None  # the oldest batches, handed to a thread
         self._batches: list[bytes | memoryview] = []  # the queue behind them
         self._size = 0  # bytes of the queue
@@ -66,6 +70,7 @@ class UnwrittenBatches:
         self._quick_writes_needed = 0  # until the loop writes again
         self._backlog_bytes = 0  # counted in the backlog of the write threads
         self._draining = False
+        self._must_write = False  # the queue has a view, or a batch that acks=1 waits for: it is no tail
         self._write_asked = False  # the turn will call `write_out` at its end
         self._lent = False  # the turn will call `return_views`: views in `_batches` are good until then
 
@@ -73,6 +78,11 @@ class UnwrittenBatches:
     def queued(self) -> bool:
         """Whether a batch waits whose write has not begun."""
         return bool(self._batches)
+
+    @property
+    def size(self) -> int:
+        """Bytes of the batches whose write has not begun."""
+        return self._size
 
     @property
     def batches(self) -> list[bytes | memoryview]:
@@ -93,20 +103,23 @@ class UnwrittenBatches:
         """Return whether a thread would write a batch of `size` bytes."""
         return self.threaded or size >= THREAD_BATCH_BYTES_MIN
 
-    def add(self, batch: RecordBatch, item: WritingLog) -> bool:
-        """Keep a batch, and have the turn call `item` when it must be written.
+    def add(self, batch: RecordBatch, item: WritingLog, *, journalled: bool) -> bool:
+        """Keep a batch, and have the turn call `item` when it must be written. The journal copies a `journalled` one.
 
         False: nobody will call before the batch's buffer is used again, so that it must be written at once.
         """
         in_time = True
         size = batch.size
-        if size <= COPIED_BATCH_BYTES_MAX:
+        if size <= COPIED_BATCH_BYTES_MAX or (
+            journalled and size <= JOURNALLED_BATCH_BYTES_MAX and self._context.tails.reserve.allowance
+        ):
             self._batches.append(batch.view.tobytes())
         elif self.needs_thread(size):
             self._batches.append(_copy_unless_pooled(batch.view))
-            self.threaded = True
+            self.threaded = self._must_write = True
         else:
             self._batches.append(batch.view)
+            self._must_write = True
             borrowers = self._context.turn.borrowers
             if borrowers is None:
                 in_time = False
@@ -137,7 +150,34 @@ class UnwrittenBatches:
             self._batches = [_copy_unless_pooled(batch) for batch in self._batches]
         return not self.threaded
 
-    def write(self, file: File, end: int) -> int:
+    def write_through(self) -> None:
+        """Have the queue written into the file, and not held in its tail."""
+        if self._batches:
+            self._must_write = True
+
+    def for_tail(self) -> list[bytes] | None:
+        """Return the queue if a tail may hold it. `held` follows."""
+        batches = self._batches
+        if self.threaded or self._must_write or not self._context.tails.has_room(len(batches), self._size):
+            return None
+        return cast("list[bytes]", batches)
+
+    def held(self, end: int) -> None:
+        """Take note that the tail has the queue, which ends before offset `end`."""
+        self._clear()
+        self.readable = end
+
+    def leave_to_thread(self) -> None:
+        """Have a thread write the queue, since the loop would wait for another one."""
+        self._batches = [_copy_unless_pooled(batch) for batch in self._batches]
+        self.threaded = True
+        self._count_backlog()
+
+    def tail_written(self) -> None:
+        """Take note that the file has all that is readable."""
+        self.written = self.readable
+
+    def write(self, file: SegmentFile, end: int) -> int:
         """Write the queue into `file`; it ends before offset `end`. Return its bytes. After an OSError it still waits."""
         assert self.in_flight is None
         monotonic = self._context.clock.monotonic
@@ -145,27 +185,27 @@ class UnwrittenBatches:
         file.append(self._batches)
         seconds = monotonic() - began
         size = self._size
-        self._batches, self._size = [], 0
-        self.written = end
+        self._clear()
+        self.readable = self.written = end
         if self.threaded or seconds >= SLOW_WRITE_SECONDS:
             self._write_took(seconds)
         return size
 
-    def begin_write(self, file: File, end: int, item: WritingLog) -> None:
+    def begin_write(self, file: SegmentFile, end: int, item: WritingLog) -> None:
         """Hand the queue to a thread; `item.thread_wrote` is called afterwards."""
         assert self.in_flight is None
         write = Write(file, self._batches, size=self._size, end=end, clock=self._context.clock)
         self._context.write_threads.start(write, partial(item.thread_wrote, write))
         self.in_flight = write
-        self._batches, self._size = [], 0
+        self._clear()
 
     def end_write(self, write: Write) -> None:
         """Take note that the write in flight is over. Unless it went well, the queue behind it is dropped too."""
         self.in_flight = None
         if write.succeeded:
-            self.written = write.end
+            self.readable = self.written = write.end
         else:
-            self._batches, self._size = [], 0
+            self._clear()
         self._write_took(write.seconds)
 
     def _write_took(self, seconds: float) -> None:
@@ -185,12 +225,19 @@ class UnwrittenBatches:
             self._draining = False
         self._context.write_threads.count(self._backlog_bytes - before)
 
-    def go_on_at(self, offset: int) -> None:
-        """Forget the queue: the log ends at `offset` now, and all of it is in the file."""
+    def drop_queue(self) -> None:
+        """Forget the queue: the log ends at `readable` now."""
         assert self.in_flight is None
-        self._batches, self._size = [], 0
-        self.written = offset
+        self._clear()
         self._count_backlog()
+
+    def go_on_at(self, offset: int) -> None:
+        """Forget the queue: the log ends at `offset` now, and all of it is in the file or flushed."""
+        self.drop_queue()
+        self.readable = self.written = offset
+
+    def _clear(self) -> None:
+        self._batches, self._size, self._must_write = [], 0, False
 
 
 def _copy_unless_pooled(batch: bytes | memoryview) -> bytes | memoryview:

@@ -8,7 +8,7 @@ from functools import partial
 from threading import Lock
 
 from kbroker.seams import Disk, File
-from kbroker.storage.files.failures import OF_DAMAGE
+from kbroker.storage.files.failures import OF_DAMAGE, NotWritten
 from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.journal.format import (
     BLOCK_BYTES,
@@ -24,10 +24,6 @@ from kbroker.storage.journal.format import (
 GROWTH_BYTES_MAX = 256 << 10
 # With less free space the files are not made and do not grow: the last bytes of a disk are for the segments.
 FREE_BYTES_MIN = 16 << 20
-
-
-class NotWritten(OSError):
-    """A write failed before any fsync."""
 
 
 class JournalFiles:
@@ -74,7 +70,8 @@ class JournalFiles:
                 return
             if end > file.size:
                 self.check_space()
-                blocks.append(bytes(min(end, GROWTH_BYTES_MAX, limit - end)))
+                if size < GROWTH_BYTES_MAX // 2:  # the next large group would pass these bytes at once
+                    blocks.append(bytes(min(end, GROWTH_BYTES_MAX, limit - end)))
             self._newest[number] = (sequence, end)
             _write(file, blocks, at)
             file.sync()

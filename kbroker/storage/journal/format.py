@@ -7,9 +7,10 @@ old groups stay in it, and the header's sequence number says which are void.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import errno
+from collections.abc import Iterator, Mapping, Sequence
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from kbroker.protocol.crc import crc32c
 
@@ -36,12 +37,28 @@ class Header(NamedTuple):
     version: int = VERSION
 
 
+class Source(Protocol):
+    """The content of a file: `bytes`, or an object that reads what is asked for."""
+
+    def __len__(self) -> int: ...
+    def __getitem__(self, part: slice, /) -> bytes: ...
+
+
 class Group(NamedTuple):
-    """The entries that one sync has made durable."""
+    """The place of the entries that one sync has made durable."""
 
     sequence: int
     position: int
-    entries: memoryview
+    size: int  # with its head
+    source: Source
+
+    @property
+    def entries(self) -> memoryview:
+        """The entries, read again. OSError if they are not what they were."""
+        entries = _entries_at(self.source, self.position, self.size)
+        if entries is None:
+            raise OSError(errno.EIO, f"the journal's group {self.sequence} reads differently each time")
+        return entries
 
 
 # Topic id, partition, the segment's base offset, the position in it, the offset behind the batches, and the batches.
@@ -59,10 +76,11 @@ def encode_header(header: Header) -> bytes:
     return (_CRC.pack(crc32c(fields)) + fields).ljust(BLOCK_BYTES, b"\0")
 
 
-def decode_header(data: bytes) -> Header | None:
+def decode_header(data: Source) -> Header | None:
     """Return the header of a file; None if it is torn or damaged."""
-    fields = data[_CRC.size : HEADER_BYTES]
-    if len(fields) < _HEADER.size or _CRC.unpack_from(data)[0] != crc32c(fields):
+    header = data[:HEADER_BYTES]
+    fields = header[_CRC.size :]
+    if len(fields) < _HEADER.size or _CRC.unpack_from(header)[0] != crc32c(fields):
         return None
     magic, version, journal_id, first = _HEADER.unpack(fields)
     return Header(journal_id, first, version) if magic == _MAGIC else None
@@ -71,22 +89,29 @@ def decode_header(data: bytes) -> Header | None:
 def encode_group(journal_id: int, sequence: int, parts: Sequence[bytes], size: int) -> list[bytes]:
     """Return the blocks of a group, in pieces. `parts` are its entries, `size` bytes together."""
     body = b"".join([_GROUP.pack(journal_id, sequence, size), *parts])
+    assert len(body) == _GROUP.size + size, "no start could read this group"
     used = GROUP_HEAD_BYTES + size
     return [_CRC.pack(crc32c(body)), body, bytes(whole_blocks(used) - used)]
 
 
-def groups_in(data: bytes, journal_id: int, first: int) -> Iterator[Group]:
+def groups_in(data: Source, journal_id: int, first: int) -> Iterator[Group]:
     """Yield a file's whole groups from sequence number `first` on. Every block is tried, so damage hides no later one."""
-    view, at = memoryview(data), BLOCK_BYTES
-    while at + GROUP_HEAD_BYTES <= len(data):
-        found_id, sequence, size = _GROUP.unpack_from(data, at + _CRC.size)
-        end = at + GROUP_HEAD_BYTES + size
-        wanted = found_id == journal_id and sequence >= first and end <= len(data)
-        if wanted and _CRC.unpack_from(data, at)[0] == crc32c(view[at + _CRC.size : end]):
-            yield Group(sequence, at, view[at + GROUP_HEAD_BYTES : end])
-            at = whole_blocks(end)
+    at, length = BLOCK_BYTES, len(data)
+    while at + GROUP_HEAD_BYTES <= length:
+        found_id, sequence, size = _GROUP.unpack(data[at + _CRC.size : at + GROUP_HEAD_BYTES])
+        size += GROUP_HEAD_BYTES
+        wanted = found_id == journal_id and sequence >= first and at + size <= length
+        if wanted and _entries_at(data, at, size) is not None:
+            yield Group(sequence, at, size, data)
+            at += whole_blocks(size)
         else:
             at += BLOCK_BYTES
+
+
+def _entries_at(data: Source, at: int, size: int) -> memoryview | None:
+    group = memoryview(data[at : at + size])
+    is_whole = _CRC.unpack_from(group)[0] == crc32c(group[_CRC.size :])
+    return group[GROUP_HEAD_BYTES:] if is_whole else None
 
 
 def entries_in(group: Group) -> Iterator[Entry]:
@@ -107,7 +132,7 @@ class Contents(NamedTuple):
     damage: list[str]  # why acknowledged entries may be missing
 
 
-def decode(files: dict[str, bytes], journal_id: int) -> Contents:
+def decode(files: Mapping[str, Source], journal_id: int) -> Contents:
     """Find the live groups of the journal `journal_id` in the files that exist, by name. ValueError: a newer version."""
     damage = [f"{name} is missing" for name in FILES if name not in files]
     damage += [
@@ -125,7 +150,7 @@ def decode(files: dict[str, bytes], journal_id: int) -> Contents:
     next_sequence = max(sequences, default=first) + 1
     if not firsts:  # void groups cannot be told from live ones
         return Contents(journal_id, {}, next_sequence, [*damage, "no file has its header"])
-    # Rule 7: a group is written after the one before it is synced, so only the last one can be torn.
+    # Rule J7: a group is written after the one before it is synced, so only the last one can be torn.
     if sequences and (bad := next_sequence - first - len(sequences)):
         damage.append(f"{bad} of its {next_sequence - first} groups of entries cannot be read")
     return Contents(journal_id, groups, next_sequence, damage)

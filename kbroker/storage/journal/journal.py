@@ -15,8 +15,8 @@ from uuid import UUID
 from kbroker.cooperative import Queue
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
-from kbroker.storage.files.failures import passes
-from kbroker.storage.journal.files import JournalFiles, NotWritten
+from kbroker.storage.files.failures import NotWritten, passes
+from kbroker.storage.journal.files import JournalFiles
 from kbroker.storage.journal.format import (
     BLOCK_BYTES,
     ENTRY,
@@ -27,14 +27,20 @@ from kbroker.storage.journal.format import (
 from kbroker.storage.journal.segment_syncs import JournalledLog, sync_in_threads, sync_now
 
 if TYPE_CHECKING:
-    from kbroker.seams import Disk, Random, Threads
+    from kbroker.seams import Clock, Disk, Random, Threads
     from kbroker.storage.health import DirectoryHealth
     from kbroker.storage.segments.segment import Segment
 
 logger = logs.get_logger("storage")
 
-# Both files together (kbroker.journal.bytes). Each time that one is full, every busy log costs one sync.
-JOURNAL_BYTES: Final = 64 << 20
+# Both files together (kbroker.journal.bytes).
+JOURNAL_BYTES: Final = 256 << 20
+# Each retirement costs every busy log one sync. A file is retired before it is full, once it has a quarter of its largest
+# size and these bytes, and was in use for this time. So only a load that needs the rest makes it grow further.
+RETIRED_BYTES_MIN: Final = 32 << 20
+RETIRED_SECONDS_MIN: Final = 1.0
+# While groups have so many logs, a log stays in the journal although its flush is large: each would need a sync.
+SHARED_ENTRIES_MIN: Final = 8
 # Bytes of batches that logs keep for the next group. Beyond them logs sync their own files.
 COPIES_BYTES_MAX = 8 << 20
 
@@ -51,10 +57,11 @@ _WAITERS_PER_TURN = 1000
 class _Generation:
     """The live groups of one file."""
 
-    __slots__ = ("end", "number", "offsets", "places", "segments")
+    __slots__ = ("began", "end", "number", "offsets", "places", "segments")
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, number: int, began: float) -> None:
         self.number = number  # of the file
+        self.began = began
         self.end = BLOCK_BYTES  # the position of the next group
         self.segments: dict[Segment, JournalledLog] = {}
         self.places: dict[Segment, tuple[bytes, int]] = {}  # topic id and partition, as entries name them
@@ -78,7 +85,7 @@ class NewGroup:
     ) -> None:
         """Add `size` bytes of batches, which lie at `position` of a segment and end before offset `end`.
 
-        All that the log has before `position` is durable (rule 1).
+        All that the log has before `position` is durable (rule J1).
         """
         generation = self._generation
         place = generation.places.get(segment)
@@ -100,6 +107,7 @@ class Journal:
         path: str,
         *,
         disk: Disk,
+        clock: Clock,
         threads: Threads,
         queue: Queue,
         random: Random,
@@ -109,6 +117,7 @@ class Journal:
     ) -> None:
         self._path = path
         self._disk = disk
+        self._clock = clock
         self._threads = threads
         self._queue = queue
         self._random = random
@@ -122,7 +131,7 @@ class Journal:
         self._sequence = 1  # of the next group
         self._first = 1  # the groups before are void
         self._erased_to = 1  # the groups before are not in the files any more
-        self._active = _Generation(0)
+        self._active = _Generation(0, clock.monotonic())
         self._retiring: _Generation | None = None
         self._stalled = False  # its retirement has failed, and may be tried again
         self._retiring_to = 0  # the sequence number behind its groups
@@ -132,6 +141,7 @@ class Journal:
         self._inherited: tuple[int, int, Collection[tuple[UUID, int]]] | None = None
         self._after_take_over: list[Callable[[], None]] = []
         self._copies_bytes = 0  # that logs have kept since the last group began
+        self.is_shared = False  # the last group had many logs
         self.syncs = 0  # of groups, since the start
 
     @property
@@ -160,7 +170,7 @@ class Journal:
     # -- making and removing the files
 
     def is_ready(self) -> bool:
-        """Tell whether groups can be written. The first call has a thread make the files (rule 10)."""
+        """Tell whether groups can be written. The first call has a thread make the files (rule J10)."""
         if self._state == _ABSENT and self._inherited is None:
             self._state = _PAUSED
             if self._file_bytes <= BLOCK_BYTES:
@@ -183,7 +193,7 @@ class Journal:
         except OSError:
             files.remove()
             raise
-        self._mark(files.journal_id)  # rule 9
+        self._mark(files.journal_id)  # rule J9
 
     def _was_made(self, _: None, error: BaseException | None) -> None:
         self._making = False
@@ -221,7 +231,7 @@ class Journal:
             self._after_take_over.pop(0)()
 
     def close(self) -> None:
-        """Sync all segments, lower the mark and remove the files: the directory is Kafka's again (rule 9). OSError."""
+        """Sync all segments, lower the mark and remove the files: the directory is Kafka's again (rule J9). OSError."""
         self.take_over()
         files = self._files
         if files is not None:
@@ -255,11 +265,17 @@ class Journal:
         if self._state != _READY:
             return NewGroup(self._active, 0)
         wanted = GROUP_HEAD_BYTES + entries * ENTRY_HEAD_BYTES + size
-        if self._active.end + wanted > self._file_bytes and self._active.segments:
+        self.is_shared = entries >= SHARED_ENTRIES_MIN
+        if self._active.segments and (self._active.end + wanted > self._file_bytes or self._is_due()):
             self._retire()
         return NewGroup(
             self._active, self._file_bytes - self._active.end - GROUP_HEAD_BYTES - ENTRY_HEAD_BYTES
         )
+
+    def _is_due(self) -> bool:
+        active = self._active
+        is_large = active.end >= max(RETIRED_BYTES_MIN, self._file_bytes // 4)
+        return is_large and self._clock.monotonic() - active.began >= RETIRED_SECONDS_MIN
 
     def begin_write(self, group: NewGroup) -> Callable[[], None]:
         """Give a group its place. Return the call that writes and syncs it; `write_ended` follows before the next."""
@@ -291,7 +307,7 @@ class Journal:
     # -- retiring
 
     def checkpoint(self, done: Done) -> None:
-        """Retire and erase all entries so far, which bounds their age (rule 10). A paused journal is tried again then."""
+        """Retire and erase all entries so far, which bounds their age (rule J10). A paused journal is tried again then."""
         self.retire(partial(self._checkpointed, self._sequence, done), erase=True)
 
     def _checkpointed(self, sequence: int, done: Done, error: BaseException | None) -> None:
@@ -336,7 +352,7 @@ class Journal:
         if self._retiring is None:
             old = self._retiring = self._active
             self._retiring_to = self._sequence
-            self._active = _Generation(1 - old.number)
+            self._active = _Generation(1 - old.number, self._clock.monotonic())
             self._sync_segments(old)
 
     def _sync_segments(self, old: _Generation) -> None:
@@ -347,7 +363,7 @@ class Journal:
             )
 
     def _segments_synced(self, old: _Generation, error: BaseException | None) -> None:
-        if error is not None or self._health.failed is not None:  # rule 8: the entries stay
+        if error is not None or self._health.failed is not None:  # rule J8: the entries stay
             self._not_retired(old, error)
         elif old is self._retiring:
             assert self._files is not None
@@ -385,7 +401,7 @@ class Journal:
             self.retire(done)
 
     def void_entries_of(self, topic_id: UUID, partition: int, *, below: int | None = None) -> None:
-        """Make sure that a log has no live entry, or none below an offset, before its files change (rule 4). OSError.
+        """Make sure that a log has no live entry, or none below an offset, before its files change (rule J4). OSError.
 
         The loop waits for the disk if it has one. Callers that can wait themselves call `retire_entries_of` first.
         """
@@ -411,7 +427,7 @@ class Journal:
                 self._health.fsync_failed(error)
             raise
         self._first, self._retiring = self._sequence, None
-        self._active = _Generation(self._active.number)
+        self._active = _Generation(self._active.number, self._clock.monotonic())
         if self._waiters:  # not from inside the caller's change
             self._threads.run(_nothing, lambda result, error: self._serve_waiters())
 

@@ -1,14 +1,15 @@
-"""Writes the live entries of a journal into their segments, at a start and before any log is recovered (rule 3).
+"""Writes the live entries of a journal into their segments, at a start and before any log is recovered (rule J3).
 
 A replay creates and shortens no segment, and the journal stays as it is meanwhile: it can be interrupted and repeated.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from contextlib import closing
+from collections.abc import Callable, Collection, Mapping
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Protocol, TypeVar
 from uuid import UUID
 
 from kbroker.cooperative import ITEM_BYTES, Work, run_now
@@ -19,11 +20,25 @@ from kbroker.protocol.records import RecordBatch
 from kbroker.seams import Disk, File
 from kbroker.storage.files.durable import cache_shows, drop_unwritten
 from kbroker.storage.files.failures import OF_DAMAGE
-from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.journal import format
 from kbroker.storage.segments.segment import STRAY, segment_name
 
 logger = logs.get_logger("storage")
+
+T = TypeVar("T")
+
+# Entries that a replay has in memory at a time. Each such part costs a read or a write of every segment in it.
+PART_BYTES = 16 << 20
+# Entries that are compared with their segment at once.
+RUN_BYTES = 1 << 20
+# Bytes of a journal's file that are read at once, at least.
+READ_BYTES = 256 << 10
+
+
+class Spend(Protocol):
+    """Calls a write, and again with disk space from the reserves while it finds the disk full."""
+
+    def __call__(self, write: Callable[[], T], /) -> T: ...
 
 
 @dataclass(slots=True)
@@ -57,7 +72,7 @@ def replay(
     partitions: Mapping[TopicPartition, UUID],
     starts: Mapping[TopicPartition, int],
     deleted: Collection[tuple[UUID, int]],
-    reserve: Reserve,
+    spend: Spend,
     alone: bool,
 ) -> Work[Replayed | None]:
     """Replay the journal of the directory `path`, and sync its segments. None: there is no journal.
@@ -65,47 +80,78 @@ def replay(
     `journal_id` is the one in meta.properties, or 0. Where no file has it, the files' own id counts: it is more
     likely that the one small file is wrong. `deleted`: the topic ids and numbers of folders that wait for removal.
     """
-    contents = _read(disk, path, journal_id)
-    if contents is None:
-        return None
-    if contents.damage and journal_id:
-        _tell_of_damage(path, contents.damage, alone=alone)
-    runs: _Runs = {}
-    groups = sorted(
-        (group for each in contents.groups.values() for group in each), key=lambda each: each.sequence
-    )
-    for group in groups:
-        _collect(group, runs)
-        yield len(group.entries) // ITEM_BYTES
-    names = {(topic_id.bytes, tp.partition): tp for tp, topic_id in partitions.items()}
-    same = f"{contents.journal_id:016x}{contents.next_sequence:016x}"  # for a replay that is repeated
-    ends: dict[tuple[UUID, int], int] = {}
-    written: list[str] = []
-    compared: dict[str, int] = {}
-    for (topic_id, partition, base), left in runs.items():
-        tp, key = names.get((topic_id, partition)), (UUID(bytes=topic_id), partition)
-        if tp is None and key in deleted:
-            continue
-        ends[key] = max(ends.get(key, 0), left[-1].end)
-        if tp is not None:
-            if disk.exists(file := f"{path}/{tp}/{segment_name(base)}.log"):
-                left = reserve.spend(partial(_write, disk, file, left, written, compared))
-            left = [run for run in left if run.end > starts.get(tp, 0)]  # retention has deleted the others
-        if left:  # rule 5: neither a folder nor a segment is made again
-            reserve.spend(
-                partial(_put_aside, disk, f"{path}/{topic_id.hex()}-{partition}.{same}{STRAY}", left)
-            )
-        yield 0
-    yield from _sync(disk, written)
+    with ExitStack() as files:
+        contents = _read(disk, path, journal_id, files)
+        if contents is None:
+            return None
+        if contents.damage and journal_id:
+            _tell_of_damage(path, contents.damage, alone=alone)
+        groups = sorted(
+            (group for each in contents.groups.values() for group in each), key=lambda each: each.sequence
+        )
+        segments = _Segments(
+            disk, path, contents, partitions=partitions, starts=starts, deleted=deleted, spend=spend
+        )
+        runs: _Runs = {}
+        size = 0
+        for group in groups:
+            _collect(group, runs)
+            size += group.size
+            yield group.size // ITEM_BYTES
+            if size >= PART_BYTES or group is groups[-1]:
+                yield from segments.write(runs)
+                runs, size = {}, 0
+    yield from _sync(disk, segments.written)
     if groups:
-        logger.info("journal replayed", path=path, groups=len(groups), segments=len(written))
-    return Replayed(contents.journal_id, contents.next_sequence, ends, compared)
+        logger.info("journal replayed", path=path, groups=len(groups), segments=len(segments.written))
+    return Replayed(contents.journal_id, contents.next_sequence, segments.ends, segments.compared)
 
 
-def _read(disk: Disk, path: str, journal_id: int) -> format.Contents | None:
-    names = [name for name in format.FILES if disk.exists(f"{path}/{name}")]
+class _JournalFile:
+    """A `format.Source` that reads a file. Unreadable blocks become zeros, and are described in `bad_blocks`."""
+
+    def __init__(self, disk: Disk, file: File, bad_blocks: list[str]) -> None:
+        self._disk = disk
+        self._file = file
+        self._bad_blocks = bad_blocks
+        self._at, self._read = 0, bytearray()  # the last read
+
+    def __len__(self) -> int:
+        return self._file.size
+
+    def __getitem__(self, part: slice) -> bytes:
+        at, after, _ = part.indices(len(self))
+        if at < self._at or after > self._at + len(self._read):
+            self._at = at - at % format.BLOCK_BYTES
+            end = min(len(self), format.whole_blocks(max(after, at + READ_BYTES)))
+            self._read = self._readable(self._at, end - self._at)
+        return bytes(memoryview(self._read)[at - self._at : after - self._at])
+
+    def _readable(self, at: int, size: int) -> bytearray:
+        data, path = bytearray(size), self._file.path
+        try:
+            self._file.read_into(memoryview(data), at)
+            return data
+        except OSError as error:
+            if error.errno not in OF_DAMAGE:
+                raise
+        for done in range(0, size, format.BLOCK_BYTES):
+            try:
+                block = self._disk.read_uncached(path, at + done, format.BLOCK_BYTES)
+            except OSError as error:
+                block = bytes(min(format.BLOCK_BYTES, size - done))
+                self._bad_blocks.append(f"{path} cannot be read at byte {at + done} ({error.strerror})")
+            data[done : done + len(block)] = block
+        return data
+
+
+def _read(disk: Disk, path: str, journal_id: int, opened: ExitStack) -> format.Contents | None:
     bad_blocks: list[str] = []
-    files = {name: _readable(disk, f"{path}/{name}", bad_blocks) for name in names}
+    files = {
+        name: _JournalFile(disk, opened.enter_context(closing(disk.open(f"{path}/{name}"))), bad_blocks)
+        for name in format.FILES
+        if disk.exists(f"{path}/{name}")
+    }
     ids = [header.journal_id for header in map(format.decode_header, files.values()) if header is not None]
     if ids and journal_id not in ids:
         journal_id = ids[0]
@@ -118,29 +164,12 @@ def _read(disk: Disk, path: str, journal_id: int) -> format.Contents | None:
     return contents._replace(damage=contents.damage + bad_blocks[:1])
 
 
-def _readable(disk: Disk, path: str, bad_blocks: list[str]) -> bytes:
-    """Read a file. Blocks that the disk cannot read become zeros, and are described in `bad_blocks`."""
-    try:
-        return disk.read(path)
-    except OSError as error:
-        if error.errno not in OF_DAMAGE:
-            raise
-    blocks = []
-    for at in range(0, disk.size(path), format.BLOCK_BYTES):
-        try:
-            blocks.append(disk.read_uncached(path, at, format.BLOCK_BYTES))
-        except OSError as error:
-            blocks.append(bytes(format.BLOCK_BYTES))
-            bad_blocks.append(f"{path} cannot be read at byte {at} ({error.strerror})")
-    return b"".join(blocks)
-
-
 def _tell_of_damage(path: str, damage: list[str], *, alone: bool) -> None:
     logger.error(
-        "journal damaged: after a power cut, records acknowledged since the last checkpoint may be lost",
+        "journal damaged: records acknowledged since the last checkpoint may be lost",
         path=path,
         why="; ".join(damage),
-        cure="send the records of the last minutes again, if the machine lost power"
+        cure="send the records of the last minutes again"
         if alone
         else "none is needed for partitions with other replicas: their logs are compared",
     )
@@ -149,7 +178,8 @@ def _tell_of_damage(path: str, damage: list[str], *, alone: bool) -> None:
 def _collect(group: format.Group, runs: _Runs) -> None:
     for topic_id, partition, base, position, end, batches in format.entries_in(group):
         of_segment = runs.setdefault((topic_id, partition, base), [])
-        if not of_segment or of_segment[-1].end_position != position:
+        last = of_segment[-1] if of_segment else None
+        if last is None or last.end_position != position or position - last.position >= RUN_BYTES:
             of_segment.append(_Run(position, position))
         run = of_segment[-1]
         run.batches.append(batches)
@@ -157,30 +187,75 @@ def _collect(group: format.Group, runs: _Runs) -> None:
         run.end = end
 
 
-def _write(
-    disk: Disk, path: str, runs: list[_Run], written: list[str], compared: dict[str, int]
-) -> list[_Run]:
-    """Write the runs that the disk lacks, and add the path to `written` then. Return those that the file does not reach.
+class _Segments:
+    """The segments of a directory, while they get the journal's entries part by part."""
 
-    Where a file system copies on write, equal bytes would need room too. A file that lacks nothing at its end is
-    added to `compared`.
-    """
-    with closing(disk.open(path)) as file:
-        for number, run in enumerate(runs):
-            if run.position > file.size:
-                return runs[number:]
-            at = run.position - run.position % format.BLOCK_BYTES  # the disk reads whole blocks anyway
-            on_disk = _from_disk(disk, file, at, run.end_position)
-            if on_disk[run.position - at :] != b"".join(run.batches):
-                if path not in written[-1:]:
-                    written.append(path)
-                    run_now(drop_unwritten(disk, path, run.position))
-                file.write_at(run.batches, run.position)
-            elif run is runs[-1] and path not in written[-1:] and cache_shows(file, at, on_disk):
-                compared[path] = at
-    if path in written[-1:]:
-        disk.write_back(path)  # the disk works on all files at once, and the syncs find little left
-    return []
+    def __init__(
+        self,
+        disk: Disk,
+        path: str,
+        contents: format.Contents,
+        *,
+        partitions: Mapping[TopicPartition, UUID],
+        starts: Mapping[TopicPartition, int],
+        deleted: Collection[tuple[UUID, int]],
+        spend: Spend,
+    ) -> None:
+        self._disk = disk
+        self._path = path
+        self._same = (
+            f"{contents.journal_id:016x}{contents.next_sequence:016x}"  # for a replay that is repeated
+        )
+        self._names = {(topic_id.bytes, tp.partition): tp for tp, topic_id in partitions.items()}
+        self._starts = starts
+        self._deleted = deleted
+        self._spend = spend
+        self.ends: dict[tuple[UUID, int], int] = {}  # these two as in `Replayed`
+        self.compared: dict[str, int] = {}
+        self.written: dict[str, None] = {}  # paths
+
+    def write(self, runs: _Runs) -> Work[None]:
+        """Write the next entries, or put them aside."""
+        disk, path = self._disk, self._path
+        for (topic_id, partition, base), left in runs.items():
+            tp, key = self._names.get((topic_id, partition)), (UUID(bytes=topic_id), partition)
+            if tp is None and key in self._deleted:
+                continue
+            self.ends[key] = max(self.ends.get(key, 0), left[-1].end)
+            if tp is not None:
+                if disk.exists(file := f"{path}/{tp}/{segment_name(base)}.log"):
+                    left = self._spend(partial(self._write_file, file, left))
+                left = [
+                    run for run in left if run.end > self._starts.get(tp, 0)
+                ]  # retention has deleted the others
+            if left:  # rule J5: neither a folder nor a segment is made again
+                folder = f"{path}/{topic_id.hex()}-{partition}.{self._same}{STRAY}"
+                self._spend(partial(_put_aside, disk, folder, left))
+            yield 0
+
+    def _write_file(self, path: str, runs: list[_Run]) -> list[_Run]:
+        """Write the runs that the disk lacks. Return those that the file does not reach.
+
+        Where a file system copies on write, equal bytes would need room too.
+        """
+        disk, written = self._disk, self.written
+        with closing(disk.open(path)) as file:
+            for number, run in enumerate(runs):
+                if run.position > file.size:
+                    return runs[number:]
+                at = run.position - run.position % format.BLOCK_BYTES  # the disk reads whole blocks anyway
+                on_disk = _from_disk(disk, file, at, run.end_position)
+                if not on_disk or on_disk[run.position - at :] != b"".join(run.batches):
+                    if path not in written:
+                        written[path] = None
+                        self.compared.pop(path, None)
+                        run_now(drop_unwritten(disk, path, run.position))
+                    file.write_at(run.batches, run.position)
+                elif run is runs[-1] and path not in written and cache_shows(file, at, on_disk):
+                    self.compared[path] = at
+        if path in written:
+            disk.write_back(path)  # the disk works on all files at once, and the syncs find little left
+        return []
 
 
 def _from_disk(disk: Disk, file: File, at: int, end: int) -> bytes:
@@ -213,7 +288,7 @@ def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:
     )
 
 
-def _sync(disk: Disk, paths: list[str]) -> Work[None]:
+def _sync(disk: Disk, paths: Collection[str]) -> Work[None]:
     for path in paths:
         with closing(disk.open(path)) as file:
             file.sync()

@@ -1,4 +1,4 @@
-"""Syncs the segments that journal entries stand in for, before these entries become void (rule 2)."""
+"""Syncs the segments that journal entries stand in for, before these entries become void (rule J2)."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from kbroker.storage.segments.scan import check_written
 if TYPE_CHECKING:
     from kbroker.errors import KafkaError
     from kbroker.model import TopicPartition
-    from kbroker.seams import Disk, File, Threads
+    from kbroker.seams import Disk, Threads
     from kbroker.storage.segments.segment import Segment
+    from kbroker.storage.segments.segment_file import SegmentFile
 
 # Threads that sync segments. More would be done sooner, and leave the journal's own syncs less room in the disk.
 THREADS_MAX = 2
@@ -70,14 +71,15 @@ def sync_now(segments: Mapping[Segment, JournalledLog], disk: Disk) -> None:
     _follow_up(covered, _sync(disk, _files(covered)))
 
 
-def _files(covered: Sequence[Covered]) -> list[File]:
+def _files(covered: Sequence[Covered]) -> list[SegmentFile]:
     return [segment.file for segment, _ in covered]
 
 
-def _sync(disk: Disk, files: Sequence[File]) -> _Missing:
+def _sync(disk: Disk, files: Sequence[SegmentFile]) -> _Missing:
     """Sync files. Their write-back begins first: the disk works on all at once, and their metadata shares its writes."""
     for file in files[1:]:  # the first one's sync begins at once
         with suppress(OSError):  # the sync reports the same
+            file.write_tail()
             disk.write_back(file.path)
     missing = {}
     for number, file in enumerate(files):

@@ -18,6 +18,7 @@ from kbroker.seams import Disk, NotOpened
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.files.durable import drop_unwritten, sync_found
 from kbroker.storage.files.failures import passes
+from kbroker.storage.flushing.tail_reserve import TAIL_RESERVE_FILE, TailReserve
 from kbroker.storage.health import RESERVE_FILE, DirectoryHealth
 from kbroker.storage.identity import LOCK_FILE, META_FILE, CleanStop, read_clean_stop
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
@@ -72,7 +73,7 @@ class LastRun:
         self.is_careful |= any(disk.exists(f"{path}/{name}") for name in JOURNAL_FILES)
         if not self.is_careful:
             return mark
-        names = [name for name in disk.list(path) if name not in (LOCK_FILE, RESERVE_FILE)]
+        names = [name for name in disk.list(path) if name not in (LOCK_FILE, RESERVE_FILE, TAIL_RESERVE_FILE)]
         with self._failing_the_directory():
             yield from sync_found(disk, path, names, synced_before_ns=mark.synced_before_ns if mark else 0)
             for name in () if self.clean else names:
@@ -86,6 +87,7 @@ class LastRun:
         partitions: Mapping[TopicPartition, UUID],
         deleted: Collection[tuple[UUID, int]],
         *,
+        tail_reserve: TailReserve,
         alone: bool,
     ) -> Work[None]:
         """Put into the segments what only the journal had synced. `marked_id` is its id in meta.properties, or 0."""
@@ -101,7 +103,7 @@ class LastRun:
                     partitions=partitions,
                     starts=self._checkpoints.starts,
                     deleted=deleted,
-                    reserve=self._health.reserve,
+                    spend=tail_reserve.spend_on_replay,
                     alone=alone,
                 )
             self.journalled = {} if replayed is None else replayed.ends

@@ -54,7 +54,7 @@ class SearchedLog(Protocol):
     @property
     def start(self) -> int: ...
     @property
-    def written(self) -> int: ...
+    def readable(self) -> int: ...
 
     def damaged(self, error: scan.Damaged) -> KafkaError: ...
     def unreadable(self, error: OSError) -> KafkaError: ...
@@ -90,7 +90,7 @@ def find(
     while True:
         start, segments = log.start, log.segments[:]
         is_unchanged = partial(_is_unchanged, log, start, log.truncations, segments)
-        searched, below = segments[count_below(segments, start) :], min(up_to, log.written)
+        searched, below = segments[count_below(segments, start) :], min(up_to, log.readable)
         if timestamp is None:
             search = _newest(log, searched, below, decompressed_max, blocking)
         else:

@@ -66,7 +66,7 @@ def find_region(
 ) -> Region | None:
     """Find whole batches of one segment, from the one that holds `offset`, all below offset `up_to`.
 
-    All batches below `up_to` are written; a thread may be writing those behind it, up to `log_end`. Damaged when the log
+    All batches below `up_to` are readable; a thread may be writing those behind it, up to `log_end`. Damaged when the log
     cannot be read there.
     """
     at = len(segments) - 1
@@ -101,17 +101,17 @@ def find_region(
     return None
 
 
-def offset_after(region: Region, segments: list[Segment], offset: int, written: int) -> int:
+def offset_after(region: Region, segments: list[Segment], offset: int, readable: int) -> int:
     """Return the offset behind the last batch of a region that was found just now, from `offset` on."""
     after = region.at + region.size
     if after == segments[-1].size and region.file is segments[-1].file:  # a reader that keeps up
-        return written
+        return readable
     at = max(bisect_right(segments, offset, key=_base_of) - 1, 0)
     while segments[at].file is not region.file:
         at += 1
     if after < min(segments[at].size, region.file.size):
         return base_offset_at(region.file, after)
-    return segments[at + 1].base if at + 1 < len(segments) else written
+    return segments[at + 1].base if at + 1 < len(segments) else readable
 
 
 def base_offset_at(file: File, position: int) -> int:

@@ -5,6 +5,7 @@ The indexes are caches: loaded on use, written now and then, rebuilt from the `.
 
 from __future__ import annotations
 
+import errno
 from array import array
 from bisect import bisect_left, bisect_right
 from functools import partial
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kbroker.storage.files.failures import FULL
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.index import OFFSET_ENTRY_SIZE, TIME_ENTRY_SIZE, OffsetIndex, TimeIndex
+from kbroker.storage.segments.segment_file import SegmentFile
 
 if TYPE_CHECKING:
     from kbroker.seams import Buffer, Disk, File
@@ -100,7 +102,7 @@ class Segment:
     def __init__(self, disk: Disk, folder: str, base: int, size: int, config: IndexOptions) -> None:
         self._disk = disk
         self._stem = f"{folder}/{segment_name(base)}"
-        self._file: File | None = None
+        self._file: SegmentFile | None = None
         self.base = base
         self.size = size
         self.interval = config.index_interval_bytes
@@ -112,11 +114,11 @@ class Segment:
         self.timestamps_known = False  # `max_timestamp` is set, and stays when the indexes are unloaded
 
     @property
-    def file(self) -> File:
+    def file(self) -> SegmentFile:
         """The `.log` file, opened on first use."""
         file = self._file
         if file is None:
-            file = self._file = self._disk.open(self._stem + ".log")
+            file = self._file = SegmentFile(self._disk.open(self._stem + ".log"))
         return file
 
     @property
@@ -140,7 +142,7 @@ class Segment:
             for path in self.paths[1:]:
                 if disk.exists(path):
                     disk.remove(path)
-        self._file = disk.open(self.log_path, create=True)
+        self._file = SegmentFile(disk.open(self.log_path, create=True))
         if self._file.size:
             self._file.truncate(0)
         self.created_ms, self.jitter_ms = now_ms, jitter_ms
@@ -149,7 +151,7 @@ class Segment:
     def load(self) -> int:
         """Load the indexes into memory. Returns the end offset, or -1 when they were loaded already.
 
-        Call it only while all appended bytes are in the file. Raises Damaged when the `.log` is damaged.
+        Call it only while all appended bytes are readable. Raises Damaged when the `.log` is damaged.
         """
         return -1 if self.index is not None else self._load_below(OFFSET_MAX)[0]
 
@@ -436,7 +438,7 @@ class Segment:
 
     def put_at(self, path: str, created_ms: int) -> None:
         """Open the `.log` under its temporary name `path`. The segment counts as old as those it replaces."""
-        self._file = self._disk.open(path)
+        self._file = SegmentFile(self._disk.open(path))
         self.created_ms = created_ms
 
     def renamed(self, path: str) -> None:
@@ -448,6 +450,12 @@ class Segment:
         if self._file is not None:
             self._file.close()
 
+    def give_up(self) -> None:
+        """Release a segment whose files are removed next. Its tail is never written (rule J16)."""
+        if self._file is not None:
+            self._file.give_up_tail(FileNotFoundError(errno.ENOENT, "removed", self._file.path))
+            self._file.close()
+
     def moved(self, folder: str) -> None:
         """Follow the partition's folder to its new name."""
         self._stem = f"{folder}/{segment_name(self.base)}"
@@ -456,8 +464,7 @@ class Segment:
 
     def remove(self) -> None:
         """Remove the segment's files."""
-        if self._file is not None:
-            self._file.close()
+        self.give_up()
         for path in self.paths:
             if self._disk.exists(path):
                 self._disk.remove(path)

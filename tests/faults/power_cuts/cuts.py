@@ -12,12 +12,33 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.faults.power_cuts.sequences import CUT, FSYNC_OFF, KILL, KILL_IN_FOLDERS, RESTORE, STOP, Sequences
+from tests.faults.power_cuts.sequences import (
+    CUT,
+    FAILED_WRITE,
+    FSYNC_OFF,
+    FULL,
+    KILL,
+    KILL_IN_FOLDERS,
+    RESTORE,
+    STOP,
+    Sequences,
+)
 
 CUTS = int(os.environ.get("KBROKER_POWER_CUTS", "8"))
 SEED = int(os.environ.get("KBROKER_FAULT_SEED", "1"))
-# Every second ending is a kill.
-ENDINGS = [KILL_IN_FOLDERS, RESTORE, KILL, FSYNC_OFF, KILL_IN_FOLDERS, CUT, KILL, STOP]
+ENDINGS = [
+    KILL_IN_FOLDERS,
+    RESTORE,
+    KILL,
+    FSYNC_OFF,
+    KILL_IN_FOLDERS,
+    CUT,
+    KILL,
+    STOP,
+    FULL,
+    FAILED_WRITE,
+    KILL,
+]
 SET_UPS = [("ext4", 1), ("xfs", 1), ("ext4", 3), ("xfs", 3)]
 # A check reads all that its history has written, so histories are short.
 CUTS_PER_HISTORY_MAX = 4
@@ -58,6 +79,7 @@ def test_power_cuts_lose_nothing_that_was_acknowledged(
         finally:
             record_property("set-up", f"{file_system}, {brokers} broker{'s' * (brokers > 1)}")
             record_property("cuts", dict(history.cuts))
+            record_property("with tails", dict(history.with_tails))
             record_property("acknowledged", history.load.acknowledged())
         assert [] == [
             log[log.index("Traceback") :][:3000] for log in history.machines.logs() if "Traceback" in log

@@ -89,11 +89,11 @@ class Load:
         known = len(self._events[TRANSACTIONS])
         self._process.stdin.write(b"\n")
         self.send_to_each_partition(self.create_topic())
-        for _ in range(self._chance.randint(1, 3)):
-            self._send_burst()
+        for _ in range(self._chance.randint(2, 3)):
+            self.send_burst()
             self.flush()
         self._wait_to_be_told({"acked", "committed"}, known)
-        self._send_burst()
+        self.send_burst()
         time.sleep(self._chance.uniform(0, 0.01))
 
     def flush(self) -> None:
@@ -101,7 +101,8 @@ class Load:
         eventually(lambda: not self._flush(0.5) or self._failure, "every record is answered")
         assert self._failure is None, self._failure
 
-    def _send_burst(self) -> None:
+    def send_burst(self) -> None:
+        """Send small records and a large one, without waiting for the answers."""
         for _ in range(2 * KEYED_PARTITIONS):
             self._send(KEYED, SMALL_BYTES)
         self._send(LARGE, LARGE_BYTES)

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import shutil
+import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
 from kbroker.testing import Cluster, ExternalBroker
 from tests.support.mounts import run
 from tests.support.small_disk import SmallDisk, mounted
+
+# The brokers run for this time on a disk that is full or has failed.
+TROUBLE_SECONDS = 0.1
 
 
 class Machines:
@@ -47,6 +52,32 @@ class Machines:
         self.cluster.pause()
         for disk in self.disks:
             disk.cut_off()
+        self.cluster.kill()
+        for disk in self.disks:
+            disk.reboot()
+
+    def may_hold_tails(self) -> bool:
+        """Tell whether a broker has the reserve for tails, and so holds its small batches in them."""
+        return any((disk.path / "data/tails.reserve").exists() for disk in self.disks)
+
+    def kill_on_full_disks(self, meanwhile: Callable[[], None]) -> None:
+        """Fill all disks below the brokers, and kill these before their tails are due. The disks have room again then."""
+        self.cluster.pause()
+        for disk in self.disks:
+            disk.fill()
+        meanwhile()
+        self.cluster.resume()
+        time.sleep(TROUBLE_SECONDS)
+        self.cluster.kill()
+        for disk in self.disks:
+            disk.free()
+
+    def fail_writes(self, meanwhile: Callable[[], None]) -> None:
+        """Let every access to the disks fail while the brokers run. Then end those that have not ended, and reboot."""
+        for disk in self.disks:
+            disk.cut_off()
+        meanwhile()
+        time.sleep(TROUBLE_SECONDS)
         self.cluster.kill()
         for disk in self.disks:
             disk.reboot()

@@ -17,9 +17,12 @@ STOP = "a clean stop"
 CUT = "a power cut"
 FSYNC_OFF = "a run with fsync off"
 RESTORE = "a restore from tar"
+FULL = "a kill on a full disk"
+FAILED_WRITE = "a write that has failed"
 
 # Each history draws these. The short interval puts checkpoints, and the small journal its reuse, between the cuts.
-JOURNAL_BYTES = (64 << 20, 64 << 20, 1 << 20, 0)
+# With a small journal the first writes have tails.
+JOURNAL_BYTES = (256 << 20, 512 << 10, 256 << 10, 512 << 10, 0)
 CHECKPOINT_MS = (60_000, 60_000, 300)
 
 NEW_PARTITIONS = 16
@@ -35,6 +38,7 @@ class Sequences:
     def __init__(self, stack: ExitStack, folder: Path, file_system: str, brokers: int, seed: int) -> None:
         self._chance = random.Random(seed)
         self.cuts: Counter[str] = Counter()  # by the ending before them
+        self.with_tails: Counter[str] = Counter()  # endings that met a broker which may hold tails
         self.machines = Machines(stack, folder, file_system, brokers)
         stack.callback(self._print_logs)
         self.machines.cluster.config |= {
@@ -48,9 +52,11 @@ class Sequences:
     def play(self, ending: str) -> list[str]:
         """Play one sequence, and return the promises that it has broken."""
         self.load.write()
+        self.with_tails[ending] += self.machines.may_hold_tails()
         ending = self._end(ending)
         self.start()
         self.load.write()
+        self.with_tails["the last writes"] += self.machines.may_hold_tails()
         self.machines.cut_power()
         self.cuts[ending] += 1
         self.start()
@@ -72,6 +78,10 @@ class Sequences:
             is_half_made = any(self._pause_in_new_folders() for _ in range(TOPICS_TRIED_MAX))
             self.machines.cluster.kill()
             return ending if is_half_made else KILL
+        elif ending == FULL:
+            self.machines.kill_on_full_disks(meanwhile=self.load.send_burst)
+        elif ending == FAILED_WRITE:
+            self.machines.fail_writes(meanwhile=self.load.send_burst)
         elif ending == RESTORE:
             self.machines.stop()
             self.machines.restore_from_tar()

@@ -103,7 +103,7 @@ def test_logs_keep_a_limited_number_of_bytes_for_a_journal_that_hangs(logs, monk
     assert [1, 1, 2] == logs.acknowledged
 
 
-# -- 1: no gap below `flushed`
+# -- J1: no gap below `flushed`
 
 
 def test_a_small_write_behind_a_large_one_counts_only_when_that_one_is_synced(logs):
@@ -170,7 +170,7 @@ def test_a_failed_write_is_taken_off_the_disk_before_a_later_one_counts(logs):
     logs.check()
 
 
-# -- 2: segments are synced before space is used again, and before a recovery point passes them
+# -- J2: segments are synced before space is used again, and before a recovery point passes them
 
 
 def test_records_survive_a_power_cut_after_their_space_in_the_journal_was_used_again(logs):
@@ -194,7 +194,7 @@ def test_a_recovery_point_stays_below_records_that_only_the_journal_has_synced(l
     assert (3, 2) == (logs.logs[0].flushed, logs.directory.checkpoints.recovery[tp(0)])
 
 
-# -- 3: the replay comes first, and changes no file's existence or length for the worse
+# -- J3: the replay comes first, and changes no file's existence or length for the worse
 
 
 def test_a_hole_in_a_segment_of_the_right_length_is_filled_before_recovery_looks(logs):
@@ -228,7 +228,7 @@ def test_a_segment_that_ends_before_its_entry_is_damaged_and_gets_no_hole(logs, 
     assert ("write", segment(0)) not in logs.disk.log
 
 
-# -- 4: entries are void before files change
+# -- J4: entries are void before files change
 
 
 @pytest.mark.parametrize("as_follower", [False, True])
@@ -264,7 +264,7 @@ def test_a_follower_truncates_without_a_sync_on_the_loop(logs, monkeypatch):
 
 def test_a_truncation_works_with_no_byte_free(logs):
     logs.write()
-    logs.disk.capacity = 0
+    logs.disk.capacity = logs.disk.used()
 
     logs.truncate(0, 1, as_follower=True)
     logs.disk.capacity = None
@@ -323,7 +323,7 @@ def test_a_compacted_segment_gets_no_entry_of_those_it_replaces():
     assert [2, 3] == [each.offset for each in records(logs.logs[0])]
 
 
-# -- 5: the journal makes nothing that is lost look whole
+# -- J5: the journal makes nothing that is lost look whole
 
 
 def test_a_lost_segment_is_not_made_again_from_its_entries(logs):
@@ -404,7 +404,7 @@ def test_a_segment_that_retention_has_deleted_is_not_missed(logs):
     logs.check()
 
 
-# -- 6: groups
+# -- J6: groups
 
 
 def test_a_group_is_written_after_the_one_before_is_synced_and_in_a_block_of_its_own(logs):
@@ -452,7 +452,7 @@ def test_each_journal_has_another_id(logs):
     assert first != logs.start().directory.identity.journal_id
 
 
-# -- 7: damage
+# -- J7: damage
 
 
 def test_a_bad_group_before_a_good_one_is_damage_and_the_log_counts_as_incomplete(logs, caplog):
@@ -498,15 +498,14 @@ def test_an_emptied_file_is_damage(logs, caplog):
 def test_a_bad_sector_is_damage_and_the_other_blocks_are_replayed(logs, caplog, monkeypatch):
     logs.write(0)
     logs.write(1)
-    read, read_uncached = logs.disk.read, logs.disk.read_uncached
+    read_into = MemoryFile.read_into
 
-    def unless_bad(path, at=None, size=None):
-        if path == JOURNAL_FILES[0] and at in (None, format.BLOCK_BYTES):
+    def unless_bad(file, view, at, *, wait=True):
+        if file.path == JOURNAL_FILES[0] and at <= format.BLOCK_BYTES < at + len(view) and wait:
             raise OSError(errno.EIO, "Input/output error")
-        return read(path) if at is None else read_uncached(path, at, size)
+        return read_into(file, view, at, wait=wait)
 
-    monkeypatch.setattr(logs.disk, "read", unless_bad)
-    monkeypatch.setattr(logs.disk, "read_uncached", unless_bad)
+    monkeypatch.setattr(MemoryFile, "read_into", unless_bad)
 
     logs.power_cut()
 
@@ -555,7 +554,7 @@ def test_a_journal_of_a_later_version_is_refused(logs):
         logs.open()
 
 
-# -- 8: failures
+# -- J8: failures
 
 
 @pytest.mark.parametrize("by", ["checkpoint", "stop"])
@@ -665,7 +664,7 @@ def test_a_late_thread_of_a_closed_directory_leaves_the_journal_of_the_next_brok
     logs.check()
 
 
-# -- 9: the mark in meta.properties
+# -- J9: the mark in meta.properties
 
 
 def test_the_mark_is_durable_before_the_first_entry_and_stays_when_the_identity_changes():
@@ -704,7 +703,7 @@ def test_a_start_without_fsync_replays_too_and_its_clean_stop_removes_the_journa
     logs.check()
 
 
-# -- 10: bounds
+# -- J10: bounds
 
 
 def test_the_journal_is_made_on_demand_and_grows_to_its_limit_only():

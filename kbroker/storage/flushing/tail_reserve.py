@@ -1,0 +1,120 @@
+"""`TailReserve`: the disk space that tails will need, kept in a file of its own (rule J15).
+
+The records of a tail are acknowledged, so a full disk must not refuse them: nothing could be deleted or truncated
+before they are written, and a start could not replay them. The file grows with the journal's traffic, so that an idle
+broker has none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from kbroker.storage.files.failures import FULL
+from kbroker.storage.files.reserve import Reserve
+from kbroker.storage.journal.files import FREE_BYTES_MIN
+
+if TYPE_CHECKING:
+    from kbroker.seams import Disk, Threads
+    from kbroker.storage.health import DirectoryHealth
+
+T = TypeVar("T")
+
+TAIL_RESERVE_FILE: Final = "tails.reserve"
+# Bytes of all tails together. Beyond them batches are written at once.
+TAILS_BYTES_MAX: Final = 16 << 20
+# The least that is worth a reserve.
+TAILS_BYTES_MIN: Final = 64 << 10
+# Tails begin when this part of the journal's size has gone through it between two checkpoints: 1 MiB by default.
+BEGINS_AT_PART: Final = 256
+
+
+class TailReserve:
+    """The file, and the bytes that tails may have because of it."""
+
+    def __init__(
+        self, path: str, *, disk: Disk, threads: Threads, health: DirectoryHealth, journal_bytes: int
+    ) -> None:
+        self._folder = path
+        self._path = f"{path}/{TAIL_RESERVE_FILE}"
+        self._disk = disk
+        self._threads = threads
+        self._health = health
+        self._reserve = Reserve(disk, self._path, fsync=False)  # a power cut frees what it loses of the file
+        self._bytes_max = min(TAILS_BYTES_MAX, journal_bytes)
+        self._begins_at = journal_bytes // BEGINS_AT_PART
+        self._wanted = 0  # the allowance that the file was last written for
+        self._journalled = 0  # bytes since the last checkpoint
+        self._allowance = 0
+        self._spent = False  # a write has met a full disk; any thread sets this
+        self.idle = True  # no thread writes or removes the file
+
+    @property
+    def allowance(self) -> int:
+        """Bytes that all tails together may have."""
+        return 0 if self._spent else self._allowance
+
+    def note_journalled(self, size: int) -> None:
+        """Take note of bytes that have gone through the journal. The file grows to twice their sum."""
+        self._journalled += size
+        if self._wanted < self._bytes_max and self._journalled >= max(self._wanted, self._begins_at):
+            self._grow()
+
+    def _grow(self) -> None:
+        if self.idle and not self._spent:
+            wanted = self._wanted = min(self._bytes_max, max(2 * self._journalled, TAILS_BYTES_MIN))
+            self._reserve.resize(wanted + wanted // 4)  # a full disk takes it in portions, and some get lost
+            self._threads.run(self._fill, partial(self._filled, wanted))
+            self.idle = False
+
+    def _fill(self) -> bool:
+        if self._disk.free_bytes(self._folder) >= self._reserve.missing + FREE_BYTES_MIN:
+            self._reserve.refill()
+        return not self._reserve.missing
+
+    def _filled(self, wanted: int, is_whole: bool | None, error: BaseException | None) -> None:
+        self.idle = True
+        if is_whole and wanted == self._wanted:
+            self._allowance = wanted
+        elif wanted == self._wanted:  # until the next checkpoint
+            self._spent = True
+
+    def spend(self, write: Callable[[], None]) -> None:
+        """Call `write`, and again with space of the reserves while it finds the disk full. Safe in any thread."""
+        try:
+            return write()
+        except OSError as error:
+            if error.errno not in FULL:
+                raise
+        self._spent = True
+        self._reserve.resize(0)
+        self._health.reserve.spend(partial(self._reserve.spend, write), keep=0.5)
+
+    def spend_on_replay(self, write: Callable[[], T]) -> T:
+        """Call `write` with space of the last run's file, and then with all of the directory's reserve."""
+        return self._health.reserve.spend(partial(self._reserve.spend, write))
+
+    def checkpoint(self, *, has_tails: bool) -> None:
+        """End the allowance if the journal was hardly used, or the file has shrunk. The file goes once no tail is left."""
+        is_unused, self._journalled = self._journalled <= self._begins_at, 0
+        if self._wanted and self.idle and (is_unused or self._spent or self._reserve.missing):
+            self._allowance = 0
+            self._spent = True
+            if not has_tails:
+                self._threads.run(self.remove, self._removed)
+                self.idle = False
+
+    def _removed(self, _: None, error: BaseException | None) -> None:
+        self.idle, self._spent, self._wanted = True, False, 0
+
+    def remove(self) -> None:
+        """Remove the file, which no tail and no replay needs. OSError."""
+        self._reserve.resize(0)
+        if self._disk.exists(self._path):
+            self._disk.remove(self._path)
+
+    def release(self) -> None:
+        """Leave the file as it is."""
+        self._reserve.resize(0)
+        self._spent, self._wanted = True, 0
