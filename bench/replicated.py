@@ -6,21 +6,20 @@ import contextlib
 import os
 import signal
 import statistics
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from functools import partial
 
-from confluent_kafka import KafkaError, Producer
-
 from bench import client, frames, generator, machine
+from bench.brokers import ROOT
 from bench.cluster_life import kills_of
 from bench.clusters import NODES, WAIT_S_MAX, Cluster, running_cluster, until
 from bench.common import GB, IN_FLIGHT, MB, PARTITIONS, REQUEST_SIZE, Bench, disk_beside, put_delays
 from bench.generator import Run
-from kbroker.cli.setup.layout import LIBRDKAFKA_PRODUCER
+from bench.limits import limited
 
-MANY_PARTITIONS = 10_000
-SILENCES_MAX = 10  # each takes a session
 # Warming for each measured round, in lengths of a round. Three JVMs that share two cores compile for minutes.
 KAFKA_WARM_ROUNDS = 24
 # Records per second of the latency case where Kafka has not run; else a tenth of its round trips.
@@ -137,25 +136,24 @@ def _check(answered: int, committed: int) -> None:
 
 
 def failover(bench: Bench, name: str) -> None:
-    """Time the next acknowledged record after a leader is killed, goes silent, or is killed with many partitions."""
-    with running_cluster(bench, name, fsync=True) as cluster:
-        with _topic(cluster, "failover") as topic:
-            took = [_kill_leader(cluster, topic, turn % PARTITIONS) for turn in range(kills_of(bench))]
-            silences = [
-                _silence_leader(cluster, topic, turn) for turn in range(min(kills_of(bench), SILENCES_MAX))
-            ]
-        bench.put(name, "failover_silent", statistics.median(silences))
-        bench.put(name, "failover_silent_worst", max(silences))
+    """Time the next acknowledged record after a leader is killed."""
+    with running_cluster(bench, name, fsync=True) as cluster, _topic(cluster, "failover") as topic:
+        took = [_kill_leader(cluster, topic, turn % PARTITIONS) for turn in range(kills_of(bench))]
         bench.put(name, "failover", statistics.median(took))
         bench.put(name, "failover_worst", max(took))
-        until(partial(cluster.creates, "many", MANY_PARTITIONS, replicas=3))
-        _fill(cluster, "many")
-        killed = cluster.metadata("many").controller
-        cluster.brokers[killed].kill()
-        bench.put(name, "failover_many", until(partial(_all_serve, cluster, "many", killed), pause_s=0.1))
-    bench.told(
-        name, "failover", "failover_worst", "failover_silent", "failover_silent_worst", "failover_many"
-    )
+    bench.told(name, "failover", "failover_worst")
+
+
+def silence(bench: Bench, name: str) -> None:
+    """Time the next acknowledged record after a leader goes silent. A round stops the controller, then another broker."""
+    took = []
+    with running_cluster(bench, name, fsync=True) as cluster:
+        for turn in range(2 * bench.rounds):
+            took.append(_silence_leader(cluster, turn))
+            bench.say(f"  silence {len(took)} of {2 * bench.rounds}: {took[-1]:.1f} s")
+    bench.put(name, "failover_silent", statistics.median(took))
+    bench.put(name, "failover_silent_worst", max(took))
+    bench.told(name, "failover_silent", "failover_silent_worst")
 
 
 def _kill_leader(cluster: Cluster, topic: str, partition: int) -> float:
@@ -167,60 +165,34 @@ def _kill_leader(cluster: Cluster, topic: str, partition: int) -> float:
     return took
 
 
-def _silence_leader(cluster: Cluster, topic: str, turn: int) -> float:
-    """Stop a leader by SIGSTOP, by turns the controller and another, under a producer with the settings of `init`."""
-    silent = (cluster.metadata(topic).controller + turn % 2) % len(NODES)
-    led = f"{topic}-silent-{turn}"
-    until(partial(cluster.creates, led, replicas=3, leaders=[silent]))
-    cluster.until_in_sync(led)
+def _silence_leader(cluster: Cluster, turn: int) -> float:
+    """Stop a leader by SIGSTOP, under a producer with the settings of `init`."""
+    silent, topic = (cluster.metadata("none").controller + turn % 2) % len(NODES), f"silent-{turn}"
+    until(partial(cluster.creates, topic, replicas=3, leaders=[silent]))
+    cluster.until_in_sync(topic)
     servers = ",".join(f"127.0.0.1:{each.port}" for each in cluster.addresses)
-    producer = Producer({"bootstrap.servers": servers, "log_level": 0, **LIBRDKAFKA_PRODUCER})
-    _send(producer, led)
-    os.kill(cluster.brokers[silent].pid, signal.SIGSTOP)
-    try:
-        took = _send(producer, led)
-    finally:
-        os.kill(cluster.brokers[silent].pid, signal.SIGCONT)
-    cluster.until_in_sync(led)
+    command = [sys.executable, "-m", "bench.tuned_producer", servers, topic]
+    with subprocess.Popen(
+        command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as producer:
+        try:
+            _send(producer)
+            os.kill(cluster.brokers[silent].pid, signal.SIGSTOP)
+            took = _send(producer)
+        finally:
+            producer.kill()
+            os.kill(cluster.brokers[silent].pid, signal.SIGCONT)
     cluster.until_in_sync(topic)
     return took
 
 
-def _send(producer: Producer, topic: str) -> float:
+def _send(producer: subprocess.Popen[str]) -> float:
     """Return the seconds until one record is acknowledged."""
-    began = time.perf_counter()
-    errors: list[KafkaError | None] = []
-    producer.produce(topic, bytes(100), on_delivery=lambda error, _: errors.append(error))
-    producer.flush(WAIT_S_MAX)
-    if errors != [None]:
-        raise RuntimeError(f"librdkafka did not deliver its record: {errors}")
-    return time.perf_counter() - began
-
-
-def _fill(cluster: Cluster, topic: str) -> None:
-    """Put a record into each partition."""
-    cluster.until_in_sync(topic)
-    record, leaders = frames.batch(1, 100).data, cluster.leaders(topic)
-    for address in cluster.addresses:
-        sent = [
-            frames.produce(topic, index, record) for index, leader in enumerate(leaders) if leader == address
-        ]
-        with address.connect() as sock:
-            for first in range(0, len(sent), 100):
-                sock.sendall(b"".join(some := sent[first : first + 100]))
-                if errors := {frames.produce_error(topic, client.read_answer(sock)) for _ in some} - {0}:
-                    raise RuntimeError(f"Produce answered errors {errors}")
-    cluster.until_in_sync(topic)
-
-
-def _all_serve(cluster: Cluster, topic: str, killed: int) -> bool:
-    """Return whether each partition has a leader that shows its record, and three of them take another."""
-    alive = [node for node in NODES if node != killed]
-    asked = frames.list_ends(topic, MANY_PARTITIONS)
-    ends = [frames.ends(client.ask(cluster.addresses[node], asked), skip_errors=True) for node in alive]
-    return sum(end > 0 for some in ends for end in some) == MANY_PARTITIONS and all(
-        cluster.takes_record(topic, MANY_PARTITIONS - 1 - back, at=alive[0]) for back in NODES
-    )
+    print(file=producer.stdin, flush=True)
+    with limited(WAIT_S_MAX):
+        if not (seconds := producer.stdout.readline()):
+            raise RuntimeError("librdkafka did not deliver its record; its output is above")
+    return float(seconds)
 
 
 def catch_up(bench: Bench, name: str) -> None:
