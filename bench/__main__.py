@@ -200,28 +200,19 @@ def main(argv: list[str]) -> int:
             keyed=asked.keyed,
             stalls=StallsChoice(tuple(each.name for each in asked.scenes), asked.size, asked.profile),
         )
-        failed = run(bench, names, asked)
+        try:
+            run(bench, names, asked)
+        finally:  # a run that is interrupted keeps its figures
+            bench.notes += [f"not measured: {problem}" for problem in bench.failed]
+            write(bench, facts, asked.out or asked.data)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-    for problem in failed:
-        bench.notes.append(f"not measured: {problem}")
-    write(bench, facts, asked.out or asked.data)
-    return 1 if failed else 0
+    return 1 if bench.failed else 0
 
 
 def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
     """All cases, each on one broker and right after it on the other, loads round by round: a machine that is slower for a
     while is so for both. One that fails is reported and does not stop the others."""
-    failed: list[str] = []
-
-    def attempt(name: str, case: str, measure: Callable[[], None]) -> None:
-        bench.say(f"{name}: {case}")
-        try:
-            measure()
-        except Exception as error:  # noqa: BLE001 -- reported, and the exit status says so
-            failed.append(f"{name}: {case}: {type(error).__name__}: {error}")
-            bench.say(f"  FAILED: {error}")
-
     fresh_cases = dict(FRESH)
     if BEFORE in names:
         fresh_cases |= {
@@ -240,11 +231,11 @@ def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
             turns, parts = bench.rounds, [replace(bench, rounds=1)]
         for part, turn in product(parts, range(turns)):
             for name in reversed(brokers) if turn % 2 else brokers:
-                attempt(name, case, partial(fresh, part, name))
+                bench.attempt(name, case, partial(fresh, part, name))
     wanted = [case for case in LOADED if case in asked.only and case not in fresh_cases]
     if wanted:
-        attempt(" and ".join(names), "loads", partial(run_loaded, bench, names, wanted, asked, attempt))
-    return failed
+        bench.attempt(" and ".join(names), "loads", partial(run_loaded, bench, names, wanted, asked))
+    return bench.failed
 
 
 def run_on_new_broker(load: Callable[[Bench, Peer], None], bench: Bench, name: str) -> None:
@@ -252,13 +243,7 @@ def run_on_new_broker(load: Callable[[Bench, Peer], None], bench: Bench, name: s
         load(bench, peer)
 
 
-def run_loaded(
-    bench: Bench,
-    names: list[str],
-    wanted: list[str],
-    asked: argparse.Namespace,
-    attempt: Callable[[str, str, Callable[[], None]], None],
-) -> None:
+def run_loaded(bench: Bench, names: list[str], wanted: list[str], asked: argparse.Namespace) -> None:
     """Both brokers stand all the time, the one that is not measured has nothing to do."""
     tls = any(case.startswith("tls") for case in wanted)
     with contextlib.ExitStack() as until_then:
@@ -270,11 +255,13 @@ def run_loaded(
             common.warm(peers[name], seconds, tls=tls)
         others = machine.Others(*(peer.pid for peer in peers.values()))
         for case in wanted:
+            working = dict(peers)
             for turn in range(bench.rounds if case in BY_ROUNDS else 1):
-                order = list(peers.items())
+                order = list(working.items())
                 # who comes second finds the machine as the first one left it
                 for name, peer in reversed(order) if turn % 2 else order:
-                    attempt(name, case, partial(LOADED[case], bench, peer))
+                    if not bench.attempt(name, case, partial(LOADED[case], bench, peer)):
+                        del working[name]
         if all(alive(peer) for peer in peers.values()):
             noise = f"other processes took {others.share():.0%} of the machine during the loads"
             bench.notes.append(noise + (": NOT A QUIET MACHINE" if others.share() > QUIET else ""))

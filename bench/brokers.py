@@ -168,7 +168,7 @@ class ApacheKafka:
         if self._broker is not None:
             if self._broker.pid and not alive(self):
                 sys.stderr.write(self._broker.log_text()[-2000:])
-            self._broker.stop()
+            self._broker.kill()  # a clean stop would sync the data that is removed next
         shutil.rmtree(self._folder, ignore_errors=True)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import statistics
 import subprocess
 import time
@@ -16,6 +17,7 @@ from bench.brokers import ROOT, ApacheKafka, Certificate, Kbroker, Meter, Peer, 
 from bench.client import Address
 from bench.generator import Run
 from bench.keyed_rows import Choice
+from bench.limits import limited
 
 MB, GB = 1e6, 1e9
 
@@ -59,6 +61,22 @@ class Bench:
     client_busy: dict[str, dict[str, float]] = field(default_factory=dict)
     tables: list[tuple[Sequence[str], list[Sequence[str]]]] = field(default_factory=list)  # of single cases
     notes: list[str] = field(default_factory=list)
+    failed: list[str] = field(default_factory=list)
+    not_carried: list[tuple[str, str]] = field(default_factory=list)  # a broker and the key of a keyed row
+
+    def attempt(
+        self, peer: str, case: str, measure: Callable[[], None], *, limit_s: float = math.inf
+    ) -> bool:
+        """Measure, and tell whether that worked. A failure is reported, and does not end the run."""
+        self.say(f"{peer}: {case}")
+        try:
+            with limited(limit_s):
+                measure()
+        except Exception as error:  # noqa: BLE001 -- reported, and the exit status says so
+            self.failed.append(f"{peer}: {case}: {type(error).__name__}: {error}")
+            self.say(f"  FAILED: {error}")
+            return False
+        return True
 
     def put(self, peer: str, key: str, value: float) -> None:
         self.values.setdefault(key, {}).setdefault(peer, []).append(value)
@@ -109,8 +127,8 @@ class Bench:
 @contextlib.contextmanager
 def running(peer: Peer) -> Iterator[Peer]:
     """A started broker with an empty folder, ended whatever happens."""
-    start(peer)
     try:
+        start(peer)
         yield peer
     finally:
         peer.end()

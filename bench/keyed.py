@@ -22,14 +22,17 @@ from bench.brokers import Peer
 from bench.clusters import NODES, Cluster, running_cluster, until
 from bench.common import GB, MB, Bench, disk_beside, franz_program, put_delays, running
 from bench.keyed_rows import PAUSE_PERIOD_S, PAUSE_S, ROWS, Row, Setup
+from bench.limits import limited
 from tools.kafka import free_port
 
 # A row lasts until it has written both. A broker that syncs through a journal reuses its space twice in these bytes.
 ROW_BYTES_MIN = 128 << 20
 ROW_S_MIN = 6.0
+VALUE_BYTES = 1024  # as in franz/keyed/main.go
 # Kafka's warming, in lengths of the shortest row.
 KAFKA_WARM_ROWS = 12
-CLIENT_S_MAX = 600
+# A row may take this much longer than its load: for its topic, the first records, and the consumer's last ones.
+SLACK_S = 90
 PREFIX = "keyed-"  # of topics and groups
 
 
@@ -73,7 +76,8 @@ def _measure(bench: Bench, name: str, setups: Sequence[Setup], *, secure: bool) 
                 _warm(bench, target, setup)
             for _ in range(bench.keyed.rounds):
                 for row in rows:
-                    _round(bench, target, setup, row)
+                    measure = partial(_round, bench, target, setup, row)
+                    bench.attempt(name, setup.key(row), measure, limit_s=_seconds(bench, row) + SLACK_S)
 
 
 @contextlib.contextmanager
@@ -108,7 +112,14 @@ def _warm(bench: Bench, target: _Target, setup: Setup) -> None:
     rows += [row for row in bench.keyed.rows if row.codec != "none" and setup.has(row)]
     seconds = KAFKA_WARM_ROWS * (bench.keyed.seconds or ROW_S_MIN) / len(rows)
     for row in rows:
-        _load(bench, target, _new_topic(target.brokers, row), row, seconds=seconds)
+        with limited(seconds + 2 * SLACK_S):
+            _load(bench, target, _new_topic(target.brokers, row), row, seconds=seconds)
+
+
+def _seconds(bench: Bench, row: Row) -> float:
+    """Return the least length of a row. At a fixed rate, that is the time in which its bytes are due."""
+    due_s = ROW_BYTES_MIN / (row.rate * VALUE_BYTES) if row.rate else 0.0
+    return bench.keyed.seconds or row.seconds or max(ROW_S_MIN, due_s)
 
 
 def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
@@ -124,10 +135,16 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
             yield
 
     os.sync()
+    bytes_min = 0 if row.rate or row.seconds or bench.keyed.seconds else ROW_BYTES_MIN
     with contextlib.nullcontext() if row.rate else bench.page_cache():
         result, before, after = _load(
-            bench, target, topic, row, seconds=bench.keyed.seconds or row.seconds, meanwhile=meanwhile
+            bench, target, topic, row, seconds=_seconds(bench, row), bytes_min=bytes_min, meanwhile=meanwhile
         )
+    if result["behind"]:
+        bench.not_carried.append((name, key))
+        bench.notes.append(f"{name} did not carry {key}: its consumer was {result['behind']:.0f} s behind")
+        bench.say(f"  {bench.notes[-1]}")
+        return
     seconds = after.at - before.at
     if row.rate:
         put_delays(bench, brokers, key, result["delays"])
@@ -210,7 +227,8 @@ def _load(
     topic: str,
     row: Row,
     *,
-    seconds: float | None,
+    seconds: float,
+    bytes_min: int = 0,
     meanwhile: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
 ) -> tuple[dict[str, Any], _Usage, _Usage]:
     """Run the client. Return its result, and the counters at the beginning and the end of the measured time."""
@@ -221,14 +239,12 @@ def _load(
         "rate": row.rate,
         "fill": row.fills,
         "codec": row.codec,
-        "seconds": seconds or ROW_S_MIN,
-        "bytes": 0 if seconds else ROW_BYTES_MIN,
+        "seconds": seconds,
+        "bytes": bytes_min,
     }
     command = [franz_program("keyed"), *(f"-{flag}={value}" for flag, value in flags.items())]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
-        limit = threading.Timer(CLIENT_S_MAX + (seconds or 0), process.kill)
-        limit.start()
         try:
             process.stdout.readline()
             before = _usage(bench, pids)
@@ -237,10 +253,9 @@ def _load(
                 after = _usage(bench, pids)
             result = process.stdout.read()
         finally:
-            limit.cancel()
             process.kill()
     if not result:
-        raise RuntimeError(f"the client of row {row.name} failed or did not end; its output is above")
+        raise RuntimeError(f"the client of row {row.name} failed; its output is above")
     return json.loads(result), before, after
 
 

@@ -2,6 +2,7 @@
 //
 // The program prints "begin" and "end" around the measured time. It then waits until it has read every record that it
 // wrote, and prints the result as JSON. With -once it only writes one record to each partition.
+// If the consumer is more than behindMax behind a fixed rate at the end, the result says only that.
 // With -fill every batch is full, whatever the broker's speed, and the consumer begins after the measured time.
 package main
 
@@ -32,6 +33,8 @@ const (
 	warmUp     = time.Second
 	// The time for the first record of each partition, and for the records that are under way at the end.
 	waitMax = 2 * time.Minute
+	// A broker whose consumer is further behind does not carry the rate: its delays would only measure the row's length.
+	behindMax = 3 * time.Second
 	// At a fixed rate Produce must not block: a stall counts for every record that meets it.
 	bufferedMax = 1 << 20
 )
@@ -40,6 +43,7 @@ type result struct {
 	Written int64     `json:"written"` // bytes that were acknowledged in the measured time
 	Batches int64     `json:"batches"` // and their batches
 	Seconds float64   `json:"seconds"`
+	Behind  float64   `json:"behind"` // seconds, if they are more than behindMax
 	Delays  []float64 `json:"delays"` // seconds from Produce to PollFetches, of each record sent in that time
 }
 
@@ -88,7 +92,7 @@ func main() {
 		awaitRead(int64(*partitions))
 	}
 
-	sent := make(chan int64)
+	sent, firstDue := make(chan int64), time.Now()
 	go func() { sent <- produce() }()
 	time.Sleep(warmUp)
 	fmt.Println("begin")
@@ -102,6 +106,13 @@ func main() {
 	measured.Seconds = time.Since(start).Seconds()
 	over.Store(true)
 	fmt.Println("end")
+	if *rate > 0 {
+		behind := time.Since(firstDue).Seconds() - float64(read.Load()-int64(*partitions)) / *rate
+		if behind > behindMax.Seconds() {
+			check(json.NewEncoder(os.Stdout).Encode(result{Behind: behind}))
+			return
+		}
+	}
 	if *fill {
 		time.Sleep(fillLinger) // the bench reads the brokers' counters meanwhile
 		startReading()
