@@ -6,6 +6,7 @@ LOADED cases run one after the other on one broker that has been warmed; FRESH o
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from bench import (
     authorization,
@@ -37,6 +38,9 @@ KBROKER_ONLY = frozenset(
         "scaling",
         "partitions",
         "fsync",
+        "fsync-start",
+        "fsync-memory",
+        "fsync-latency",
         "group-memory",
         "scrape",
         "counting",
@@ -57,10 +61,14 @@ ON_REQUEST = frozenset({"bucket", "stalls"})
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
 # do all of theirs at once.
-BY_ROUNDS = frozenset({"produce", "sync", "small", "fetch", "rdkafka", "latency", "tls-produce", "tls-fetch"})
+BY_ROUNDS = frozenset(
+    {"produce", "sync", "small", "fetch", "rdkafka", "latency", "rdkafka-latency", "tls-produce", "tls-fetch"}
+)
 
 # These start their own brokers, and can do so for each round: two builds take turns.
-FRESH_BY_ROUNDS = frozenset({"start", "memory", "fsync", "neighbours", "replicated"})
+FRESH_BY_ROUNDS = frozenset(
+    {"start", "memory", "fsync", "fsync-start", "fsync-memory", "fsync-latency", "neighbours", "replicated"}
+)
 
 # Two builds take turns at each row of these, on new brokers.
 KEYED = frozenset({"keyed", "deployed"})
@@ -77,6 +85,9 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "scaling": fresh.scaling,
     "partitions": fresh.partitions,
     "fsync": fresh.fsync,
+    "fsync-start": partial(fresh.start_up, fsync=True),
+    "fsync-memory": partial(fresh.memory, fsync=True),
+    "fsync-latency": fresh.fsync_latency,
     "group-memory": groups.memory,
     "consumer-groups": consumer_groups.consumer_groups,
     "streams-groups": streams_groups.streams_groups,
@@ -108,6 +119,7 @@ LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "fetch": loaded.fetch,
     "rdkafka": loaded.rdkafka,
     "latency": loaded.latency,
+    "rdkafka-latency": loaded.rdkafka_latency,
     "tls-produce": loaded.tls_produce,
     "tls-fetch": loaded.tls_fetch,
     "rebalance": groups.rebalance,

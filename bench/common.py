@@ -64,6 +64,11 @@ class Bench:
     failed: list[str] = field(default_factory=list)
     not_carried: list[tuple[str, str]] = field(default_factory=list)  # a broker and the key of a keyed row
 
+    @property
+    def latency_s(self) -> float:
+        """The length of a round of end-to-end latency: a 99th percentile needs thousands of records."""
+        return max(2.0, 2 * self.seconds)
+
     def attempt(
         self, peer: str, case: str, measure: Callable[[], None], *, limit_s: float = math.inf
     ) -> bool:

@@ -17,7 +17,9 @@ from bench.common import (
     Bench,
     Growth,
     check_produce,
+    disk_beside,
     produced,
+    put_delays,
     put_rate,
     running,
     sync_frames,
@@ -26,20 +28,20 @@ from bench.common import (
 )
 
 
-def start_up(bench: Bench, name: str) -> None:
+def start_up(bench: Bench, name: str, *, fsync: bool = False) -> None:
     """From the start of the process to a record acknowledged by acks=all, topic creation included."""
-    frame = frames.produce("first", 0, frames.batch(1, 100).data)
+    frame, key = frames.produce("first", 0, frames.batch(1, 100).data), f"{'fsync_' * fsync}start"
     for _ in range(bench.rounds):
-        peer = bench.new_peer(name)
+        peer = bench.new_peer(name, fsync=fsync)
         peer.prepare()
         began = time.perf_counter()
         peer.launch()
         try:
             _until_produced(peer, frame)
-            bench.put(name, "start", time.perf_counter() - began)
+            bench.put(name, key, time.perf_counter() - began)
         finally:
             peer.end()
-    bench.told(name, "start")
+    bench.told(name, key)
 
 
 def _until_produced(peer: Peer, frame: bytes) -> None:
@@ -59,9 +61,9 @@ def _until_produced(peer: Peer, frame: bytes) -> None:
     raise RuntimeError(f"{peer.name} {what}")
 
 
-def memory(bench: Bench, name: str) -> None:
+def memory(bench: Bench, name: str, *, fsync: bool = False) -> None:
     """Idle, and with idle connections."""
-    with running(bench.new_peer(name)) as peer:
+    with running(bench.new_peer(name, fsync=fsync)) as peer:
         time.sleep(SETTLE_S)
         idle = machine.memory(peer.pid).pss
         socks = generator.idle_connections(peer.plain, CONNECTIONS)
@@ -69,10 +71,11 @@ def memory(bench: Bench, name: str) -> None:
         connected = machine.memory(peer.pid).pss
         for sock in socks:
             sock.close()
-    bench.put(name, "idle", idle / MB)
-    bench.put(name, "connections", connected / MB)
-    bench.put(name, "connection_kb", (connected - idle) / CONNECTIONS / 1e3)
-    bench.told(name, "idle", "connections", "connection_kb")
+    prefix = "fsync_" * fsync
+    bench.put(name, f"{prefix}idle", idle / MB)
+    bench.put(name, f"{prefix}connections", connected / MB)
+    bench.put(name, f"{prefix}connection_kb", (connected - idle) / CONNECTIONS / 1e3)
+    bench.told(name, *(prefix + key for key in ("idle", "connections", "connection_kb")))
 
 
 def scaling(bench: Bench, name: str) -> None:
@@ -172,3 +175,17 @@ def fsync(bench: Bench, name: str) -> None:
         "bare_synced",
         "bare_grouped",
     )
+
+
+def fsync_latency(bench: Bench, name: str) -> None:
+    """The round trips of one connection and the end-to-end latency, as in `loaded`, with fsync before ack."""
+    with running(bench.new_peer(name, fsync=True)) as peer:
+        for i in range(bench.rounds):
+            trips, timed = f"round-trips-{i}", f"latency-{i}"
+            client.create_topic(peer.plain, trips, PARTITIONS)
+            synced(bench, peer, trips, "fsync_sync1", sync_frames(trips, 1))
+            client.create_topic(peer.plain, timed, 1)
+            with disk_beside(bench, peer, "fsync_e2e", fsync=True):
+                delays = generator.end_to_end(peer.plain, timed, per_second=1_000, seconds=bench.latency_s)
+            put_delays(bench, peer, "fsync_e2e", delays)
+    bench.told(name, "fsync_sync1", "fsync_e2e_p50", "fsync_e2e_p99", "fsync_e2e_bare_p99")

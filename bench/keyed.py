@@ -59,8 +59,11 @@ def keyed(bench: Bench, name: str) -> None:
 
 
 def deployed(bench: Bench, name: str) -> None:
-    """Measure the chosen rows with fsync, TLS, a SCRAM login, ACLs and a consumer group."""
-    _measure(bench, name, [setup for setup in bench.keyed.setups if setup.fsync], secure=True)
+    """Measure the chosen rows with TLS, a SCRAM login, ACLs and a consumer group.
+
+    Of the plain set-ups, only those with fsync are measured so.
+    """
+    _measure(bench, name, [setup for setup in bench.keyed.setups if setup.fsync or setup.secure], secure=True)
 
 
 def _measure(bench: Bench, name: str, setups: Sequence[Setup], *, secure: bool) -> None:

@@ -103,16 +103,19 @@ def rdkafka(bench: Bench, peer: Peer) -> None:
 
 
 def latency(bench: Bench, peer: Peer) -> None:
+    with topic(peer, "latency", 1) as name:
+        delays = generator.end_to_end(peer.plain, name, per_second=1_000, seconds=bench.latency_s)
+        put_delays(bench, peer, "e2e", delays)
+    bench.told(peer.name, "e2e_p50", "e2e_p99")
+
+
+def rdkafka_latency(bench: Bench, peer: Peer) -> None:
     from bench import librdkafka
 
-    seconds = max(2.0, 2 * bench.seconds)
-    with topic(peer, "latency", 1) as name:
-        delays = generator.end_to_end(peer.plain, name, per_second=1_000, seconds=seconds)
-        put_delays(bench, peer, "e2e", delays)
     with topic(peer, "rd-latency", 1) as name:
-        delays = librdkafka.end_to_end(peer.plain.port, name, per_second=1_000, seconds=seconds)
+        delays = librdkafka.end_to_end(peer.plain.port, name, per_second=1_000, seconds=bench.latency_s)
         put_delays(bench, peer, "rd_e2e", delays)
-    bench.told(peer.name, "e2e_p50", "e2e_p99", "rd_e2e_p50", "rd_e2e_p99")
+    bench.told(peer.name, "rd_e2e_p50", "rd_e2e_p99")
 
 
 def topics(bench: Bench, peer: Peer) -> None:

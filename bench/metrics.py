@@ -23,6 +23,9 @@ CPU_RATIOS_MAX = {
 }
 WRITE_CALLS_MAX = {"keyed1_fsync_16k": 0.3}  # for each batch
 MEMORY_GROWTH_MB_MAX = 32.0
+# Aims of keyed loads: one broker's MB/s without fsync as a ratio to Kafka's, and medians in ms.
+UNSYNCED_RATIO_MIN = 1.2
+MEDIANS_MAX = {"keyed3_fsync_10k": 20.0, "deployed3_fsync_10k": 20.0}
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +147,7 @@ def _keyed(setup: Setup, row: Row) -> Iterator[Metric]:
         return (_less if figure else _more)(f"{key}{figure}_to_{peer}", f"  {words}", unit, ratio, **more)
 
     if row.rate:
-        yield _less(f"{key}_p50", f"{title}: median", "ms", digits=1)
+        yield _less(f"{key}_p50", f"{title}: median", "ms", digits=1, limit=MEDIANS_MAX.get(key))
         if bounded:
             yield further("_p50", "must: against itself without fsync", "ms", 1.5, "kbroker", margin=2.0)
         if setup.fsync:
@@ -153,7 +156,7 @@ def _keyed(setup: Setup, row: Row) -> Iterator[Metric]:
         if setup.fsync:
             yield further("_p99", "aim: against Kafka without fsync", "ms", 1.0, "kafka")
     else:
-        yield _more(key, title, "MB/s")
+        yield _more(key, title, "MB/s", _unsynced_aim(setup))
         if setup.fsync:
             yield further("", "aim: against Kafka without fsync", "MB/s", 1.0, "kafka")
     yield _less(f"{key}_cpu", "the same: CPU of the busiest broker", "% of a core")
@@ -173,15 +176,20 @@ def _against_kafka(setup: Setup, row: Row, title: str) -> Iterator[Metric]:
         return {"ratio": ratio, "against": unsynced + figure, "peer": "kafka"} if compared else {}
 
     if row.rate:
-        yield _less(f"{key}_p50", f"{title}: median", "ms", digits=1, **against("_p50", 1.0))
+        aim = against("_p50", 1.0) | {"limit": MEDIANS_MAX.get(key)}
+        yield _less(f"{key}_p50", f"{title}: median", "ms", digits=1, **aim)
         yield _less(f"{key}_p99", "the same: 99th percentile", "ms", digits=1, **against("_p99"))
     else:
-        yield _more(key, title, "MB/s", **against("", 1.0))
+        yield _more(key, title, "MB/s", **(against("", 1.0) or {"ratio": _unsynced_aim(setup)}))
     yield _less(f"{key}_cpu", "the same: CPU of the busiest broker", "% of a core", **against("_cpu"))
     yield _less(f"{key}_writes", "the same: disk writes of each broker", "writes/s")
     yield from _costs(setup, row)
     if setup.fsync:
         yield from _bare(key)
+
+
+def _unsynced_aim(setup: Setup) -> float | None:
+    return UNSYNCED_RATIO_MIN if setup.brokers == 1 and not setup.fsync else None
 
 
 def _costs(setup: Setup, row: Row) -> Iterator[Metric]:
@@ -293,6 +301,17 @@ METRICS = (
         against="bare_synced",
     ),
     _less("fsync_sync16_cpu", "the same: server CPU", "us/request", digits=1),
+    _more("fsync_sync1", "sync round trips with fsync, 1 connection", "requests/s", against="sync1"),
+    _less("fsync_sync1_cpu", "the same: server CPU", "us/request", digits=1),
+    _less(
+        "fsync_e2e_p50", "end to end with fsync at 1,000 records/s, median", "ms", digits=2, against="e2e_p50"
+    ),
+    _less("fsync_e2e_p99", "the same: 99th percentile", "ms", digits=2, against="e2e_p99"),
+    *_bare("fsync_e2e"),
+    _less("fsync_start", "start with fsync to first acknowledged produce", "s", digits=3, against="start"),
+    _less("fsync_idle", "memory after that start", "MB", against="idle"),
+    _less("fsync_connections", "the same with 2,000 idle connections", "MB", against="connections"),
+    _less("fsync_connection_kb", "the same per idle connection", "KB", digits=2, against="connection_kb"),
     _more(
         "bare_produce", "bare loop: 30 appends of 64 KiB, then four threads fdatasync the six files", "MB/s"
     ),
