@@ -10,4 +10,5 @@ cases        what is measured: one function each
 stalls       the case that measures the longest turn of the loop for each API and each background job
 metrics      what the figures are called, which way is better, what they have to reach
 report       the tables and the JSON
+page         the run behind the manual, and the tables and the chart that are written from it
 """

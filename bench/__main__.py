@@ -3,6 +3,8 @@
 With --before REVISION the other broker is kbroker as it was there. Short rounds of both take turns, and the table has the
 ratio of each pair with its spread: a spread that holds 1.0 shows no difference.
 
+With --page it runs the cases and rows of docs/performance.md, and `python -m bench.page` writes the pages from its result.
+
 Wants a quiet machine: nothing else running, no other broker. Everything listens on loopback; data lives under
 .cache/bench and is removed.
 """
@@ -11,6 +13,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import math
 import shutil
 import signal
 import sys
@@ -39,6 +42,9 @@ from bench.cases import (
 )
 from bench.common import Bench, StallsChoice
 from bench.metrics import BEFORE
+from bench.page import plan
+from bench.page import run as page_run
+from bench.page.result import Result
 from bench.stalls.case import SCENES
 from bench.stalls.stage import Scene
 from tools import kafka
@@ -52,6 +58,7 @@ QUICK = {"seconds": 1.0, "rounds": 1, "warm_kafka": 8.0, "warm_kbroker": 1.0}
 COMPARED = {"seconds": 1.5, "rounds": 12, "warm_kafka": 0.0, "warm_kbroker": 3.0}
 KEYED_PAIRS = 6  # the fewest that give a confidence interval
 COMPARED_CASES = ("produce", "sync", "small", "fetch")
+PAGE_RESULT = "page.json"
 
 Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, Scene)
 
@@ -64,6 +71,17 @@ def options(argv: list[str]) -> argparse.Namespace:
         "--before",
         metavar="REVISION",
         help=f"compare with kbroker as it was there, not with Kafka ({', '.join(COMPARED_CASES)})",
+    )
+    parser.add_argument(
+        "--page",
+        action="store_true",
+        help=f"measure the figures of the manual, in about {sum(step.seconds for step in plan.STEPS) / 60:.0f} minutes; "
+        "--only, --rows and --setups leave some out",
+    )
+    parser.add_argument(
+        "--minutes",
+        type=float,
+        help="for --page: end within this time, and leave out the steps that do not fit",
     )
     parser.add_argument("--peer", choices=("both", "kbroker", "kafka"), default="both")
     parser.add_argument(
@@ -119,7 +137,15 @@ def options(argv: list[str]) -> argparse.Namespace:
     for name, value in (QUICK if asked.quick else COMPARED if asked.before else FULL).items():
         if getattr(asked, name, None) is None:
             setattr(asked, name, value)
-    if asked.only is None:
+    if asked.page and asked.before:
+        parser.error("--page compares with Kafka: leave out --before")
+    if asked.minutes is not None and not asked.page:
+        parser.error("--minutes needs --page")
+    if asked.page:
+        asked.only = asked.only.split(",") if asked.only else list(plan.CASES)
+        if others := set(asked.only) - set(plan.CASES):
+            parser.error(f"the page has no {', '.join(sorted(others))}; it has {', '.join(plan.CASES)}")
+    elif asked.only is None:
         asked.only = list(
             COMPARED_CASES if asked.before else (name for name in names if name not in ON_REQUEST)
         )
@@ -201,10 +227,16 @@ def main(argv: list[str]) -> int:
             stalls=StallsChoice(tuple(each.name for each in asked.scenes), asked.size, asked.profile),
         )
         try:
-            run(bench, names, asked)
+            if asked.page:
+                run_page(bench, names, asked, facts, began)
+            else:
+                run(bench, names, asked)
         finally:  # a run that is interrupted keeps its figures
             bench.notes += [f"not measured: {problem}" for problem in bench.failed]
             write(bench, facts, asked.out or asked.data)
+        if asked.page:
+            say(f"to write the pages: python -m bench.page {(asked.out or asked.data) / PAGE_RESULT}")
+            say("removing the brokers' data, which can take a minute")
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     return 1 if bench.failed else 0
@@ -238,6 +270,38 @@ def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
     return bench.failed
 
 
+def run_page(
+    bench: Bench, names: list[str], asked: argparse.Namespace, facts: dict[str, str], began: float
+) -> None:
+    """Run the steps behind the manual's figures, and leave their result beside the report."""
+
+    def run_step(part: Bench, step: plan.Step) -> None:
+        run(part, list(step.brokers), argparse.Namespace(**vars(asked) | {"only": step.cases}))
+
+    if (KEYED | {"wide"}) & set(asked.only):
+        common.franz_program("keyed")  # its first build must not count against a step's limit
+    short = (
+        any(getattr(asked, name) < least for name, least in FULL.items())
+        or asked.keyed.seconds is not None
+        or asked.size != StallsChoice().size
+    )
+    warm_s = {"kafka": asked.warm_kafka, "kbroker": asked.warm_kbroker}
+    method = page_run.method_of(bench, facts, warm_s, touched=not asked.no_touch, short=short)
+    if method.trial:
+        bench.say(f"a trial, whose figures must not be published: {'; '.join(method.trial)}")
+    folder = asked.out or asked.data
+    folder.mkdir(parents=True, exist_ok=True)
+    page_run.measure(
+        bench,
+        plan.steps(names, asked.only, asked.keyed),
+        Result(method),
+        folder / PAGE_RESULT,
+        run=run_step,
+        length=max(asked.seconds * asked.rounds / (FULL["seconds"] * FULL["rounds"]), asked.keyed.rounds),
+        deadline=began + 60 * (math.inf if asked.minutes is None else asked.minutes),
+    )
+
+
 def run_on_new_broker(load: Callable[[Bench, Peer], None], bench: Bench, name: str) -> None:
     with common.running(bench.new_peer(name)) as peer:
         load(bench, peer)
@@ -263,6 +327,7 @@ def run_loaded(bench: Bench, names: list[str], wanted: list[str], asked: argpars
                     if not bench.attempt(name, case, partial(LOADED[case], bench, peer)):
                         del working[name]
         if all(alive(peer) for peer in peers.values()):
+            bench.put(common.OTHERS, common.OTHERS, others.share())
             noise = f"other processes took {others.share():.0%} of the machine during the loads"
             bench.notes.append(noise + (": NOT A QUIET MACHINE" if others.share() > QUIET else ""))
 

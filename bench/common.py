@@ -27,6 +27,7 @@ REQUEST_SIZE = 64 << 10
 FETCH_SIZE = 1 << 20
 CONNECTIONS = 2_000
 SETTLE_S = 2.0
+OTHERS = "others"  # the key and the "broker" of the share of the machine that other processes took
 
 # Bytes that one round may write. Below what the kernel lets stand dirty before it slows the writers down, else the
 # disk is measured.

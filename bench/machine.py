@@ -54,6 +54,13 @@ def disk_writes(folder: Path) -> int | None:
     return int(counters.split()[4])
 
 
+def file_system(folder: Path) -> str:
+    """Return the type of the file system that holds `folder`."""
+    mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
+    types = {place: kind for _, place, kind, *_ in mounts if folder.resolve().is_relative_to(place)}
+    return types[max(types, key=len)]
+
+
 class Others:
     """What everything but us and some processes did with the machine since this was made."""
 

@@ -1,0 +1,55 @@
+"""Write the figures of README.md, docs/performance.md and docs/sizing.md, and the chart, from one run.
+
+`make bench ARGS=--page` makes that run. Its result is kept as docs/performance.json.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+from bench.page import chart, text
+from bench.page.result import NO_RESULT, Result
+
+ROOT = Path(__file__).resolve().parents[2]
+STORED, CHART = "docs/performance.json", "docs/performance.svg"
+PAGES = ("README.md", "docs/performance.md", "docs/sizing.md")
+
+
+def files(result: Result, root: Path = ROOT) -> dict[str, str]:
+    """Return the content that each generated file has with this result."""
+    pages = {name: (root / name).read_text(encoding="utf-8") for name in PAGES}
+    placed = {block for page in pages.values() for block in text.block_names(page)}
+    if missing := [name for name in text.blocks(result) if name not in placed]:
+        raise ValueError(
+            f"no page has the blocks {', '.join(missing)}: add <!--bench:NAME--> and <!--/bench-->"
+        )
+    filled = {name: text.filled(page, result) for name, page in pages.items()}
+    return {STORED: result.as_json(), CHART: chart.drawn(result), **filled}
+
+
+def main(argv: list[str], root: Path = ROOT) -> int:
+    parser = argparse.ArgumentParser(prog="python -m bench.page", description=__doc__)
+    parser.add_argument("result", nargs="?", type=Path, default=root / STORED, help=f"of that run ({STORED})")
+    path = parser.parse_args(argv).result
+    try:
+        result = Result.from_json(path.read_text(encoding="utf-8"))
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        parser.error(f"{path} is no result of `make bench ARGS=--page`: {error!r}")
+    try:
+        written = files(result, root)
+    except ValueError as error:
+        parser.error(str(error))
+    for name, content in written.items():
+        (root / name).write_text(content, encoding="utf-8")
+        print(name)
+    if result.method.trial:
+        print(f"do not publish this trial: {'; '.join(result.method.trial)}", file=sys.stderr)
+    if any(NO_RESULT in block for block in text.blocks(result).values()):
+        print(f"some cells say '{NO_RESULT}': the run's output has the reasons", file=sys.stderr)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

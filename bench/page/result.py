@@ -1,0 +1,84 @@
+"""What the run behind the manual leaves: its method, and the rounds of each figure. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+import statistics
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from fnmatch import fnmatchcase
+
+NOT_CARRIED, NO_RESULT = "not carried", "no result"
+
+
+@dataclass(slots=True)
+class Method:
+    """The machine, the versions and the lengths of a run."""
+
+    date: str
+    version: str
+    revision: str
+    kafka: str
+    cpu: str
+    memory: str
+    system: str
+    file_system: str
+    python: str
+    java: str
+    rounds: int
+    seconds: float
+    latency_s: float
+    keyed_rounds: int
+    keyed_s_min: float
+    keyed_bytes_min: int
+    kafka_warm_s: float
+    kafka_keyed_warm_s: float
+    kbroker_warm_s: float
+    kills: int
+    silences: int
+    memory_touched: bool
+    trial: list[str]  # the reasons why the figures must not be published
+    others_share: float | None = None  # of the machine, during the loads of one broker
+
+
+@dataclass(slots=True)
+class Result:
+    """The figures of a run, by broker."""
+
+    method: Method
+    figures: dict[str, dict[str, list[float]]] = field(default_factory=dict)
+    # Patterns of the keys that were attempted, each with the word for a figure that is missing.
+    gaps: dict[str, dict[str, str]] = field(default_factory=dict)
+
+    def take(
+        self,
+        broker: str,
+        wanted: Mapping[str, int],
+        values: Mapping[str, Mapping[str, Sequence[float]]],
+        not_carried: Iterable[tuple[str, str]],
+    ) -> None:
+        """Keep those figures of a step that have all their rounds. `wanted` has the rounds by pattern."""
+        overloaded = {f"{key}*" for name, key in not_carried if name == broker}
+        for pattern, rounds in wanted.items():
+            self.gaps.setdefault(broker, {})[pattern] = NOT_CARRIED if pattern in overloaded else NO_RESULT
+            for key, of in values.items():
+                if fnmatchcase(key, pattern) and len(of.get(broker, ())) == rounds:
+                    self.figures.setdefault(broker, {})[key] = [float(f"{each:.5g}") for each in of[broker]]
+
+    def median(self, broker: str, key: str) -> float | str | None:
+        """Return a figure, or the word for why it is missing, or None if the run did not attempt it."""
+        if rounds := self.figures.get(broker, {}).get(key):
+            return statistics.median(rounds)
+        gaps = self.gaps.get(broker, {})
+        return next((word for pattern, word in gaps.items() if fnmatchcase(key, pattern)), None)
+
+    def as_json(self) -> str:
+        """Return the result with a line for each figure."""
+        text = json.dumps(asdict(self), indent=1)
+        return re.sub(r"\[[-+\d\s.,e]+\]", lambda rounds: json.dumps(json.loads(rounds[0])), text) + "\n"
+
+    @classmethod
+    def from_json(cls, text: str) -> Result:
+        fields = json.loads(text)
+        return cls(Method(**fields["method"]), fields["figures"], fields["gaps"])
