@@ -14,7 +14,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import math
-import shutil
 import signal
 import sys
 import tempfile
@@ -238,7 +237,7 @@ def main(argv: list[str]) -> int:
             say(f"to write the pages: python -m bench.page {(asked.out or asked.data) / PAGE_RESULT}")
             say("removing the brokers' data, which can take a minute")
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        machine.remove(folder)
     return 1 if bench.failed else 0
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -148,7 +147,7 @@ class ApacheKafka:
         self._listeners.append((name, protocol, port))
 
     def prepare(self) -> None:
-        shutil.rmtree(self._folder, ignore_errors=True)
+        machine.remove(self._folder)
         pem = (self._certificate.chain, self._certificate.key) if self._certificate else None
         # The one cipher suite that an OpenSSL server takes by itself too.
         suite = (
@@ -169,7 +168,7 @@ class ApacheKafka:
             if self._broker.pid and not alive(self):
                 sys.stderr.write(self._broker.log_text()[-2000:])
             self._broker.kill()  # a clean stop would sync the data that is removed next
-        shutil.rmtree(self._folder, ignore_errors=True)
+        machine.remove(self._folder)
 
 
 class Kbroker:
@@ -218,7 +217,7 @@ class Kbroker:
         self._listeners.append((name, protocol, port))
 
     def prepare(self) -> None:
-        shutil.rmtree(self._folder, ignore_errors=True)
+        machine.remove(self._folder)
         self._folder.mkdir(parents=True)
         self._port, self._tls_port = free_port(), free_port()
 
@@ -255,7 +254,7 @@ class Kbroker:
 
     def end(self) -> None:
         self.stop()
-        shutil.rmtree(self._folder, ignore_errors=True)
+        machine.remove(self._folder)
 
     def stop(self) -> None:
         """End the process by SIGTERM; its data stays."""

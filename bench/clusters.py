@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
 from itertools import cycle, islice
 
-from bench import client, frames, secured
+from bench import client, frames, machine, secured
 from bench.brokers import KAFKA_HEAP, SHARED_CONFIG, Kbroker
 from bench.client import Address
 from bench.common import Bench
@@ -101,7 +100,7 @@ class Cluster:
     def end(self) -> None:
         """Kill all brokers and remove their data."""
         self.kill()
-        shutil.rmtree(self._folder, ignore_errors=True)
+        machine.remove(self._folder)
 
     def metadata(self, topic: str, *, at: int = 0) -> frames.Metadata:
         """Ask broker `at` about a topic."""

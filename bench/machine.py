@@ -8,13 +8,16 @@ import mmap
 import os
 import platform
 import resource
+import shutil
 import socket
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -23,6 +26,7 @@ MB = 1_000_000
 # Left alone when memory is touched: the system and the other processes need some.
 SPARE_BYTES = 2_000 * MB
 BARE_SYNCS_PER_SECOND = 25
+REMOVING_THREADS = 16
 
 
 def cpu_s(pid: int, *, first_thread: bool = False) -> float:
@@ -52,6 +56,14 @@ def disk_writes(folder: Path) -> int | None:
     except FileNotFoundError:
         return None
     return int(counters.split()[4])
+
+
+def remove(folder: Path) -> None:
+    """Remove a folder, if it is there, by many threads: a file system that discards waits for the disk for each file."""
+    remove_tree = partial(shutil.rmtree, ignore_errors=True)
+    with ThreadPoolExecutor(REMOVING_THREADS) as threads:
+        threads.map(remove_tree, [path for path, folders, _ in os.walk(folder) if not folders])
+    remove_tree(folder)
 
 
 def file_system(folder: Path) -> str:
