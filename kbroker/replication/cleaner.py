@@ -478,7 +478,7 @@ def _batches_to_keep(partition: Partition) -> dict[int, tuple[int, int]]:
     if partition.is_replicated and states.producers:
         states.read_earlier_batches()
     return {
-        producer_id: (known.sent[oldest].last_offset if known.sent else -1, known.epoch)
+        producer_id: (sent.last_offset if (sent := known.batch(oldest)) else -1, known.epoch)
         for producer_id, known in states.producers.items()
     }
 

@@ -68,7 +68,7 @@ def _add_producers(services: Services, topic: str, answer: PartitionResponse) ->
             ProducerState(
                 producer_id=producer_id,
                 producer_epoch=known.epoch,
-                last_sequence=known.sent[-1].last_sequence if known.sent else -1,
+                last_sequence=newest.last_sequence if (newest := known.batch(-1)) else -1,
                 last_timestamp=known.timestamp,
                 coordinator_epoch=known.coordinator_epoch,
                 current_txn_start_offset=known.transaction_start,

@@ -20,9 +20,12 @@ _VERSION: Final = 1
 _HEAD: Final = struct.Struct(">hI")
 _COUNT: Final = struct.Struct(">i")
 _ENTRY: Final = struct.Struct(">qhiqiqiq")
+# In memory: the fields of a `ProducerBatch`.
+_SENT: Final = struct.Struct("=iiqiq")
+_SENT_BYTES: Final = 28
+_pack_sent: Final = _SENT.pack
 
 
-# Both are made for each batch. Compiled, a plain class costs a tenth of a named tuple or a dataclass.
 class ProducerBatch:
     """The sequence numbers, offsets and timestamp of one batch of an idempotent producer."""
 
@@ -43,32 +46,57 @@ class ProducerBatch:
     def __repr__(self) -> str:
         return f"ProducerBatch{self._values()}"
 
+    def packed(self) -> bytes:
+        """Return the batch as a `Producer` keeps it."""
+        return _SENT.pack(*self._values())
+
     def _values(self) -> tuple[int, ...]:
         return self.first_sequence, self.last_sequence, self.last_offset, self.offset_delta, self.timestamp
 
 
 class Producer:
-    """One producer's newest batches, oldest first. Replaced, never changed: what was before can be put back."""
+    """One producer's newest batches. Replaced, never changed: what was before can be put back.
 
-    __slots__ = ("coordinator_epoch", "epoch", "sent", "timestamp", "transaction_start")
+    The batches are packed into one object: an append to one of many partitions finds none of its state in the CPU's caches.
+    """
+
+    __slots__ = ("coordinator_epoch", "epoch", "next_sequence", "packed", "timestamp", "transaction_start")
 
     def __init__(
         self,
         epoch: int,
-        sent: tuple[ProducerBatch, ...],
+        packed: bytes,
+        next_sequence: int,
         timestamp: int,
         coordinator_epoch: int,
         transaction_start: int,
     ) -> None:
         self.epoch = epoch
-        self.sent = sent
+        self.packed = packed  # its batches, oldest first
+        self.next_sequence = next_sequence  # behind the newest one; 0 without any
         self.timestamp = timestamp  # of its last batch or marker: its state expires by it
         self.coordinator_epoch = coordinator_epoch  # -1: no marker so far
         self.transaction_start = transaction_start  # first offset of the transaction in progress; -1: none
 
+    @property
+    def sent(self) -> tuple[ProducerBatch, ...]:
+        """The batches, oldest first."""
+        return tuple([ProducerBatch(*values) for values in _SENT.iter_unpack(self.packed)])
+
+    def batch(self, index: int) -> ProducerBatch | None:
+        """Return the oldest batch (0) or the newest (-1); None if there is none."""
+        if not self.packed:
+            return None
+        first, last, last_offset, delta, timestamp = _SENT.unpack_from(self.packed, index * _SENT_BYTES)
+        return ProducerBatch(first, last, last_offset, delta, timestamp)
+
     def with_batches(self, sent: tuple[ProducerBatch, ...], timestamp: int) -> Producer:
         """Return this producer with other batches."""
-        return Producer(self.epoch, sent, timestamp, self.coordinator_epoch, self.transaction_start)
+        packed = b"".join([each.packed() for each in sent])
+        following = (sent[-1].last_sequence + 1) % SEQUENCES if sent else 0
+        return Producer(
+            self.epoch, packed, following, timestamp, self.coordinator_epoch, self.transaction_start
+        )
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Producer) and self._values() == other._values()
@@ -122,7 +150,7 @@ class ProducerStates:
                 why = f"epoch {epoch} of producer {producer_id} starts at sequence {first} instead of 0"
                 raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)
             return None
-        expected = (known.sent[-1].last_sequence + 1) % SEQUENCES if known.sent else 0
+        expected = known.next_sequence
         if first != expected:
             last = (first + count - 1) % SEQUENCES
             for sent in known.sent:
@@ -160,15 +188,18 @@ class ProducerStates:
             self._before = {producer_id: known}
         elif producer_id not in self._before:
             self._before[producer_id] = known
-        sent = ProducerBatch(first, (first + delta) % SEQUENCES, base + delta, delta, timestamp)
+        last = (first + delta) % SEQUENCES
+        packed, following = _pack_sent(first, last, base + delta, delta, timestamp), (last + 1) % SEQUENCES
         if known is None:
-            producers[producer_id] = Producer(epoch, (sent,), timestamp, -1, base if transactional else -1)
+            start = base if transactional else -1
+            producers[producer_id] = Producer(epoch, packed, following, timestamp, -1, start)
             return
         start = known.transaction_start
         if transactional and start < 0:
             start = base
-        kept = known.sent[1 - BATCHES_KEPT :] if known.epoch == epoch else ()
-        producers[producer_id] = Producer(epoch, (*kept, sent), timestamp, known.coordinator_epoch, start)
+        if known.epoch == epoch:
+            packed = known.packed[max(len(known.packed) - (BATCHES_KEPT - 1) * _SENT_BYTES, 0) :] + packed
+        producers[producer_id] = Producer(epoch, packed, following, timestamp, known.coordinator_epoch, start)
 
     def took_marker(self, producer_id: int, epoch: int, timestamp: int, coordinator_epoch: int) -> None:
         """Take note of an end marker that was appended: the producer's transaction is over."""
@@ -177,17 +208,18 @@ class ProducerStates:
             self._before = {producer_id: known}
         elif producer_id not in self._before:
             self._before[producer_id] = known
-        kept = known.sent if known is not None and known.epoch == epoch else ()
-        self.producers[producer_id] = Producer(epoch, kept, timestamp, coordinator_epoch, -1)
+        packed, following = b"", 0
+        if known is not None and known.epoch == epoch:
+            packed, following = known.packed, known.next_sequence
+        self.producers[producer_id] = Producer(epoch, packed, following, timestamp, coordinator_epoch, -1)
 
     def recalled(self, batches: Iterable[tuple[int, int, ProducerBatch]]) -> None:
         """Add earlier batches that were read from the log, oldest first: (producer id, epoch, batch)."""
         earlier: dict[int, list[ProducerBatch]] = {}
         for producer_id, epoch, sent in batches:
             known = self.producers.get(producer_id)
-            if known is None or known.epoch != epoch or not known.sent:
-                continue
-            if sent.last_offset < known.sent[0].last_offset:
+            oldest = None if known is None or known.epoch != epoch else known.batch(0)
+            if oldest is not None and sent.last_offset < oldest.last_offset:
                 earlier.setdefault(producer_id, []).append(sent)
         for producer_id, before in earlier.items():
             known = self.producers[producer_id]
@@ -262,7 +294,7 @@ class ProducerStates:
         """Return the content of a `.snapshot` file: each producer with its newest batch."""
         parts = [_COUNT.pack(len(self.producers))]
         for producer_id, known in self.producers.items():
-            newest = known.sent[-1] if known.sent else ProducerBatch(-1, -1, -1, 0, known.timestamp)
+            newest = known.batch(-1) or ProducerBatch(-1, -1, -1, 0, known.timestamp)
             parts.append(
                 _ENTRY.pack(
                     producer_id,
@@ -284,14 +316,14 @@ class ProducerStates:
         states = ProducerStates()
         for entry in _ENTRY.iter_unpack(_entries(raw)):
             producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator_epoch, start = entry
-            sent: tuple[ProducerBatch, ...] = ()
+            packed, following = b"", 0
             if last_offset >= 0 and last_sequence >= 0:
-                sent = (
-                    ProducerBatch(
-                        (last_sequence - delta) % SEQUENCES, last_sequence, last_offset, delta, timestamp
-                    ),
-                )
-            states.producers[producer_id] = Producer(epoch, sent, timestamp, coordinator_epoch, start)
+                first = (last_sequence - delta) % SEQUENCES
+                packed = _pack_sent(first, last_sequence, last_offset, delta, timestamp)
+                following = (last_sequence + 1) % SEQUENCES
+            states.producers[producer_id] = Producer(
+                epoch, packed, following, timestamp, coordinator_epoch, start
+            )
         return states
 
 
