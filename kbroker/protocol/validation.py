@@ -59,6 +59,7 @@ _TIMESTAMP_MAX: Final = 2**63 - 1
 _MACHINE_INTEGER_MAX: Final = 2**60  # compiled code computes with much larger ones as objects
 _COUNT: Final = Struct(">i")  # the number of records, last in a batch's header
 _COUNT_AT: Final = HEADER_BYTES - _COUNT.size
+_CRC: Final = crc32c  # compiled code looks up an imported name at each use
 _CODEC_AT: Final = 22  # the low byte of the attributes
 
 _SIZE_UP_TO_MAGIC: Final = 17  # Kafka does not even see a batch in fewer bytes
@@ -151,7 +152,7 @@ def check_produced(
         or batch.magic != 2
         or batch.base_offset
         or size > rules.size_max
-        or crc32c(view[21:]) != batch.crc
+        or _CRC(view[21:]) != batch.crc
         or count <= 0
         or batch.last_offset_delta != count - 1
         or attributes & _NOT_A_CLIENTS
@@ -198,7 +199,7 @@ def check_header(view: memoryview, config: ProduceConfig) -> RecordBatch:
             ErrorCode.MESSAGE_TOO_LARGE,
             f"batch of {size} bytes; max.message.bytes of the topic is {config.max_message_bytes}",
         )
-    if crc32c(view[21:]) != batch.crc:
+    if _CRC(view[21:]) != batch.crc:
         raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "the batch's CRC does not match its bytes")
     count = batch.count
     if count <= 0 or batch.last_offset_delta != count - 1:

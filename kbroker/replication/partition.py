@@ -474,6 +474,11 @@ class Partition(Observer, Settler):
         if appended.end <= self.log.written:  # a duplicate: nothing new will move
             self.log_moved()
 
+    def has_reached(self, appended: Appended, durability: int) -> bool:
+        """Tell whether `appended` is WRITTEN or COMMITTED already, so that it needs no wait."""
+        reached = self.high_watermark if durability == COMMITTED else self.log.written
+        return appended.history == self._history and appended.end <= reached
+
     def when_readable(self, timeout_ms: int, waiter: Waiter) -> None:
         """Call `waiter` once the watermark has passed the log's present end, or with the error that ended the wait."""
         end = self.log.end

@@ -28,7 +28,7 @@ from kbroker.server.handlers.api_versions import unsupported_version
 from kbroker.server.services import Services
 
 if TYPE_CHECKING:
-    from kbroker.server.produce_pass import ProducePass
+    from kbroker.server.produce_pass import Opening, PassedProduce, ProducePass
     from kbroker.server.request_meters import RequestMeters
 
 logger = logs.get_logger("server")
@@ -76,6 +76,7 @@ class Peer:
         "ip",
         "listener",
         "lost",
+        "opening",
         "principal",
     )
 
@@ -94,6 +95,7 @@ class Peer:
         self.accesses: dict[int, Access] = {}  # by api key, where there is an authorizer
         self.client_bytes = b""  # the client id as it came in the latest request
         self.client_id: str | None = None
+        self.opening: Opening | None = None  # of the last Produce, if it had one batch and this client id
         # open responses whose `on_lost` is called if the connection ends before them
         self.lost: dict[Slot, None] | None = None
 
@@ -150,19 +152,33 @@ class Dispatcher:
             row = self._load_api(connection, buffer, start, end)
             if row is None:
                 return
-        body = _read_header(peer, buffer, start, end, client_size, row.flexible)
         access: Access | None = None
         if self._authorizer is not None and (access := peer.accesses.get(row.key)) is None:
             access = peer.accesses[row.key] = self._authorizer.access(
                 peer, row.key, self._apis[row.key].needs
             )
         call = Call(row.version, peer, connection, access)
-        self._handle(connection, call, row, correlation_id, buffer[body:end])
+        opening = peer.opening
+        if opening is not None and opening.produce_pass is row.produce_pass:
+            passed = opening.read(buffer, start, end)
+            if passed is not None:
+                self._handle(connection, call, row, correlation_id, buffer, passed)
+                return
+        body = _read_header(peer, buffer, start, end, client_size, row.flexible)
+        passed = self._handle(connection, call, row, correlation_id, buffer[body:end], None)
+        if passed is not None:
+            peer.opening = passed.opening(buffer, start, body)
 
     def _handle(
-        self, connection: Connection, call: Call, row: _ServedApi, correlation_id: int, body: memoryview
-    ) -> None:
-        """Call the handler and queue its answer."""
+        self,
+        connection: Connection,
+        call: Call,
+        row: _ServedApi,
+        correlation_id: int,
+        body: memoryview,
+        passed: PassedProduce | None,
+    ) -> PassedProduce | None:
+        """Serve the request in `body`, or one that is `passed`, and queue its answer. Return it if the pass has read it."""
         responses = connection.responses
         quotas = self._quotas
         began = quotas.now() if quotas.timed and not self._is_logging_in(connection, row) else 0.0
@@ -170,7 +186,8 @@ class Dispatcher:
         arrived = 0.0 if meter is None else meter.now()
         try:
             answer: Any
-            passed = None if row.produce_pass is None else row.produce_pass.read(body)
+            if passed is None and row.produce_pass is not None:
+                passed = row.produce_pass.read(body)
             if passed is not None:
                 answer = passed.serve(call)
             else:
@@ -192,13 +209,13 @@ class Dispatcher:
                 if meter is not None:
                     meter.count_errors(answer)
                     meter.ended(arrived)
-                return
+                return passed
         except ProtocolError:
             _count_failure(meter, arrived, ErrorCode.INVALID_REQUEST)
             raise
         except Exception as error:  # noqa: BLE001 - a door: one request's failure ends its connection, nothing else
             self._failed(connection, call, row, meter, arrived, error)
-            return
+            return None
         if began:
             quotas.handled(call, quotas.now() - began)
         if type(answer) is Slot:
@@ -207,6 +224,7 @@ class Dispatcher:
             self._put_slot(connection, row.version, correlation_id, answer)
         elif meter is not None:
             meter.ended(arrived)
+        return passed
 
     def _call_handler(
         self, connection: Connection, call: Call, row: _ServedApi, request: Any, size: int
@@ -335,10 +353,10 @@ def _read_header(
         client = buffer[body : body + client_size].tobytes()  # a view is compared item by item
         body += client_size
         if client != peer.client_bytes:
-            peer.client_bytes = client
+            peer.client_bytes, peer.opening = client, None
             peer.client_id = decode_request_header(buffer, start, end).client_id
     elif peer.client_bytes:
-        peer.client_bytes, peer.client_id = b"", None
+        peer.client_bytes, peer.client_id, peer.opening = b"", None, None
     if flexible:
         return (
             body + 1 if body < end and buffer[body] == 0 else decode_request_header(buffer, start, end).body

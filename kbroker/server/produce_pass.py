@@ -48,6 +48,9 @@ FIRST_WITH_RECORD_ERRORS: Final = 8
 FIRST_FLEXIBLE: Final = 9
 LAST_VERSION: Final = 13  # the layout of a later one is not known here
 TOPIC_ID_BYTES: Final = 16
+# A connection remembers no longer header: its client id and tagged fields may be as large as a frame.
+HEADER_KEPT_BYTES_MAX: Final = 512
+CLIENT_ID_AT: Final = 8  # in a frame without its size: behind api key, version and correlation id
 
 # size of the transactional id, acks, time-out, number of topics
 _HEAD: Final = Struct(">hhii").unpack_from
@@ -59,6 +62,9 @@ _COUNT: Final = Struct(">i").unpack_from
 _BATCH: Final = Struct(">ii").unpack_from
 _FLEXIBLE_BATCH: Final = Struct(">iBBB").unpack_from
 
+# partition, no error, base offset, append time, log start offset
+_ANSWER: Final = "i2xqqq"
+_ANSWER_BYTES: Final = 30
 # size, correlation id
 _RESPONSE_HEADER: Final = Struct(">ii").pack
 _FLEXIBLE_RESPONSE_HEADER: Final = Struct(">iix").pack
@@ -74,12 +80,13 @@ class ProducePass:
 
     __slots__ = (
         "_answer_end",
-        "_flexible",
         "_pack_answer",
+        "_pack_single",
         "_response_end",
         "_version",
         "_with_ids",
         "first_batches",
+        "flexible",
         "monotonic",
         "partitions",
         "quotas",
@@ -91,7 +98,7 @@ class ProducePass:
     def __init__(self, services: Services, version: int) -> None:
         self.services = services
         self._version = version
-        self._flexible = version >= FIRST_FLEXIBLE
+        self.flexible = version >= FIRST_FLEXIBLE
         self._with_ids = version >= FIRST_WITH_TOPIC_IDS
         self.partitions: dict[Any, Partition] = services.partitions.open_ones(by_id=self._with_ids)
         self.first_batches = services.partitions.first_batches
@@ -102,16 +109,17 @@ class ProducePass:
         # no record errors, no error message and no tagged fields, as far as the version has them
         self._answer_end = (
             b"\1\0\0"
-            if self._flexible
+            if self.flexible
             else b"\0\0\0\0\xff\xff"
             if version >= FIRST_WITH_RECORD_ERRORS
             else b""
         )
-        # partition, no error, base offset, append time, log start offset
-        layout = f">i2xqqq{len(self._answer_end)}s" if version >= FIRST_WITH_LOG_START else ">i2xqq"
+        layout = f">{_ANSWER}{len(self._answer_end)}s" if version >= FIRST_WITH_LOG_START else ">i2xqq"
         self._pack_answer: Callable[..., bytes] = Struct(layout).pack
         # throttle time 0; flexible versions have the tagged fields of the last topic before it, and their own behind
-        self._response_end = bytes(6 if self._flexible else 4)
+        self._response_end = bytes(6 if self.flexible else 4)
+        # whole responses for one batch, by the size of its `lead`
+        self._pack_single: dict[int, Callable[..., bytes]] = {}
 
     def read(self, body: memoryview) -> PassedProduce | None:
         """Return the request in `body`. None: it is unusual or malformed, and must be decoded."""
@@ -121,7 +129,7 @@ class ProducePass:
             return None
 
     def _read(self, body: memoryview) -> PassedProduce | None:
-        flexible = self._flexible
+        flexible = self.flexible
         id_size: int
         acks: int
         timeout_ms: int
@@ -139,7 +147,7 @@ class ProducePass:
             repeated, at = _TOPICS_AT, _TOPICS_AT + 4
         if topics <= 0 or not ACKS_ALL <= acks <= ACKS_LEADER:
             return None
-        request = PassedProduce(self, body, acks, timeout_ms)
+        request = PassedProduce(self, body, 0, len(body), acks, timeout_ms)
         for _ in range(topics):
             repeated = at = self._read_topic(request, body, repeated, at)
             if at < 0 or (flexible and body[at]):
@@ -155,7 +163,7 @@ class ProducePass:
 
         The response has the same bytes as the request from `repeated` up to the topic's first partition.
         """
-        flexible = self._flexible
+        flexible = self.flexible
         if self._with_ids:
             name_end = at + TOPIC_ID_BYTES
         elif flexible:
@@ -185,14 +193,15 @@ class ProducePass:
             return -1
         lead = body[repeated:first].tobytes()
         name = lead[at - repeated : name_end - repeated]
-        return self._read_batches(
-            request, body, first, count, name if self._with_ids else name.decode(), lead
-        )
+        if not request.batches:
+            request.first_batch_at = first
+        return self.read_batches(request, body, first, count, name if self._with_ids else name.decode(), lead)
 
-    def _read_batches(
+    def read_batches(
         self, request: PassedProduce, body: memoryview, at: int, count: int, topic: str | bytes, lead: bytes
     ) -> int:
-        flexible, batches = self._flexible, request.batches
+        """Add `count` batches of a topic, and return the position behind them; -1 if they are unusual."""
+        flexible, batches = self.flexible, request.batches
         index: int
         size: int
         middle: int
@@ -231,6 +240,8 @@ class ProducePass:
     def encode(self, batches: list[_Batch], correlation_id: int) -> bytes:
         """Return the frame of a response without an error and without a throttle time."""
         pack, end, with_start = self._pack_answer, self._answer_end, self._version >= FIRST_WITH_LOG_START
+        if len(batches) == 1 and with_start:
+            return self._encode_single(batches[0], correlation_id)
         parts = [b""]
         size = len(self._response_end)
         for batch in batches:
@@ -244,11 +255,30 @@ class ProducePass:
             parts.append(answer)
             size += len(batch.lead) + len(answer)
         parts.append(self._response_end)
-        if self._flexible:
+        if self.flexible:
             parts[0] = _FLEXIBLE_RESPONSE_HEADER(size + 5, correlation_id)
         else:
             parts[0] = _RESPONSE_HEADER(size + 4, correlation_id)
         return b"".join(parts)
+
+    def _encode_single(self, batch: _Batch, correlation_id: int) -> bytes:
+        lead, end, appended = batch.lead, self._answer_end, batch.appended
+        pack = self._pack_single.get(len(lead))
+        if pack is None:
+            header = ">iix" if self.flexible else ">ii"
+            layout = f"{header}{len(lead)}s{_ANSWER}{len(end)}s{len(self._response_end)}x"
+            pack = self._pack_single[len(lead)] = Struct(layout).pack
+        size = (5 if self.flexible else 4) + len(lead) + _ANSWER_BYTES + len(end) + len(self._response_end)
+        return pack(
+            size,
+            correlation_id,
+            lead,
+            batch.index,
+            appended.base,
+            appended.append_time_ms,
+            batch.log_start,
+            end,
+        )
 
     def response(self, batches: list[_Batch], listener: str) -> ProduceResponse:
         """Return the response as a message, which can take errors and a throttle time."""
@@ -276,52 +306,104 @@ class ProducePass:
         return response
 
 
+class Opening:
+    """The bytes of a request of one batch from its client id up to its partition, and what they mean.
+
+    The next request of the connection mostly begins with the same bytes, and only its rest has to be read.
+    """
+
+    __slots__ = ("_acks", "_body_at", "_bytes", "_lead", "_timeout_ms", "_topic", "produce_pass")
+
+    def __init__(self, request: PassedProduce, buffer: memoryview, start: int, body: int) -> None:
+        self.produce_pass = request.produce_pass
+        self._bytes = buffer[start + CLIENT_ID_AT : body + request.first_batch_at].tobytes()
+        self._body_at = body - start
+        self._acks = request.acks
+        self._timeout_ms = request.timeout_ms
+        self._topic = request.batches[0].topic
+        self._lead = request.batches[0].lead
+
+    def read(self, buffer: memoryview, start: int, end: int) -> PassedProduce | None:
+        """Return the request in a frame. None: it begins otherwise, or its rest is unusual."""
+        at = start + CLIENT_ID_AT + len(self._bytes)
+        if at >= end or buffer[start + CLIENT_ID_AT : at].tobytes() != self._bytes:
+            return None
+        produce_pass = self.produce_pass
+        request = PassedProduce(
+            produce_pass, buffer, start + self._body_at, end, self._acks, self._timeout_ms
+        )
+        try:
+            at = produce_pass.read_batches(request, buffer, at, 1, self._topic, self._lead)
+        except (IndexError, struct_error):
+            return None
+        if not produce_pass.flexible:
+            return request if at == end else None
+        # the tagged fields of topic and request
+        return request if at + 2 == end and not buffer[at] and not buffer[at + 1] else None
+
+
 class PassedProduce:
     """One request, from the places of its batches in the frame to its response."""
 
     __slots__ = (
-        "_acks",
-        "_body",
+        "_buffer",
         "_call",
         "_done",
+        "_earlier",
+        "_end",
         "_has_failed",
-        "_pass",
         "_refusal",
         "_slot",
-        "_timeout_ms",
+        "_start",
         "_waiting",
+        "acks",
         "batches",
+        "first_batch_at",
+        "produce_pass",
         "size",
+        "timeout_ms",
     )
 
-    def __init__(self, produce_pass: ProducePass, body: memoryview, acks: int, timeout_ms: int) -> None:
-        self._pass = produce_pass
-        self._body = body
-        self._acks = acks
-        self._timeout_ms = timeout_ms
+    def __init__(
+        self, produce_pass: ProducePass, buffer: memoryview, start: int, end: int, acks: int, timeout_ms: int
+    ) -> None:
+        self.produce_pass = produce_pass
+        self._buffer = buffer
+        self._start = start  # of the request's body
+        self._end = end
+        self.acks = acks
+        self.timeout_ms = timeout_ms
         self.batches: list[_Batch] = []
         self.size = 0  # bytes of all batches
+        self.first_batch_at = 0  # of its partition's index
         self._done = 0  # batches that are appended
         self._refusal: KafkaError | None = None  # of the batch behind them
+        self._earlier = 0  # batches that were appended before the last pause
         self._waiting = 0  # batches that are not yet as durable as `acks` asks
         self._has_failed = False  # a wait has ended with an error
         self._call: Call | None = None
         self._slot: Slot | None = None
 
+    def opening(self, buffer: memoryview, start: int, body: int) -> Opening | None:
+        """Return how this request begins, if it has one batch. Its frame is at `start`, and its body at `body`."""
+        if len(self.batches) > 1 or body - start > HEADER_KEPT_BYTES_MAX:
+            return None
+        return Opening(self, buffer, start, body)
+
     def serve(self, call: Call) -> Answer | Steps[Answer | Filler]:
         """Append the batches, and return what a handler returns."""
         self._call = call
-        quotas = self._pass.quotas
+        quotas = self.produce_pass.quotas
         if quotas.active:
             quotas.produced(call, self.size)
         if not self._append_some(call):
             if not self._done and self._refusal is None:
-                return produce_all(self._pass.services, call, self._pass.decode(self._body))
+                return produce_all(self.produce_pass.services, call, self._decode())
             return self._hand_over(call)
         if self._done < len(self.batches):
             return self._append_rest(call)
         self._appended_all()
-        if self._acks == ACKS_NONE:
+        if self.acks == ACKS_NONE:
             return NO_RESPONSE
         slot = Slot()
         self.answer_in(slot)
@@ -330,18 +412,19 @@ class PassedProduce:
     def _append_rest(self, call: Call) -> Steps[Answer | Filler]:
         pause = call.pause(1)
         if not pause.keeps_frame:  # its buffer is reused after this step
-            self._body = memoryview(bytearray(self._body))
+            self._buffer = memoryview(bytearray(self._buffer[: self._end]))
         while self._done < len(self.batches):
             yield PAUSE
+            self._earlier = self._done
             if not self._append_some(call):
                 return (yield from self._hand_over(call))
         self._appended_all()
         pause.drop_frame()
-        return NO_RESPONSE if self._acks == ACKS_NONE else self.answer_in
+        return NO_RESPONSE if self.acks == ACKS_NONE else self.answer_in
 
     def _append_some(self, call: Call) -> bool:
         """Append the next batches, as many as make one step of the loop. False: the next one is for the handler."""
-        produce_pass, batches, body, access = self._pass, self.batches, self._body, call.access
+        produce_pass, batches, buffer, access = self.produce_pass, self.batches, self._buffer, call.access
         partitions, first_batches = produce_pass.partitions, produce_pass.first_batches
         awaits_some = bool(first_batches.refused)
         now_ms = produce_pass.wall_ms()
@@ -361,7 +444,7 @@ class PassedProduce:
             partition = partitions.get((topic, batch.index))
             if partition is None or not partition.is_leader or partition.internal:
                 return False
-            records = body[batch.start : batch.end]
+            records = buffer[batch.start : batch.end]
             if (
                 partition.is_slow(records)
                 or partition.log.is_congested(size)
@@ -369,7 +452,7 @@ class PassedProduce:
             ):
                 return False
             try:
-                batch.appended = partition.append(records, self._acks, None, now_ms)
+                batch.appended = partition.append(records, self.acks, None, now_ms)
             except KafkaError as refusal:
                 self._refusal = refusal.with_traceback(None)  # its frames hold views of the request
                 return False
@@ -381,28 +464,36 @@ class PassedProduce:
         return True
 
     def _appended_all(self) -> None:
-        self._body = EMPTY  # a view of the frame, which must be let go before it is given back
-        self._pass.served += 1
+        self._buffer = EMPTY  # a view of the frame, which must be let go before it is given back
+        self.produce_pass.served += 1
+
+    def _decode(self) -> ProduceRequest:
+        buffer, self._buffer = self._buffer, EMPTY
+        return self.produce_pass.decode(buffer[self._start : self._end])
 
     def _hand_over(self, call: Call) -> Steps[Answer]:
         """Let the handler go on behind the batches that are appended."""
-        request = self._pass.decode(self._body)
-        self._body = EMPTY
+        request = self._decode()
         outcomes: list[Stored | KafkaError] = [
             Stored(batch.partition, batch.appended, batch.log_start) for batch in self.batches[: self._done]
         ]
         if self._refusal is not None:
             outcomes.append(self._refusal)
-        return produce_rest(self._pass.services, call, request, outcomes)
+        return produce_rest(self.produce_pass.services, call, request, outcomes)
 
     def answer_in(self, slot: Slot) -> None:
         """Fill `slot` when all batches are as durable as the request wants them."""
         self._slot = slot
         self._waiting = len(self.batches)
-        deadline = self._pass.monotonic() + self._timeout_ms * 0.001
+        deadline = self.produce_pass.monotonic() + self.timeout_ms * 0.001
+        earlier = self._earlier
         for batch in self.batches:
-            batch.request = self
-            batch.partition.when_before(batch.appended, self._acks, deadline, batch)
+            earlier -= 1
+            if earlier >= 0 and batch.partition.has_reached(batch.appended, self.acks):
+                self._waiting -= 1  # the last batch is not among them
+            else:
+                batch.request = self
+                batch.partition.when_before(batch.appended, self.acks, deadline, batch)
 
     def wait_ended(self, failed: bool) -> None:
         """Count one batch as answered, and give the response after the last."""
@@ -416,9 +507,9 @@ class PassedProduce:
         assert call is not None
         queue = slot.queue
         if self._has_failed or queue is None or queue.stamp is not None:
-            slot.fill(self._pass.response(self.batches, call.listener))
+            slot.fill(self.produce_pass.response(self.batches, call.listener))
         elif queue.open:
-            slot.fill_encoded(self._pass.encode(self.batches, slot.correlation_id))
+            slot.fill_encoded(self.produce_pass.encode(self.batches, slot.correlation_id))
 
 
 class _Batch:

@@ -14,6 +14,7 @@ from kbroker.cluster.commands import AlterAcls, AlterQuotas, FenceBroker, QuotaC
 from kbroker.errors import ErrorCode
 from kbroker.protocol import compression
 from kbroker.protocol.frames import decode_response, encode_request
+from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.produce import (
     PartitionProduceData,
     ProduceRequest,
@@ -135,25 +136,46 @@ class History:
         self._sent: list[bytes] = []
 
     def step(self) -> None:
-        events = {self._produce: 24, self._repeat: 3, self._mutate: 6, self._twins.settle: 8, self._change: 4}
+        events = {
+            self._produce: 20,
+            self._produce_alike: 6,
+            self._repeat: 3,
+            self._mutate: 6,
+            self._twins.settle: 8,
+            self._change: 4,
+        }
         self._random.choices(list(events), list(events.values()))[0]()
 
     def _produce(self) -> None:
         self._twins.send(b"".join(self._frame() for _ in range(self._random.choice([1, 1, 1, 3]))))
+
+    def _produce_alike(self) -> None:
+        """Send requests of one batch that begin alike. Between them come broken ones, and other client ids."""
+        choose, house = self._random.choice, self._twins.common.house
+        version, name, acks = choose(VERSIONS), choose(["plain", "stamped"]), choose([-1, 1])
+        for _ in range(4):
+            index = choose([0, 1, 1, PARTITIONS])
+            batches = [(index, self._batch(name, index, self._random.random() < 0.2))]
+            sent = encoded(request_of(house, version, [(name, batches)], acks), version)
+            if self._random.random() < 0.2:
+                sent = self._mutated(sent)
+            other = b"".join(encode_request(ApiVersionsRequest(), 0, 1, choose(["app", "other", None])))
+            self._twins.send(choose([sent, sent, other + sent, sent + sent]))
 
     def _repeat(self) -> None:
         if self._sent:
             self._twins.send(self._random.choice(self._sent[-4:]))
 
     def _mutate(self) -> None:
-        """Send a frame that is changed, cut or lengthened, mostly outside its batches."""
-        choose, body = self._random.choice, self._frame()[4:]
+        self._twins.send(self._mutated(self._frame()))
+
+    def _mutated(self, whole: bytes) -> bytes:
+        """Return a frame that is changed, cut or lengthened, mostly outside its batches."""
+        choose, body = self._random.choice, whole[4:]
         at = choose([self._random.randrange(8, 60), len(body) - self._random.randrange(1, 5)]) % len(body)
         byte = bytes([choose([0, 1, 2, 0x7F, 0x80, 0x81, 0xFF, body[at] ^ 1])])
         before, after = body[: max(at, 10)], body[max(at, 10) :]
-        self._twins.send(
-            frame(choose([before + byte + after[1:], before + byte + after, before, body + byte]))
-        )
+        return frame(choose([before + byte + after[1:], before + byte + after, before, body + byte]))
 
     def _frame(self) -> bytes:
         choose, is_odd = self._random.choice, self._random.random() < 0.25
@@ -227,7 +249,7 @@ class History:
         )
         twins.do(begin)
         self._produce()
-        self._produce()
+        self._random.choice([self._produce, self._produce_alike])()
         twins.do(end)
 
     def _end_throttling(self, twin: Twin) -> None:
@@ -241,6 +263,8 @@ def test_the_pass_and_the_handler_answer_store_count_and_audit_alike(tmp_path, s
     twins = Twins(tmp_path, fsync=seed % 4 > 0)
     for name, options in TOPICS.items():
         create(twins, name, **options)
+    if seed % 2:
+        twins.do(lambda twin: limit(twin, producer_byte_rate=1e9))
     history = History(twins, seed)
 
     for _ in range(120):
@@ -362,9 +386,20 @@ REST = 2 * IN_A_STEP
         (lambda twin: twin.house.delete("plain"), [3] * IN_A_STEP + [3] * REST),
         (fence, [6] * IN_A_STEP + [6] * REST),
         (lambda twin: (fence(twin), unfence(twin)), [6] * IN_A_STEP + [0] * REST),
+        (lambda twin: twin.house.broker.settle(), [0] * IN_A_STEP + [0] * REST),
+        (lambda twin: (twin.house.broker.settle(), fence(twin), unfence(twin)), [6] * IN_A_STEP + [0] * REST),
         (lambda twin: twin.wire.connection.close(None), None),
     ],
-    ids=["nothing", "denied", "deleted", "fenced", "new epoch", "closed"],
+    ids=[
+        "nothing",
+        "denied",
+        "deleted",
+        "fenced",
+        "new epoch",
+        "committed",
+        "committed in an old epoch",
+        "closed",
+    ],
 )
 def test_a_large_request_pauses_and_heeds_what_has_happened_meanwhile(twins, meanwhile, expected):
     create(twins, "plain", IN_A_STEP + REST)
