@@ -37,6 +37,7 @@ VERSIONS = range(3, 14)
 PARTITIONS = 4
 TOPICS = {
     "plain": {},
+    "secret": {},
     "shared": {"replicas": [NODE, 2]},
     "elsewhere": {"replicas": [2]},
     "stamped": {"configs": {"message.timestamp.type": "LogAppendTime"}},
@@ -180,7 +181,9 @@ class History:
     def _frame(self) -> bytes:
         choose, is_odd = self._random.choice, self._random.random() < 0.25
         version = choose(VERSIONS)
-        names = [*TOPICS, "unknown"] if is_odd else ["plain", "plain", "shared", "stamped", "compacted"]
+        names = (
+            [*TOPICS, "unknown"] if is_odd else ["plain", "shared", "stamped", "compacted"] * 4 + ["secret"]
+        )
         topics = [
             (name, self._batches(name, is_odd)) for name in self._random.choices(names, k=choose([1, 1, 3]))
         ]
@@ -216,7 +219,7 @@ class History:
 
     def _change(self) -> None:
         twins, choose = self._twins, self._random.choice
-        rate, ms = choose([None, 1e3, 1e9]), choose([1, 600, 2000, 40_000])
+        rate, ms = choose([None, 100.0, 1e3, 1e9]), choose([1, 600, 2000, 40_000])
 
         def fail_writes(twin: Twin) -> None:
             twin.disk.fail = lambda what, path: (
@@ -263,6 +266,7 @@ def test_the_pass_and_the_handler_answer_store_count_and_audit_alike(tmp_path, s
     twins = Twins(tmp_path, fsync=seed % 4 > 0)
     for name, options in TOPICS.items():
         create(twins, name, **options)
+    twins.do(lambda twin: twin.house.do(AlterAcls([DENIAL._replace(name="secret")])))
     if seed % 2:
         twins.do(lambda twin: limit(twin, producer_byte_rate=1e9))
     history = History(twins, seed)
