@@ -55,9 +55,6 @@ def stated(family: Family, root: Path = ROOT) -> list[tuple[str, str]]:
     """Return the number and the text of each rule of a family, in order. A number that is stated twice comes twice."""
     text = (root / family.source).read_text()
     found = [(row or line, cell or rest) for row, cell, line, rest in _STATED.findall(text)]
-    if family.letter == "J":  # until the journal's table has its letter
-        found += [(f"J{number}", rule) for number, rule in found if number.isdigit()]
-        found = [each for each in found if not each[0].isdigit()]
     if family.source.endswith(".py"):
         found += _of_dictionaries(ast.parse(text))
     return sorted(found, key=lambda each: (int(re.sub(r"\D", "", each[0])), each[0]))
