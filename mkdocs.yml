@@ -47,7 +47,7 @@ nav:
           - Faults on command: faults.md
           - Recipes for six bugs: recipes.md
       - Deploy:
-          - Container image: container.md
+          - Docker image: container.md
           - Replace Kafka's images: kafka-images.md
           - Cluster: cluster.md
           - Kubernetes: kubernetes.md

@@ -33,7 +33,7 @@ _CODE_OR_LINK = re.compile(
     re.DOTALL | re.MULTILINE,
 )
 # The search has no weight for a page, and these name every subject: they would stand before the page of the subject.
-_BACKGROUND = ("CHANGELOG.md", "docs/decisions/", "tests/")
+_BACKGROUND = ("CHANGELOG.md", "docs/decisions/", "docs/usage.md", "tests/")
 _NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
 
 

@@ -14,7 +14,7 @@ RULES = {
     "5b": "A follower joins the set only at or beyond the offset at which the leader's epoch began.",
     "6": "A proposal names the version that it was made on, and is applied only to that version.",
     "7a": "A registration with a new directory id takes the replica out of the set, in the same command.",
-    "7b": "Fetches and proposals name directory ids, and the controller compares them with the registered ones.",
+    "7b": "Fetches and proposals name directory ids (in the code, broker epochs), which must be the registered ones.",
     "8": "Only a member is elected, and each election raises the leader epoch.",
     "9": "The registration of a restarted broker raises the epoch of the partitions that it led.",
     "10": "A restarted broker takes no role before it has applied its own registration.",
