@@ -75,7 +75,7 @@ def _bar(y: int, value: float | str, *, synced: bool) -> list[str]:
         return [_label(MIDDLE, y, side, value)]
     side, colour = (1, "won") if value > 1 else (-1, "lost")
     label = lines.factor(value)
-    apart = max(value, 1 / value)
+    apart = lines.apart(value)
     end = MIDDLE + side * _length(min(apart, FACTOR_MAX))
     point = side * BAR * (apart > FACTOR_MAX)
     shape = _shape(MIDDLE, end, y, "ink" if label == "level" else colour, point=point, synced=synced)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -39,15 +40,25 @@ class Line:
 
     def advantage(self, ours: float | str | None, kafka: float | str | None) -> float | None:
         """Return how many times better kbroker's figure is than Kafka's: below 1 it is worse."""
-        if not (isinstance(ours, float) and isinstance(kafka, float) and ours > 0 and kafka > 0):
+        if not (isinstance(ours, float) and isinstance(kafka, float)) or min(ours, kafka) < 0:
             return None
-        return ours / kafka if self.metric.more_is_better else kafka / ours
+        if ours == kafka:
+            return 1.0
+        above, below = (ours, kafka) if self.metric.more_is_better else (kafka, ours)
+        return above / below if below else math.inf
+
+
+def apart(advantage: float) -> float:
+    """Return the factor between two figures, whichever is better. It is infinite if one is 0."""
+    return max(advantage, 1 / advantage) if advantage else math.inf
 
 
 def factor(advantage: float) -> str:
     """Return how far two figures are apart, in the same words for a won and a lost row."""
-    apart = max(advantage, 1 / advantage)
-    return "level" if apart < LEVEL else f"{apart:.{2 if apart < 2 else 1 if apart < 100 else 0}f}x"
+    times = apart(advantage)
+    if times == math.inf:
+        return "far"
+    return "level" if times < LEVEL else f"{times:.{2 if times < 2 else 1 if times < 100 else 0}f}x"
 
 
 # The tables beside Kafka, by the name of their block, with their titles in the chart.
@@ -123,6 +134,14 @@ ALONE = {
         ),
     ),
 }
+
+DISK = (
+    Line("synced appends of 64 KiB", "bare_produce"),
+    Line("99th percentile beside the end-to-end rows", "fsync_e2e_bare_p99"),
+    Line("beside 10,000 records/s with keys", "keyed1_fsync_10k_bare_p99"),
+    Line("the same, secured", "deployed1_fsync_10k_bare_p99"),
+    Line("beside three replicas", "keyed3_fsync_10k_bare_p99"),
+)
 
 README = (
     Line("produce in batches of 64 KiB", "fsync_produce"),

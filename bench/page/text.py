@@ -41,7 +41,7 @@ def blocks(result: Result) -> dict[str, str]:
         "summary": _warning(result) + _summary(result),
         "capacities": _capacities(result),
         "costs": _costs(result),
-        "disk": _disk(result),
+        "disk": _alone(lines.DISK, result, "the bare disk"),
         "method": _method(result),
     }
 
@@ -58,10 +58,10 @@ def _compared(rows: Sequence[Line], result: Result) -> str:
     return _table(["", "unit", kafka, "kbroker", "kbroker without fsync"], table, words=2)
 
 
-def _alone(rows: Sequence[Line], result: Result) -> str:
+def _alone(rows: Sequence[Line], result: Result, heading: str = "kbroker") -> str:
     found = [(line, result.median(KBROKER, line.key)) for line in rows]
     table = [[line.name, line.metric.unit, _number(line, ours)] for line, ours in found if ours is not None]
-    return _table(["", "unit", "kbroker"], table, words=2)
+    return _table(["", "unit", heading], table, words=2)
 
 
 def _summary(result: Result) -> str:
@@ -92,18 +92,6 @@ def _costs(result: Result) -> str:
         if any(cells := [_number(line, result.median(KBROKER, line.key)) for line in costs]):
             table.append([name, *cells])
     return _table(["records with keys", "CPU, % of a core", "disk writes a second"], table, words=1)
-
-
-def _disk(result: Result) -> str:
-    """Return what the disk does without a broker."""
-    rows = (
-        Line("appends of 64 KiB to six files, synced in groups", "bare_produce"),
-        Line("`fdatasync` beside the end-to-end rows: 99th percentile", "fsync_e2e_bare_p99"),
-        Line("the same beside 10,000 records/s with keys", "keyed1_fsync_10k_bare_p99"),
-        Line("the same, secured", "deployed1_fsync_10k_bare_p99"),
-        Line("the same with three replicas, not secured", "keyed3_fsync_10k_bare_p99"),
-    )
-    return _alone(rows, result).replace("| kbroker |", "| the bare disk |")
 
 
 def _method(result: Result) -> str:

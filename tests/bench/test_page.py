@@ -58,7 +58,7 @@ def test_the_steps_name_cases_of_the_bench_and_rows_that_their_set_ups_have():
 
 def test_the_steps_measure_each_row_of_the_pages():
     compared = [*(line for _, some in lines.COMPARED.values() for line in some), *lines.README]
-    alone = [*(line for some in lines.ALONE.values() for line in some), *lines.CAPACITIES]
+    alone = [*(line for some in lines.ALONE.values() for line in some), *lines.CAPACITIES, *lines.DISK]
 
     assert [] == [line for line in compared if line.cells(WHOLE)[0] != 2.0 or 3.0 not in line.cells(WHOLE)]
     assert [] == [line for line in alone if WHOLE.median("kbroker", line.key) != 3.0]
@@ -172,6 +172,13 @@ def test_a_broker_that_does_not_carry_a_load_is_shown_so_in_table_and_chart(over
 
     assert f"| 1,000 partitions: median | ms | {cells} |" == rows(result, "keyed")[0]
     assert f">{overloaded}: not carried<" in chart.drawn(result).lower()
+
+
+def test_a_row_is_lost_also_if_kafkas_figure_is_zero():
+    result = result_with({"keyed1_10k_writes": 0}, {"keyed1_fsync_10k_writes": 900, "keyed1_10k_writes": 0})
+
+    assert rows(result, "keyed")[0].endswith("| 0 | 900 (far worse) | 0 (level) |")
+    assert 1 == chart.drawn(result).count("lost lost-line")
 
 
 def test_a_table_of_which_nothing_was_attempted_says_so():
