@@ -79,3 +79,12 @@ def test_the_navigation_and_the_first_page_name_every_page_and_no_other():
     assert set() == pages - navigation, "add these to mkdocs.yml"
     assert set() == navigation - set(dict(manual.site_files(manual.ROOT)))
     assert {"README.md"} == {page for page in pages if f"]({page})" not in first}
+
+
+def words_of(pattern):
+    """Count as `cat PATTERN | wc -w` does."""
+    return sum(len(path.read_text().split()) for path in manual.ROOT.glob(pattern))
+
+
+def test_the_architecture_stays_a_map():
+    assert 0 < words_of("docs/architecture.md") <= 2_000, "move details to a page of the design"
