@@ -113,7 +113,7 @@ run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127
 	@exec env KBROKER_PORT_OPTION='make run ARGS="--port 9093"' $(KBROKER) start $(ARGS)
 
 test: $(DEV_STAMP)  ## style, types, the quick tests of every package, the simulated rules, a stock client: needs only Python and make
-	@SHORT=yes $(STAGES) style collected,quick-unit+types,aimed-rules
+	@SHORT=yes $(STAGES) style quick-unit+types,aimed-rules
 
 slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scenarios of the Python clients: needs only Python and make
 	@SHORT=yes $(STAGES) --keep-going $(SLOW)
@@ -236,10 +236,6 @@ jars: $(RUN_STAMP)
 drivers: jars $(DEV_STAMP)
 	$(BIN)/python -m tools.class_archive
 	$(BIN)/python -m tests.compat.registry
-
-# Writes the bytecode of the tests once, beside mypy. Each of pytest's workers would do it for itself.
-collected: $(DEV_STAMP)
-	$(PYTEST) $(UNIT_TESTS) --collect-only -qqqqq
 
 quick-unit:
 	@$(MAKE) unit SHORT=yes MARKED="not slow"
