@@ -136,8 +136,14 @@ def _download(pom: Path, libs: Path) -> None:
         (work / "pom.xml").rename(libs / pom.name)
 
 
-def java(main_class: str, *args: str, heap: str = "256m", flags: tuple[str, ...] = CLIENT_FLAGS) -> list[str]:
-    """The command line that runs a class from Kafka's jars."""
+def java(
+    main_class: str,
+    *args: str,
+    heap: str = "256m",
+    flags: tuple[str, ...] = CLIENT_FLAGS,
+    classes: Path | None = None,
+) -> list[str]:
+    """The command line that runs a class from Kafka's jars, or from the folder `classes` with these jars."""
     if why := missing():
         raise KafkaUnavailable(why)
     libs = CONNECT_LIBS if main_class.startswith(CONNECT_PACKAGE) else LIBS
@@ -150,7 +156,7 @@ def java(main_class: str, *args: str, heap: str = "256m", flags: tuple[str, ...]
         f"-Dlog4j2.configurationFile={LOG4J}",
         *flags,
         "-cp",
-        f"{libs}/*",
+        f"{libs}/*:{classes}" if classes else f"{libs}/*",
         main_class,
         *args,
     ]

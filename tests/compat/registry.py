@@ -128,9 +128,7 @@ def java_classes(name: str, sources: list[Path]) -> Path:
 
 def _java() -> list[str]:
     classes = java_classes("java", sorted(DRIVERS.glob("*.java")))
-    command = kafka.java("Driver")
-    command[command.index("-cp") + 1] += f":{classes}"
-    return command
+    return kafka.java("Driver", classes=classes)
 
 
 def require_go() -> None:

@@ -25,9 +25,7 @@ CLIENTS = Path(__file__).with_name("stock_clients.py")
 
 def _java_producer() -> list[str]:
     classes = java_classes("stock-producer", [CLIENTS.with_name("StockProducer.java")])
-    command = kafka.java("StockProducer")
-    command[command.index("-cp") + 1] += f":{classes}"
-    return command
+    return kafka.java("StockProducer", classes=classes)
 
 
 class StockLoad:
