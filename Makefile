@@ -120,8 +120,8 @@ slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scena
 
 integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
 	@SHORT=yes $(STAGES) --keep-going \
-		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,aimed-others+python-clients,kubernetes-programs \
-		kubernetes,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_CLIENTS)+oldest,readme,more-seeds
+		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,python-clients,aimed-others+kubernetes-programs \
+		chart-installed,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_CLIENTS)+chart-rendered,oldest,readme,more-seeds
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
@@ -254,7 +254,7 @@ aimed-others:
 	@$(MAKE) aimed SIM_TESTS="tests/sim $(addprefix --ignore=,$(SIM_RULES))" SPREAD=
 
 more-seeds:
-	@$(MAKE) seeds SEEDS=40 SEED_OPTIONS=--jobs=1
+	@$(MAKE) seeds SEEDS=40
 
 many-power-cuts:
 	@$(MAKE) power-cuts CUTS=100
@@ -289,6 +289,13 @@ browser-kafka: jars
 
 kubernetes-programs: $(DEV_STAMP)
 	$(if $(KBROKER_KUBERNETES_CONTEXT),,$(BIN)/python -m tests.kubernetes.local --programs)
+
+# The two parts of `make kubernetes`. The tests on the cluster are the longest lane, so the others run beside them.
+chart-installed:
+	@$(MAKE) kubernetes SHORT=yes MARKED=needs_kubernetes
+
+chart-rendered: kubernetes-programs
+	$(PYTEST) tests/kubernetes -m 'not long and not needs_kubernetes' -rfEs $(PYTEST_ARGS)
 
 unit-image-python: $(RUN_STAMP)
 	programs=$$($(BIN)/python -m tools.conda python=$(IMAGE_PYTHON)) && \

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -12,6 +13,15 @@ from tests.kubernetes.cluster import Cluster
 from tests.kubernetes.release import in_new_namespace
 from tests.support import clients
 from tools import image
+
+HERE = Path(__file__).parent
+
+
+@pytest.hookimpl(tryfirst=True)  # before `-m` looks at the markers
+def pytest_collection_modifyitems(items):
+    for item in items:
+        if HERE in item.path.parents and "cluster" in item.fixturenames:
+            item.add_marker(pytest.mark.needs_kubernetes)
 
 
 @pytest.fixture(scope="session", autouse=True)
