@@ -11,6 +11,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /** Does with the Java client what load.py does with librdkafka. Reads client.properties in the working directory. */
 public class Load {
     static final String NAME = "java-" + ProcessHandle.current().pid();
+    static final long PAUSE_MS = 25;
 
     public static void main(String[] arguments) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> System.out.println("error " + error));
@@ -30,7 +31,7 @@ public class Load {
                 String value = NAME + "-" + number;
                 producer.send(new ProducerRecord<>("load", value, value), (place, error) -> System.out.println(
                     error != null ? "error " + error : "acknowledged " + place.partition() + ":" + place.offset() + ":" + value));
-                Thread.sleep(10);
+                Thread.sleep(PAUSE_MS);
             }
         }
     }

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import re
+from copy import deepcopy
+from functools import cache
 from pathlib import Path
 
 import yaml
@@ -64,6 +66,14 @@ def render(
     command = ["helm", "--kubeconfig", os.devnull, "template", release, chart, "--namespace", namespace]
     objects = yaml.load_all(run(*command, *flags(values), "--values=-", stdin=text), yaml.CSafeLoader)
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in objects if each}
+
+
+def render_once(*values: str) -> dict[str, dict]:
+    """Return a copy of what `render` gave for these assignments first. For fixtures, which many tests call alike."""
+    return deepcopy(_first_rendering(*values))
+
+
+_first_rendering = cache(render)
 
 
 def pod_specs(objects: dict[str, dict]) -> dict[str, dict]:

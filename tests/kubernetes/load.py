@@ -15,6 +15,7 @@ from functools import partial
 from confluent_kafka import Consumer, Producer
 
 NAME = f"librdkafka-{os.getpid()}"
+PAUSE_MS = 25  # between two records, each of which is a request
 SETTINGS = {
     "bootstrap.servers": sys.argv[1],
     "security.protocol": "SSL",
@@ -41,7 +42,7 @@ def produce():
     number = 0
     stdin = select.poll()
     stdin.register(sys.stdin, select.POLLIN)
-    while not stdin.poll(10):
+    while not stdin.poll(PAUSE_MS):
         producer.produce(
             "load", f"{NAME}-{number}", key=str(number), on_delivery=partial(report, "acknowledged")
         )

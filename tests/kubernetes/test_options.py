@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from tests.kubernetes.chart import CERT_MANAGER, SASL, SHARED, mounted_options, pod_specs, render
+from tests.kubernetes.chart import CERT_MANAGER, SASL, SHARED, mounted_options, pod_specs, render, render_once
 from tests.kubernetes.cluster import LIMIT_S
 
 HOURS = r"overrideConfiguration.log\.retention\.hours"
@@ -113,7 +113,7 @@ def preflight(job):
     """Run the hook beside three ready brokers that were installed with the values `before`. Return its refusal, or ""."""
 
     def run(*values, text="", secrets=None, before=(), notes=None, is_older=False):
-        installed = render(*before)
+        installed = render_once(*before)
         template = installed["StatefulSet/kbroker"]["spec"]["template"]
         status = {"conditions": [{"type": "Ready", "status": "True"}]}
         pods = [

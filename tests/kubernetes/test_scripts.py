@@ -14,7 +14,7 @@ import trustme
 
 from kbroker.cli.backup import backup
 from kbroker.testing import Broker, Cluster
-from tests.kubernetes.chart import EXTERNAL, render
+from tests.kubernetes.chart import EXTERNAL, render_once
 from tests.kubernetes.cluster import LIMIT_S, eventually
 
 pytestmark = pytest.mark.timeout(LIMIT_S)
@@ -32,7 +32,7 @@ def load(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(folder)
 
     def loaded(script, config_map, *values, api=None, brokers=None):
-        for name, text in render(*values)[f"ConfigMap/{config_map}"]["data"].items():
+        for name, text in render_once(*values)[f"ConfigMap/{config_map}"]["data"].items():
             if name == "wanted.json" and brokers:
                 text = json.dumps(json.loads(text) | {"bootstrap": brokers.bootstrap_servers})
             (folder / name).write_text(

@@ -10,6 +10,7 @@ from contextlib import closing, contextmanager
 from functools import cache
 from pathlib import Path
 
+from tests.compat.registry import java_classes
 from tests.kubernetes.chart import EXTERNAL, ROOT
 from tests.kubernetes.cluster import LIMIT_S, eventually, run
 from tests.kubernetes.release import POD
@@ -100,11 +101,12 @@ def nothing_lost_and_no_error(release, *restarted, settings=()):
 
     `settings` are those of librdkafka's producer, as NAME=VALUE.
     """
+    classes = java_classes("load", [HERE / "Load.java"])
     address = follow_manual(release)
     wait_until_in_sync(release)
     before = release.containers()
     with (
-        closing(Load(release, "java", *kafka.java(str(HERE / "Load.java"), address))) as java,
+        closing(Load(release, "java", *kafka.java("Load", address, classes=classes))) as java,
         closing(
             Load(release, "librdkafka", sys.executable, HERE / "load.py", address, *settings)
         ) as librdkafka,
