@@ -75,7 +75,7 @@ class Application:
             despite=OSError,
             explain=self.log_tail,
             limit_s=WAIT_S,
-            pause_s=0.1,
+            pause_s=0.3,  # many looks read a whole topic, and a JVM takes seconds
         )
 
     def end(self) -> int:
@@ -105,10 +105,7 @@ def java_application(
     """A class of Kafka's jars, or of `classes`, as a process."""
     if why := kafka.missing():
         require("Apache Kafka's applications", why.partition(": ")[2], found=False)
-    command = kafka.java(main_class, *args)
-    if classes is not None:
-        command[command.index("-cp") + 1] += f":{classes}"
-    return Application(name, command, folder)
+    return Application(name, kafka.java(main_class, *args, classes=classes), folder)
 
 
 class Looker:

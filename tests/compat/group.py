@@ -106,7 +106,7 @@ def until(
             raise AssertionError(f"{what}: a member has failed; expected {expected}, found {found}; {said()}")
         return found
 
-    eventually(checked, what, equals=expected, explain=said, limit_s=limit_s, pause_s=0.05)
+    eventually(checked, what, equals=expected, explain=said, limit_s=limit_s, pause_s=0.1)
 
 
 def _answer(look: Callable[[], object]) -> object:

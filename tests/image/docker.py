@@ -17,7 +17,8 @@ SECONDS_MAX = 90
 READY = "Kafka Server started"
 
 
-eventually = partial(waiting.eventually, limit_s=SECONDS_MAX, pause_s=0.1)
+# Each look starts a program or two.
+eventually = partial(waiting.eventually, limit_s=SECONDS_MAX, pause_s=0.3)
 
 
 def unique_name():

@@ -7,6 +7,7 @@ import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -14,13 +15,15 @@ from urllib.parse import urlencode
 
 import yaml
 
-from tests.support import clients
+from tests.support import clients, waiting
 from tests.support.peers import ROOT, free_ports
-from tests.support.waiting import eventually
 
 FILES = ROOT / "helm" / "kbroker" / "files"
 RULES = yaml.safe_load((FILES / "alerts.yaml").read_text())["groups"][0]["rules"]
 LIMIT_S = 60.0
+
+# An answer changes only with a scrape or an evaluation.
+eventually = partial(waiting.eventually, pause_s=0.1)
 
 
 class Prometheus:
