@@ -35,6 +35,11 @@ def parsed(path: Path) -> ast.Module:
     return tree
 
 
+@cache
+def nodes_of(path: Path) -> list[ast.AST]:
+    return list(ast.walk(parsed(path)))
+
+
 def module_of(path: Path) -> str:
     parts = path.relative_to(ROOT).with_suffix("").parts
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
@@ -42,7 +47,7 @@ def module_of(path: Path) -> str:
 
 def imports_of(path: Path, modules: Container[str]) -> Iterator[str]:
     """Yield the modules that a file imports anywhere in it. `from package import module` needs only the module."""
-    for node in ast.walk(parsed(path)):
+    for node in nodes_of(path):
         if isinstance(node, ast.Import):
             yield from (name.name for name in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module:
@@ -83,7 +88,7 @@ def owners() -> dict[str, set[str]]:
     """Return the modules whose classes set a field on themselves, for each field's name."""
     found: dict[str, set[str]] = defaultdict(set)
     for path in SOURCE.rglob("*.py"):
-        for node in ast.walk(parsed(path)):
+        for node in nodes_of(path):
             if not isinstance(node, ast.ClassDef):
                 continue
             for each in ast.walk(node):
@@ -117,7 +122,7 @@ def foreign_fields(folder: str) -> list[str]:
     """
     found = []
     for path in sorted((SOURCE / folder).rglob("*.py")):
-        for node in ast.walk(parsed(path)):
+        for node in nodes_of(path):
             for target in _targets(node):
                 if isinstance(target.value, ast.Name) and target.value.id in ("self", "cls"):
                     continue
@@ -136,7 +141,7 @@ def unclear_docstrings() -> list[str]:
     """Return each docstring whose first words name neither an action nor a thing."""
     found = []
     for path in sorted(SOURCE.rglob("*.py")):
-        for node in ast.walk(parsed(path)):
+        for node in nodes_of(path):
             if not isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
                 continue
             words = (ast.get_docstring(node) or "").split()

@@ -141,7 +141,7 @@ def test_only_the_disk_opens_data_files():
         name = name_of(path)
         if any(name == allowed or name.startswith(f"{allowed}/") for allowed in MAY_OPEN):
             continue
-        calls = [node for node in ast.walk(parsed(path)) if isinstance(node, ast.Call)]
+        calls = [node for node in structure.nodes_of(path) if isinstance(node, ast.Call)]
         found = [ast.unparse(call.func) for call in calls if opens_a_file(call.func)]
         if found:
             opened[name] = found

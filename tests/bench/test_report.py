@@ -101,9 +101,8 @@ def test_every_page_holds_every_metric_that_was_measured():
 
     assert all(metric.title in page for metric in METRICS)
     assert set(BY_KEY) == set(json.loads(report.as_json(values, {}, {}))["metrics"])
-    assert all(
-        metric.title in report.plain(report.HEADINGS, list(report.rows(values, {}))) for metric in METRICS
-    )
+    plain = report.plain(report.HEADINGS, list(report.rows(values, {})))
+    assert all(metric.title in plain for metric in METRICS)
 
 
 def test_case_names_are_unique():
