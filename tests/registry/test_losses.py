@@ -17,6 +17,8 @@ from tests.registry.instances import TOPIC, instances
 from tests.support.registry import Api, RegistryProcess, optional, record
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 ORDER, ORDER_2 = record("a"), record("a", optional("b"))
 LIST = Content("AVRO", '{"type":"array","items":"Order"}', (Reference("Order", "orders", 1),))
 
@@ -295,7 +297,6 @@ async def test_three_replicas_in_sync_raise_the_minimum():
                     await running.store.topic.keep_up()
 
 
-@pytest.mark.slow
 def test_a_process_says_what_it_has_written_back(broker):
     with RegistryProcess(broker.bootstrap_servers) as registry:
         api = Api(registry.url)

@@ -12,6 +12,8 @@ import signal
 import subprocess
 import time
 
+import pytest
+
 from tests.released import archives
 from tests.released.served import COMMAND, Served
 from tests.released.wire import LIMIT_S
@@ -37,6 +39,7 @@ def restore_half(broker, url, *words, code=0):
     return kbroker(*command, *words, code=code)
 
 
+@pytest.mark.slow
 def test_a_restored_log_keeps_its_gap_and_its_retention_and_an_unfinished_restore_goes_on(tmp_path):
     data, expected = archives.unpack(NAME, tmp_path)
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import signal
 
+import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from tests.released import archives
@@ -35,6 +36,7 @@ def producer_id_of(broker):
     return state.producer_id
 
 
+@pytest.mark.slow
 def test_transactions_of_a_release_are_read_whole_and_their_producer_goes_on(tmp_path):
     data, expected = archives.unpack(NAME, tmp_path)
 

@@ -5,10 +5,13 @@ What a release answered well is answered well; what it refused, a later one may 
 
 from __future__ import annotations
 
+import pytest
+
 from tests.released import tables
 from tests.released.answers import Asker, advertised
 
 
+@pytest.mark.slow
 def test_every_api_and_version_is_advertised_and_answered(broker):
     released = {
         (int(key), name, int(version)): outcome for key, name, version, outcome in tables.read("apis")

@@ -37,6 +37,8 @@ from tests.support.raw_share import (
 )
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def stack():
@@ -126,7 +128,6 @@ def test_the_brokers_assignment_interval_changes_while_a_group_runs(serve):
     assert 5000 == queue.heartbeat("newcomer", topics=[queue.name]).heartbeat_interval_ms
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("partitions", "limit"), [(1, 2), (12, 2), (12, 3), (12, 5), (3, 10)])
 def test_a_record_that_crashes_its_consumers_is_the_only_one_that_is_archived(serve, partitions, limit):
     _, queue = serve(partitions=partitions, delivery_count_limit=limit)
