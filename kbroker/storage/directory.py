@@ -120,7 +120,13 @@ class LogDirectory:
         )
         self.tails = Tails(tail_reserve, clock=clock, threads=threads, health=self.health)
         self.flusher = Flusher(
-            turn, threads, clock, self.journal, self.health.fsync_failed, self.health.retry_flush
+            turn,
+            threads,
+            clock,
+            self.journal,
+            self.health.fsync_failed,
+            self.health.retry_flush,
+            tail_reserve.note_journalled,
         )
         self.checkpoints = OffsetCheckpoints(
             path,

@@ -72,7 +72,13 @@ class House:
         self.clock = ManualClock()
         journal = Broker(MemoryDisk()).directory.journal
         self.flusher = Flusher(
-            self.turn, self.threads, self.clock, journal, self.errors.append, lambda call, error: False
+            self.turn,
+            self.threads,
+            self.clock,
+            journal,
+            self.errors.append,
+            lambda call, error: False,
+            lambda size: None,
         )
 
     def flush(self, logs: list[Log]) -> int:

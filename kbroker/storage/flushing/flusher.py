@@ -68,6 +68,7 @@ class Flusher(Syncer):
         "_meter",
         "_named",
         "_on_error",
+        "_on_journalled",
         "_put_off",
         "_shared_in_flight",
         "_small",
@@ -88,6 +89,7 @@ class Flusher(Syncer):
         journal: Journal,
         on_error: Callable[[BaseException], None],
         later: Callable[[Callable[[], None], BaseException], bool],
+        on_journalled: Callable[[int], None],
     ) -> None:
         self._turn = turn
         self._clock = clock
@@ -96,6 +98,7 @@ class Flusher(Syncer):
         self._small_threads = threads.pool("sync", FLUSH_THREADS_MAX)
         self._large_threads = threads.pool("large-sync", FLUSH_THREADS_MAX)
         self._on_error = on_error
+        self._on_journalled = on_journalled  # gets the bytes of each group
         self._later = later  # calls back after a while, unless the error is of a kind that stays: False
         self._put_off: list[Unsynced] = []  # until then
         self._asked = False
@@ -197,6 +200,7 @@ class Flusher(Syncer):
         self._grouping = []  # last: where the group cannot begin, its logs are told as all that wait
         for unsynced in others:
             self._add_own(unsynced)
+        self._on_journalled(group.size)
 
     def _group_done(self, times: tuple[float, float] | None, error: BaseException | None) -> None:
         members, self._in_group = self._in_group, []

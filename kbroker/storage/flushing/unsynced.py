@@ -63,6 +63,7 @@ class Unsynced:
         "_end",
         "_folder_new",
         "_in_flight",
+        "_journal",
         "_others",
         "_position",
         "_segments",
@@ -76,6 +77,7 @@ class Unsynced:
 
     def __init__(self, context: FlushContext, log: FlushedLog) -> None:
         self.context = context
+        self._journal = context.journal  # asked for each write, and the context is not compiled
         self.log = log
         self.queued = False  # the flusher has it, or is syncing it
         self._end = 0  # the offset that the flush in progress will vouch for
@@ -129,10 +131,10 @@ class Unsynced:
     def _copy(self, segment: Segment, batches: Sequence[bytes | memoryview], size: int) -> None:
         if (
             not batches  # a thread's large write has let go of them
-            or (self.size >= LARGE_BYTES_MIN and not self.context.journal.is_shared)
+            or (self.size >= LARGE_BYTES_MIN and not self._journal.is_shared)
             or self.names_new
             or (size > JOURNALLED_BATCH_BYTES_MAX and max(map(len, batches)) > JOURNALLED_BATCH_BYTES_MAX)
-            or not self.context.journal.takes_copies(size)
+            or not self._journal.takes_copies(size)
         ):
             self.skip_journal()
             return
@@ -225,7 +227,6 @@ class Unsynced:
         self._segments = self._copies = None
         self._begin([segment.file])
         group.add(self.log, segment, self._position, self._end, copies, size)
-        self.context.tails.reserve.note_journalled(size)
 
     def _begin(self, files: list[File]) -> None:
         self._in_flight, self._end = files, self.log.readable

@@ -52,6 +52,7 @@ class UnwrittenBatches:
         "_must_write",
         "_quick_writes_needed",
         "_size",
+        "_tails",
         "_write_asked",
         "in_flight",
         "readable",
@@ -61,6 +62,7 @@ class UnwrittenBatches:
 
     def __init__(self, context: FlushContext) -> None:
         self._context = context
+        self._tails = context.tails  # asked for each batch, and the context is not compiled
         self.readable = 0  # all batches below are in the file or in its tail
         self.written = 0  # all batches below are in the file; those of a tail may be there too by now
         self.in_flight: Write | None = None  # the oldest batches, handed to a thread
@@ -111,7 +113,7 @@ class UnwrittenBatches:
         in_time = True
         size = batch.size
         if size <= COPIED_BATCH_BYTES_MAX or (
-            journalled and size <= JOURNALLED_BATCH_BYTES_MAX and self._context.tails.reserve.allowance
+            journalled and size <= JOURNALLED_BATCH_BYTES_MAX and self._tails.reserve.allowance
         ):
             self._batches.append(batch.view.tobytes())
         elif self.needs_thread(size):
@@ -158,7 +160,7 @@ class UnwrittenBatches:
     def for_tail(self) -> list[bytes] | None:
         """Return the queue if a tail may hold it. `held` follows."""
         batches = self._batches
-        if self.threaded or self._must_write or not self._context.tails.has_room(len(batches), self._size):
+        if self.threaded or self._must_write or not self._tails.has_room(len(batches), self._size):
             return None
         return cast("list[bytes]", batches)
 

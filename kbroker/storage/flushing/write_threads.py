@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from threading import Lock
+from typing import Final
 
 from kbroker.seams import Clock, File, Threads
 
 # A flush of at least this many bytes is large. Large flushes have threads of their own, so no small one waits for them.
-LARGE_BYTES_MIN = 128 << 10
+LARGE_BYTES_MIN: Final = 128 << 10
 
 # Threads for large writes. More would take cores from the loop; with one, a single slow log would hold up all.
 WRITE_THREADS_MAX = 2

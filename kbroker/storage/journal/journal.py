@@ -37,7 +37,7 @@ logger = logs.get_logger("storage")
 JOURNAL_BYTES: Final = 256 << 20
 # Each retirement costs every busy log one sync. A file is retired before it is full, once it has a quarter of its largest
 # size and these bytes, and was in use for this time. So only a load that needs the rest makes it grow further.
-RETIRED_BYTES_MIN: Final = 32 << 20
+RETIRED_BYTES_MIN = 32 << 20
 RETIRED_SECONDS_MIN: Final = 1.0
 # While groups have so many logs, a log stays in the journal although its flush is large: each would need a sync.
 SHARED_ENTRIES_MIN: Final = 8
@@ -45,6 +45,10 @@ SHARED_ENTRIES_MIN: Final = 8
 COPIES_BYTES_MAX = 8 << 20
 
 Done = Callable[[BaseException | None], None]
+
+# For each entry. A name of an uncompiled module is looked up at each use.
+_pack_entry: Final = ENTRY.pack
+_ENTRY_HEAD_BYTES: Final[int] = ENTRY_HEAD_BYTES
 
 _ABSENT: Final = 0  # the first flush that could use the files has them made
 _READY: Final = 1
@@ -93,10 +97,10 @@ class NewGroup:
             generation.segments[segment] = log
             generation.offsets.setdefault((log.topic_id, log.tp.partition), log.flushed)
             place = generation.places[segment] = (log.topic_id.bytes, log.tp.partition)
-        self.parts.append(ENTRY.pack(place[0], place[1], segment.base, position, end, size))
+        self.parts.append(_pack_entry(place[0], place[1], segment.base, position, end, size))
         self.parts += batches
-        self.size += ENTRY_HEAD_BYTES + size
-        self.room -= ENTRY_HEAD_BYTES + size
+        self.size += _ENTRY_HEAD_BYTES + size
+        self.room -= _ENTRY_HEAD_BYTES + size
 
 
 class Journal:

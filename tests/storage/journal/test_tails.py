@@ -12,6 +12,7 @@ from uuid import UUID
 
 import pytest
 
+from kbroker import is_compiled
 from kbroker.errors import KafkaError
 from kbroker.protocol.records import RecordBatch
 from kbroker.storage.checks.log_check import LogCheck
@@ -29,6 +30,8 @@ from tests.support.storage import batch
 
 JOURNAL_BYTES = 1 << 20
 RESERVE = "/data/tails.reserve"
+
+patches = pytest.mark.skipif(is_compiled(), reason="patches a compiled class")
 
 
 def holding(partitions=3, **topic) -> Logs:
@@ -125,6 +128,7 @@ def test_a_tail_gets_no_view_of_a_pooled_buffer_that_has_waited_for_a_thread(log
     assert (5, 0) == (log.flushed, lacks(logs, 0))
 
 
+@patches
 def test_a_thread_reads_while_the_loop_begins_a_tail(logs, monkeypatch):
     wait(logs)
     file, counts = logs.logs[0].segments[-1].file, []
@@ -338,6 +342,7 @@ def test_a_rule_holds(rule):
     RULES[rule][0]()
 
 
+@patches
 @pytest.mark.parametrize("rule", RULES)
 def test_a_planted_defect_is_found(rule, monkeypatch):
     scenario, defects = RULES[rule]
@@ -403,6 +408,7 @@ def test_a_new_topic_gets_no_tail_of_a_deleted_one_whose_folder_could_not_be_ren
     assert new.size == logs.disk.size(segment(0))
 
 
+@patches
 def test_a_batch_that_found_no_memory_in_the_tail_is_not_acknowledged(logs, monkeypatch):
     def no_memory(*arguments):
         raise MemoryError
@@ -421,6 +427,7 @@ def test_a_batch_that_found_no_memory_in_the_tail_is_not_acknowledged(logs, monk
 # -- bounds
 
 
+@patches
 def test_tails_stay_within_their_limit_while_their_thread_hangs(monkeypatch):
     monkeypatch.setattr(Tails, "_begin_round", nothing)
     logs = holding()
