@@ -23,7 +23,7 @@ from kbroker.seams import NotOpened
 from kbroker.storage import retention
 from kbroker.storage.derived.state import DerivedState
 from kbroker.storage.flushing.file_sync import sync_and_close
-from kbroker.storage.flushing.unsynced import Unsynced
+from kbroker.storage.flushing.unsynced import FlushedLog, Unsynced
 from kbroker.storage.flushing.unwritten import UnwrittenBatches
 from kbroker.storage.log_folder import LogFolder
 from kbroker.storage.log_start import LogStart
@@ -75,7 +75,7 @@ class _NoObserver(Observer):
 NOBODY = _NoObserver()
 
 
-class PartitionLog(Writer, Borrower):
+class PartitionLog(Writer, Borrower, FlushedLog):
     """The log of one partition. One owner calls it; threads flush and do large writes, with files only.
 
     Owns the offsets up to which records are appended and flushed. Batches that are not written yet have an owner of their
@@ -106,6 +106,9 @@ class PartitionLog(Writer, Borrower):
         "truncations",
         "unsynced",
     )
+
+    tp: TopicPartition
+    flushed: int
 
     def __init__(
         self,
@@ -410,7 +413,7 @@ class PartitionLog(Writer, Borrower):
         if segment is None or not size or (batches := self._unwritten.for_tail()) is None:
             return False
         self.context.tails.hold(self, segment.file, batches)
-        self.unsynced.add_written(segment, batches, size)
+        self.unsynced.add_held(segment, batches, size)
         self._unwritten.held(self.end)
         self.derived.mark_written()
         return True
@@ -532,6 +535,11 @@ class PartitionLog(Writer, Borrower):
         self.health.check_writable()
 
     # -- flushing
+
+    def follower_is_ahead(self) -> None:
+        """Take note that a commit waits for this log's next flush, or soon will."""
+        if self.unsynced.queued and not self.unsynced.flushing:
+            self.context.flusher.hurry()
 
     def flushed_to(self, end: int, cut_synced: bool) -> bool:
         """Take note of a flush that went well. Return whether more is readable."""

@@ -141,7 +141,7 @@ def test_a_log_that_breaks_while_it_takes_a_batch_is_stopped(
     if where == "producers":  # a state that no batch can have led to
         following = next_one(log, b"x")
         known = log.producers.producers
-        known[4] = SimpleNamespace(epoch=known[4].epoch, sent=None, transaction_start=-1)
+        known[4] = SimpleNamespace(epoch=known[4].epoch, packed=None, transaction_start=-1)
         taken: Any = partial(log.append, following, 1)
     elif where == "turn":
         broker.turn.wake = raising(AssertionError("a promise"))

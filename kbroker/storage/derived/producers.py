@@ -111,7 +111,7 @@ class Producer:
 class ProducerStates:
     """The state of all producers of one partition."""
 
-    __slots__ = ("_before", "_before_write", "producers", "recall")
+    __slots__ = ("_before", "_before_write", "_first_before", "_first_id", "producers", "recall")
 
     def __init__(self) -> None:
         self.producers: dict[int, Producer] = {}
@@ -120,6 +120,9 @@ class ProducerStates:
         self.recall: Callable[[ProducerStates], None] | None = None
         # what producers touched since the last `mark_written` were before (None: unknown): a failed write goes back to it
         self._before: dict[int, Producer | None] | None = None  # an empty dict would cost 64 bytes
+        # The first of these is kept apart, since mostly no other follows. Its id is -1 while there is none.
+        self._first_id = -1
+        self._first_before: Producer | None = None
         # likewise, for the batches that a thread is writing
         self._before_write: dict[int, Producer | None] | None = None
 
@@ -184,10 +187,7 @@ class ProducerStates:
         """Take note of a producer's data batch that was appended at offset `base`."""
         producers = self.producers
         known = producers.get(producer_id)
-        if self._before is None:
-            self._before = {producer_id: known}
-        elif producer_id not in self._before:
-            self._before[producer_id] = known
+        self._remember(producer_id, known)
         last = (first + delta) % SEQUENCES
         packed, following = _pack_sent(first, last, base + delta, delta, timestamp), (last + 1) % SEQUENCES
         if known is None:
@@ -204,14 +204,24 @@ class ProducerStates:
     def took_marker(self, producer_id: int, epoch: int, timestamp: int, coordinator_epoch: int) -> None:
         """Take note of an end marker that was appended: the producer's transaction is over."""
         known = self.producers.get(producer_id)
-        if self._before is None:
-            self._before = {producer_id: known}
-        elif producer_id not in self._before:
-            self._before[producer_id] = known
+        self._remember(producer_id, known)
         packed, following = b"", 0
         if known is not None and known.epoch == epoch:
             packed, following = known.packed, known.next_sequence
         self.producers[producer_id] = Producer(epoch, packed, following, timestamp, coordinator_epoch, -1)
+
+    def _remember(self, producer_id: int, known: Producer | None) -> None:
+        if self._first_id < 0 and self._before is None:
+            self._first_id, self._first_before = producer_id, known
+        elif producer_id != self._first_id:
+            self._all_before().setdefault(producer_id, known)
+
+    def _all_before(self) -> dict[int, Producer | None]:
+        before = self._before = self._before or {}
+        if self._first_id >= 0:
+            before[self._first_id] = self._first_before
+            self._first_id, self._first_before = -1, None
+        return before
 
     def recalled(self, batches: Iterable[tuple[int, int, ProducerBatch]]) -> None:
         """Add earlier batches that were read from the log, oldest first: (producer id, epoch, batch)."""
@@ -229,7 +239,7 @@ class ProducerStates:
 
     def write_begins(self) -> None:
         """Take note that a thread writes all batches so far."""
-        self._before_write, self._before = self._before, None
+        self._before_write, self._before = self._all_before(), None
 
     def write_ended(self) -> None:
         """Take note that the batches before `write_begins` are written: `take_back` does not remove them any more."""
@@ -237,11 +247,11 @@ class ProducerStates:
 
     def mark_written(self) -> None:
         """Take note that all batches so far are written: `take_back` does not remove them any more."""
-        self._before = None
+        self._before, self._first_id, self._first_before = None, -1, None
 
     def take_back(self) -> None:
         """Remove the batches that were not written."""
-        for producer_id, before in ((self._before or {}) | (self._before_write or {})).items():
+        for producer_id, before in (self._all_before() | (self._before_write or {})).items():
             if before is None:
                 self.producers.pop(producer_id, None)
             else:
@@ -272,8 +282,8 @@ class ProducerStates:
         ]
         for producer_id in old:
             del self.producers[producer_id]
-            if self._before is not None:
-                self._before.pop(producer_id, None)
+            if self._before is not None or self._first_id >= 0:
+                self._all_before().pop(producer_id, None)
             if self._before_write is not None:
                 self._before_write.pop(producer_id, None)
 

@@ -142,7 +142,10 @@ class RealFile:
         self._forget_last_write()
         fd = self._pin()
         try:
-            self.size = max(self.size, at + _write_rest(fd, parts, at, 0))
+            done = os.pwritev(fd, parts, at) if len(parts) <= PARTS_PER_WRITE_MAX else 0
+            if done != sum(map(len, parts)):
+                done = _write_rest(fd, parts, at, done)
+            self.size = max(self.size, at + done)
         finally:
             self._unpin()
 

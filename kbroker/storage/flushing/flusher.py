@@ -14,6 +14,7 @@ from itertools import islice
 
 from kbroker.observe.meters import FlushMeter
 from kbroker.seams import Clock, Threads
+from kbroker.storage.flushing.gathering import Gathering
 from kbroker.storage.flushing.new_names import SharedFlush
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
@@ -31,6 +32,9 @@ LARGE_BYTES_IN_FLIGHT_MAX = 768 << 10
 SMALL_BETWEEN_MAX = 4
 # A flush that has run for this long holds up no other: its file may be slow.
 HOLDS_UP_SECONDS_MAX = 0.03
+
+# A leader's batches wait for this time at most, if no follower reports and no other log begins a group.
+GATHERING_SECONDS_MAX = 0.05
 
 # Logs with new names are synced together if so many wait. Fewer are done sooner by a thread each.
 TOGETHER_MIN = 8
@@ -57,7 +61,11 @@ class Flusher(Syncer):
         "_asked",
         "_clock",
         "_considerate_until",
+        "_gathering",
+        "_gathering_timer_set",
+        "_group_due",
         "_grouping",
+        "_has_urgent",
         "_in_group",
         "_journal",
         "_journal_threads",
@@ -103,6 +111,10 @@ class Flusher(Syncer):
         self._put_off: list[Unsynced] = []  # until then
         self._asked = False
         self._grouping: list[Unsynced] = []  # logs that wait for the journal's next group
+        self._gathering = Gathering()
+        self._gathering_timer_set = False
+        self._group_due = False  # one of them waits for nothing else
+        self._has_urgent = False  # one of them has no followers
         self._in_group: list[Unsynced] = []  # those of the group that is being written
         # logs that wait to sync their own files; one may have grown large since it came
         self._small: deque[Unsynced] = deque()
@@ -146,13 +158,36 @@ class Flusher(Syncer):
         )
 
     def add(self, unsynced: Unsynced) -> None:
-        """Flush a log as soon as possible."""
+        """Flush a log as soon as possible. One with followers may wait for the next group of others."""
         unsynced.enqueued()
-        if unsynced.journal_bytes:
-            self._grouping.append(unsynced)
-        else:
+        if not unsynced.journal_bytes:
             self._add_own(unsynced)
+        else:
+            self._grouping.append(unsynced)
+            if not unsynced.has_followers:
+                self._has_urgent = True
+            elif self._gathering.pays:
+                return self._gather()
+            self._group_due = True
         self._ask_turn()
+
+    def _gather(self) -> None:
+        if not self._gathering_timer_set:
+            self._gathering_timer_set = True
+            self._clock.call_at(self._clock.monotonic() + GATHERING_SECONDS_MAX, self._end_gathering)
+
+    def _end_gathering(self) -> None:
+        self._gathering_timer_set = False
+        if self._grouping:
+            self._group_due = True
+            self._ask_turn()
+
+    def hurry(self) -> None:
+        """Begin the next group as soon as possible: a follower has flushed what its leader here has not."""
+        if self._grouping and not self._group_due:
+            self._gathering.waited_in_vain()
+            self._group_due = True
+            self._ask_turn()
 
     def _add_own(self, unsynced: Unsynced) -> None:
         unsynced.skip_journal()
@@ -171,7 +206,7 @@ class Flusher(Syncer):
             self._refuse()
             return
         now = self._clock.monotonic()
-        if not self._in_group:
+        if not self._in_group and (self._group_due or not self._grouping):
             self._journal.copies_taken()
             if self._grouping:
                 self._begin_group(now)
@@ -185,6 +220,8 @@ class Flusher(Syncer):
         waiting, members = self._grouping, self._in_group
         sizes = [0 if unsynced.log.deleted else unsynced.journal_bytes for unsynced in waiting]
         group = self._journal.new_group(len(sizes), sum(sizes))
+        self._gathering.group_began(is_shared=self._journal.is_shared, has_urgent=self._has_urgent)
+        self._group_due = self._has_urgent = False
         others = []
         for unsynced, size in zip(waiting, sizes, strict=True):
             if size and size <= group.room:

@@ -48,7 +48,6 @@ class Tails:
         self._threads = threads.pool("tail-write", 1)
         self._health = health
         self._logs: dict[SegmentFile, TailLog] = {}
-        self._sizes: dict[SegmentFile, int] = {}  # as counted in `size`
         self._due: dict[SegmentFile, None] = {}
         self._writing = False
         self._timer: Timer | None = None
@@ -66,15 +65,13 @@ class Tails:
 
     def hold(self, log: TailLog, file: SegmentFile, batches: list[bytes]) -> None:
         """Append batches to a file's tail."""
-        file.hold(batches, self._spend)
-        size, before = file.tail_bytes, self._sizes.get(file, 0)
-        self._sizes[file] = size
-        self.size += size - before
-        if not before:
+        if not file.counted_bytes:
             self._logs[file] = log
             if self._timer is None:
                 self._set_timer()
-        if size >= TAIL_BYTES_MAX:
+        file.hold(batches, self._spend)
+        self.size += file.recount()
+        if file.counted_bytes >= TAIL_BYTES_MAX:
             self._due[file] = None
         if not self._writing and (self._due or self._is_crowded()):
             self._begin_round()
@@ -97,9 +94,9 @@ class Tails:
     def _begin_round(self) -> None:
         files: list[SegmentFile] = []
         left = min(ROUND_BYTES, self._disk_bytes // 4) if not self._due else ROUND_BYTES
-        for file in self._due or self._sizes:
+        for file in self._due or self._logs:
             files.append(file)
-            left -= self._sizes[file] + BLOCK_BYTES
+            left -= file.counted_bytes + BLOCK_BYTES
             if left <= 0:
                 break
         self._threads.run(partial(_write, files), partial(self._round_ended, files))
@@ -130,12 +127,11 @@ class Tails:
     def _recount(self, log: TailLog, file: SegmentFile) -> None:
         """Free what is written. The rest counts as the newest tail."""
         self._due.pop(file, None)
-        self.size -= self._sizes.pop(file)
         del self._logs[file]
         file.trim_tail()
-        if file.tail_bytes and not file.is_given_up:
-            self._logs[file], self._sizes[file] = log, file.tail_bytes
-            self.size += file.tail_bytes
+        self.size += file.recount()
+        if file.counted_bytes:
+            self._logs[file] = log
 
     def write_now(self) -> None:
         """Write all tails on the loop, as far as that works: the journal may be lost."""
@@ -150,7 +146,7 @@ class Tails:
         self.reserve.release()
         for file in self._logs:
             file.give_up_tail(NotWritten(errno.ECANCELED, "the log directory is closed"))
-        self._logs, self._sizes, self._due, self.size = {}, {}, {}, 0
+        self._logs, self._due, self.size = {}, {}, 0
         if self._timer is not None:
             self._timer.cancel()
 

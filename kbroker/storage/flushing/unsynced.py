@@ -13,10 +13,13 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.flushing.new_names import NamesFlush, enter_folders
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
-from kbroker.storage.journal.segment_syncs import JournalledLog
 from kbroker.storage.segments.segment import DELETED
 
 if TYPE_CHECKING:
+    from uuid import UUID
+
+    from kbroker.errors import KafkaError
+    from kbroker.model import TopicPartition
     from kbroker.seams import File
     from kbroker.storage.flushing.context import FlushContext
     from kbroker.storage.journal.journal import NewGroup
@@ -28,20 +31,43 @@ WRITE_BACK_STEP_BYTES: Final = 64 << 10
 # A larger batch is written once: its flush syncs the segment, not the journal.
 JOURNALLED_BATCH_BYTES_MAX: Final = 32 << 10
 
+# In a flush by the journal. Never changed.
+_NO_FILES: Final[list[File]] = []
+
 # States of a truncation that a flush is to sync.
 _NO_CUT: Final = 0
 _CUT_WAITS: Final = 1
 _CUT_IN_FLIGHT: Final = 2
 
 
-class FlushedLog(JournalledLog, Protocol):
-    """The part of a `PartitionLog` that its flushes use."""
+class FlushedLog(Protocol):
+    """The part of a `PartitionLog` that its flushes and the journal use."""
+
+    __slots__ = ()
+
+    @property
+    def tp(self) -> TopicPartition: ...
+
+    @property
+    def topic_id(self) -> UUID: ...
 
     @property
     def folder(self) -> str: ...
 
     @property
+    def deleted(self) -> bool: ...
+
+    @property
+    def segments(self) -> list[Segment]: ...
+
+    @property
+    def flushed(self) -> int: ...
+
+    @property
     def readable(self) -> int: ...
+
+    def unreadable(self, error: OSError) -> KafkaError:
+        """Report that a file of the log is gone."""
 
     def flushed_to(self, end: int, cut_synced: bool) -> bool:
         """Take note of a flush that went well. Return whether more is written."""
@@ -69,6 +95,7 @@ class Unsynced:
         "_segments",
         "context",
         "files_removed",
+        "has_followers",
         "log",
         "names_new",
         "queued",
@@ -79,6 +106,7 @@ class Unsynced:
         self.context = context
         self._journal = context.journal  # asked for each write, and the context is not compiled
         self.log = log
+        self.has_followers = False  # a commit waits for other replicas too
         self.queued = False  # the flusher has it, or is syncing it
         self._end = 0  # the offset that the flush in progress will vouch for
         # None where there are none, as mostly: an empty list costs 56 bytes
@@ -119,7 +147,7 @@ class Unsynced:
     # -- what was written
 
     def add_written(self, segment: Segment, batches: Sequence[bytes | memoryview], size: int) -> None:
-        """Take note that `batches`, of `size` bytes together, were added to the segment's `.log` or its tail."""
+        """Take note that `batches`, of `size` bytes together, were added to the end of the segment's `.log`."""
         self.add_segment(segment)
         self.size += size
         if self._copying:
@@ -127,6 +155,17 @@ class Unsynced:
         elif self.size >= WRITE_BACK_STEP_BYTES and not self.context.fsync:
             self.context.write_back.add(segment.file.path, self.size)
             self.size = 0
+
+    def add_held(self, segment: Segment, batches: list[bytes], size: int) -> None:
+        """Take note of batches that were added to the segment's tail. The list belongs to this object now."""
+        if (
+            self._segments is not None
+            or size > JOURNALLED_BATCH_BYTES_MAX
+            or not self._journal.takes_copies(size)
+        ):
+            return self.add_written(segment, batches, size)
+        self._segments, self._copies, self.size = [segment], batches, size
+        self._position = segment.file.size - size
 
     def _copy(self, segment: Segment, batches: Sequence[bytes | memoryview], size: int) -> None:
         if (
@@ -195,6 +234,10 @@ class Unsynced:
         """Take note that the log removed files, which a flush in progress may miss."""
         self.files_removed = True
 
+    def set_followers(self, *, has_followers: bool) -> None:
+        """Take note of whether a commit waits for other replicas too."""
+        self.has_followers = has_followers
+
     # -- a flush, as the flusher calls it
 
     def enqueued(self) -> None:
@@ -225,7 +268,7 @@ class Unsynced:
         assert copies is not None
         (segment,) = segments  # a roll makes a new name, which the journal cannot sync
         self._segments = self._copies = None
-        self._begin([segment.file])
+        self._begin(_NO_FILES)
         group.add(self.log, segment, self._position, self._end, copies, size)
 
     def _begin(self, files: list[File]) -> None:

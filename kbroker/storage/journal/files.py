@@ -107,11 +107,12 @@ class JournalFiles:
         """Tell whether a file has a whole header of this journal."""
         start = bytearray(HEADER_BYTES)
         try:
-            header = decode_header(bytes(start[: file.read_into(memoryview(start), 0)]))
+            count = file.read_into(memoryview(start), 0)
         except OSError as error:
             if error.errno not in OF_DAMAGE:
                 raise
             return False
+        header = decode_header(bytes(start[:count]))
         return header is not None and header.journal_id == self.journal_id
 
     def _erase(self) -> None:

@@ -19,9 +19,10 @@ from kbroker.storage.files.failures import NotWritten, passes
 from kbroker.storage.journal.files import JournalFiles
 from kbroker.storage.journal.format import (
     BLOCK_BYTES,
-    ENTRY,
     ENTRY_HEAD_BYTES,
+    ENTRY_PLACE,
     GROUP_HEAD_BYTES,
+    PLACED_ENTRY,
     whole_blocks,
 )
 from kbroker.storage.journal.segment_syncs import JournalledLog, sync_in_threads, sync_now
@@ -47,7 +48,7 @@ COPIES_BYTES_MAX = 8 << 20
 Done = Callable[[BaseException | None], None]
 
 # For each entry. A name of an uncompiled module is looked up at each use.
-_pack_entry: Final = ENTRY.pack
+_pack_entry: Final = PLACED_ENTRY.pack
 _ENTRY_HEAD_BYTES: Final[int] = ENTRY_HEAD_BYTES
 
 _ABSENT: Final = 0  # the first flush that could use the files has them made
@@ -68,7 +69,7 @@ class _Generation:
         self.began = began
         self.end = BLOCK_BYTES  # the position of the next group
         self.segments: dict[Segment, JournalledLog] = {}
-        self.places: dict[Segment, tuple[bytes, int]] = {}  # topic id and partition, as entries name them
+        self.places: dict[Segment, bytes] = {}  # the beginning of a segment's entries
         # by topic id and partition: where a log's entries begin
         self.offsets: dict[tuple[UUID, int], int] = {}
 
@@ -96,8 +97,10 @@ class NewGroup:
         if place is None:
             generation.segments[segment] = log
             generation.offsets.setdefault((log.topic_id, log.tp.partition), log.flushed)
-            place = generation.places[segment] = (log.topic_id.bytes, log.tp.partition)
-        self.parts.append(_pack_entry(place[0], place[1], segment.base, position, end, size))
+            place = generation.places[segment] = ENTRY_PLACE.pack(
+                log.topic_id.bytes, log.tp.partition, segment.base
+            )
+        self.parts.append(_pack_entry(place, position, end, size))
         self.parts += batches
         self.size += _ENTRY_HEAD_BYTES + size
         self.room -= _ENTRY_HEAD_BYTES + size

@@ -26,8 +26,11 @@ SEGMENTS_PER_STEP = 32
 class JournalledLog(Protocol):
     """The part of a `PartitionLog` that the journal uses."""
 
-    tp: TopicPartition
-    flushed: int
+    @property
+    def tp(self) -> TopicPartition: ...
+
+    @property
+    def flushed(self) -> int: ...
 
     @property
     def topic_id(self) -> UUID: ...

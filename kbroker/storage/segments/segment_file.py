@@ -69,10 +69,11 @@ class _Tail:
 class SegmentFile:
     """A `seams.File` that can hold appended batches in memory. It writes them before whatever needs them in the file."""
 
-    __slots__ = ("_lock", "_refusal", "_tail", "on_disk", "path", "size")
+    __slots__ = ("_lock", "_refusal", "_tail", "counted_bytes", "on_disk", "path", "size")
 
     def __init__(self, file: File) -> None:
         self.on_disk = file  # without the tail, as a reader of the path finds it
+        self.counted_bytes = 0  # memory of the tail at the last `recount`
         self.path = file.path
         self.size = file.size  # with the tail
         # Set by the loop alone. Its first batches may be in the file by now; all are unless it ends at `size`.
@@ -82,11 +83,13 @@ class SegmentFile:
 
     # -- the tail
 
-    @property
-    def tail_bytes(self) -> int:
-        """Memory that the tail takes."""
-        tail = self._tail
-        return 0 if tail is None else tail.end - tail.position + BATCH_OVERHEAD_BYTES * len(tail.ends)
+    def recount(self) -> int:
+        """Return by how many bytes the memory of the tail has grown since the last call. One that is given up has none."""
+        tail, before = self._tail, self.counted_bytes
+        self.counted_bytes = 0
+        if tail is not None and self._refusal is None:
+            self.counted_bytes = tail.end - tail.position + BATCH_OVERHEAD_BYTES * len(tail.ends)
+        return self.counted_bytes - before
 
     @property
     def is_being_written(self) -> bool:
