@@ -92,6 +92,7 @@ class ProducePass:
         "quotas",
         "served",
         "services",
+        "turn",
         "wall_ms",
     )
 
@@ -103,6 +104,7 @@ class ProducePass:
         self.partitions: dict[Any, Partition] = services.partitions.open_ones(by_id=self._with_ids)
         self.first_batches = services.partitions.first_batches
         self.quotas = services.quotas
+        self.turn = services.turn
         self.monotonic: Callable[[], float] = services.clock.monotonic
         self.wall_ms: Callable[[], int] = services.clock.wall_ms
         self.served = 0  # requests that needed no handler
@@ -424,6 +426,16 @@ class PassedProduce:
 
     def _append_some(self, call: Call) -> bool:
         """Append the next batches, as many as make one step of the loop. False: the next one is for the handler."""
+        turn = self.produce_pass.turn
+        if turn.borrowers is not None or len(self.batches) == 1:
+            return self._append_each(call)
+        turn.lend()  # the writes follow all appends: between them, each would drive the others out of the CPU's caches
+        try:
+            return self._append_each(call)
+        finally:
+            turn.take_back()
+
+    def _append_each(self, call: Call) -> bool:
         produce_pass, batches, buffer, access = self.produce_pass, self.batches, self._buffer, call.access
         partitions, first_batches = produce_pass.partitions, produce_pass.first_batches
         awaits_some = bool(first_batches.refused)
