@@ -67,6 +67,12 @@ class File(Protocol):
     def write_at(self, parts: Sequence[Buffer], at: int) -> None:
         """Write all of `parts` at file position `at`, over what is there. Nobody appends meanwhile."""
 
+    def write_uncached(self, parts: Sequence[Buffer], at: int) -> None:
+        """Do what `write_at` does, past the page cache where the file system can. No other thread uses the file meanwhile.
+
+        `at` and the size of all parts together are multiples of 4 KiB. `sync` is still needed.
+        """
+
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
         """Read up to len(view) bytes at file position `at`; fewer (0 included) only at the end of the file.
 

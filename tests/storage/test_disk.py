@@ -5,8 +5,10 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import random
 import sys
 import threading
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -425,3 +427,24 @@ def test_a_file_system_is_not_synced_whole_while_more_bytes_wait_than_the_caller
     monkeypatch.setattr(page_cache, "sync_file_system", lambda fd: True)
 
     assert [False, True] == [RealDisk().sync_file_system(str(tmp_path), most) for most in (999, 1000)]
+
+
+@pytest.mark.parametrize("refused", [False, True], ids=["direct", "without direct I/O"])
+def test_an_uncached_write_of_any_parts_is_read_back_between_cached_ones(tmp_path, monkeypatch, refused):
+    def refuse_direct(fd, command, flags=0, call=fcntl.fcntl):
+        if command == fcntl.F_SETFL and flags & getattr(os, "O_DIRECT", 0):
+            raise OSError(errno.EINVAL, "Invalid argument")
+        return call(fd, command, flags)
+
+    if refused:
+        monkeypatch.setattr(fcntl, "fcntl", refuse_direct)
+    file, data = RealDisk().open(f"{tmp_path}/f", create=True), random.Random(1).randbytes(5 << 20)
+    file.write_at([b"a" * 8192], 0)
+    cuts = [0, 1, 1, 70_000, 2 << 20, (5 << 20) - 3, 5 << 20]
+
+    file.write_uncached([data[at:after] for at, after in pairwise(cuts)], 4096)
+    file.write_at([b"z"], 4096 + len(data))
+    file.sync()
+    file.close()
+
+    assert (4097 + len(data), b"a" * 4096 + data + b"z") == (file.size, (tmp_path / "f").read_bytes())

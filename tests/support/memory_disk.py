@@ -160,6 +160,10 @@ class MemoryFile:
             raise OSError(errno.ENOSPC, "no space left on device", self.path)
         self.size = max(self.size, at + len(raw))
 
+    def write_uncached(self, parts: Sequence[Buffer], at: int) -> None:
+        assert at % PAGE == sum(map(len, parts)) % PAGE == 0
+        self.write_at(parts, at)
+
     def from_memory(self, at: int, size: int) -> bytes | None:
         return None
 

@@ -43,6 +43,9 @@ LAST_WRITE_BYTES_MAX: Final = 4 << 10
 # Direct reads of up to this size reuse their memory: a start after a kill makes up to three of them for each partition.
 SPARE_PAGES_BYTES: Final = 16 << 10
 
+# Direct writes go through aligned memory of this size.
+DIRECT_WRITE_BYTES: Final = 2 << 20
+
 _NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
 _DIRECT: int = getattr(os, "O_DIRECT", 0)
 _NOCACHE: int | None = getattr(fcntl, "F_NOCACHE", None)  # macOS
@@ -148,6 +151,25 @@ class RealFile:
             self.size = max(self.size, at + done)
         finally:
             self._unpin()
+
+    def write_uncached(self, parts: Sequence[Buffer], at: int) -> None:
+        """Write whole blocks past the page cache. See `seams.File`."""
+        disk = self._disk
+        if _DIRECT and disk._writes_direct:
+            self._forget_last_write()
+            pages = disk._take_write_pages()
+            fd = self._pin()
+            try:
+                self.size = max(self.size, at + _write_direct(fd, parts, at, memoryview(pages)))
+                return
+            except OSError as error:
+                if error.errno != errno.EINVAL:
+                    raise
+                disk._writes_direct = False  # a file system without direct I/O, or with larger blocks
+            finally:
+                self._unpin()
+                disk._write_pages.append(pages)
+        self.write_at(parts, at)
 
     def _keep(self, at: int, data: bytes) -> None:
         is_queued = self._last_write is not None
@@ -340,6 +362,26 @@ def _write_rest(fd: int, parts: Sequence[Buffer], at: int, done: int) -> int:
         skip += wrote
 
 
+def _write_direct(fd: int, parts: Sequence[Buffer], at: int, pages: memoryview) -> int:
+    """Write `parts` with direct I/O, through the aligned memory `pages`. Return their bytes."""
+    flags = fcntl.fcntl(fd, fcntl.F_GETFL)
+    fcntl.fcntl(fd, fcntl.F_SETFL, flags | _DIRECT)
+    try:
+        done = filled = 0
+        for part in parts:
+            rest = memoryview(part)
+            while filled + len(rest) >= len(pages):
+                room = len(pages) - filled
+                pages[filled:] = rest[:room]
+                done += _write_rest(fd, [pages], at + done, 0)
+                rest, filled = rest[room:], 0
+            pages[filled : filled + len(rest)] = rest
+            filled += len(rest)
+        return done + _write_rest(fd, [pages[:filled]], at + done, 0)
+    finally:
+        fcntl.fcntl(fd, fcntl.F_SETFL, flags)
+
+
 def _new_pages(size: int) -> mmap.mmap:
     return mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
 
@@ -427,6 +469,8 @@ class RealDisk:
         self.maps_max = maps_max
         self._mutex = threading.Lock()
         self._spare_pages: list[mmap.mmap] = []  # one for each thread that has read at the same time
+        self._write_pages: list[mmap.mmap] = []  # likewise, for direct writes
+        self._writes_direct = True
         self._open: OrderedDict[RealFile, None] = OrderedDict()  # files that hold a descriptor, oldest first
         self._maps: OrderedDict[RealFile, None] = OrderedDict()
         self._with_last_write: deque[RealFile] = deque()  # oldest first
@@ -538,6 +582,12 @@ class RealDisk:
                     del self._maps[file]
                 file._map_used = False
         return idle.clear if idle else None
+
+    def _take_write_pages(self) -> mmap.mmap:
+        try:
+            return self._write_pages.pop()
+        except IndexError:
+            return _new_pages(DIRECT_WRITE_BYTES)
 
     def _open_descriptor(self, file: RealFile, flags: int = 0) -> int:
         """Give `file` a descriptor; the mutex is held."""

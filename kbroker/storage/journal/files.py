@@ -22,6 +22,8 @@ from kbroker.storage.journal.format import (
 
 # A file grows by its own size, up to this much at a time. A sync within the file then writes no metadata.
 GROWTH_BYTES_MAX = 256 << 10
+# A group of this size is written past the page cache: nobody reads it, and its pages would cost more than its write.
+UNCACHED_BYTES_MIN = 128 << 10
 # With less free space the files are not made and do not grow: the last bytes of a disk are for the segments.
 FREE_BYTES_MIN = 16 << 20
 
@@ -70,10 +72,10 @@ class JournalFiles:
                 return
             if end > file.size:
                 self.check_space()
-                if size < GROWTH_BYTES_MAX // 2:  # the next large group would pass these bytes at once
+                if size < UNCACHED_BYTES_MIN:  # the next large group would pass these bytes at once
                     blocks.append(bytes(min(end, GROWTH_BYTES_MAX, limit - end)))
             self._newest[number] = (sequence, end)
-            _write(file, blocks, at)
+            _write(file, blocks, at, uncached=size >= UNCACHED_BYTES_MIN)
             file.sync()
 
     def check_space(self) -> None:
@@ -147,8 +149,13 @@ class JournalFiles:
             file.close()
 
 
-def _write(file: File, parts: Sequence[bytes], at: int) -> None:
+def _write(file: File, parts: Sequence[bytes], at: int, *, uncached: bool = False) -> None:
     try:
-        file.write_at(parts, at)
+        if uncached:
+            file.write_uncached(parts, at)
+        else:
+            file.write_at(parts, at)
     except OSError as error:
         raise NotWritten(error.errno, error.strerror, file.path) from error
+    except MemoryError as error:
+        raise NotWritten(errno.ENOMEM, "out of memory", file.path) from error

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from struct import Struct
 from typing import Final, NamedTuple, Protocol
 
-from kbroker.protocol.crc import crc32c
+from kbroker.protocol.crc import crc32c, crc32c_from
 
 FILES: Final = ("flush-journal.0", "flush-journal.1")
 VERSION: Final = 1
@@ -30,6 +30,8 @@ PLACED_ENTRY: Final = Struct(f">{ENTRY_PLACE.size}sIqI")
 HEADER_BYTES: Final = _CRC.size + _HEADER.size
 GROUP_HEAD_BYTES: Final = _CRC.size + _GROUP.size
 ENTRY_HEAD_BYTES: Final = ENTRY.size
+# Parts that are smaller on average are joined: that copy costs less than the calls for each.
+JOINED_PART_BYTES_MAX: Final = 4096
 
 
 class Header(NamedTuple):
@@ -91,10 +93,15 @@ def decode_header(data: Source) -> Header | None:
 
 def encode_group(journal_id: int, sequence: int, parts: Sequence[bytes], size: int) -> list[bytes]:
     """Return the blocks of a group, in pieces. `parts` are its entries, `size` bytes together."""
-    body = b"".join([_GROUP.pack(journal_id, sequence, size), *parts])
-    assert len(body) == _GROUP.size + size, "no start could read this group"
+    body = [_GROUP.pack(journal_id, sequence, size), *parts]
+    if size < JOINED_PART_BYTES_MAX * len(parts):
+        body = [b"".join(body)]
+    assert sum(map(len, body)) == _GROUP.size + size, "no start could read this group"
+    crc = 0
+    for part in body:
+        crc = crc32c_from(part, crc)
     used = GROUP_HEAD_BYTES + size
-    return [_CRC.pack(crc32c(body)), body, bytes(whole_blocks(used) - used)]
+    return [_CRC.pack(crc), *body, bytes(whole_blocks(used) - used)]
 
 
 def groups_in(data: Source, journal_id: int, first: int) -> Iterator[Group]:

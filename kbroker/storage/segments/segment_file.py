@@ -172,6 +172,10 @@ class SegmentFile:
         self.on_disk.write_at(parts, at)
         self.size = self.on_disk.size
 
+    def write_uncached(self, parts: Sequence[Buffer], at: int) -> None:
+        """Write as `write_at` does: readers want a segment in the page cache."""
+        self.write_at(parts, at)
+
     def truncate(self, size: int) -> None:
         """Truncate the file. At `size` that removes what a failed append has left, and needs no room for the tail."""
         file = self.on_disk

@@ -30,6 +30,8 @@ KEYED_PARTITIONS = 24
 # Too large for the journal. Every fifth of these rolls a segment of the smallest size.
 LARGE_BYTES = 200_000
 SMALL_BYTES = 100
+# One for each partition. The journal writes so large a group past the page cache.
+MIDDLE_BYTES = 10_000
 # Transactions and offsets are numbered. Each process of `coordinated_clients` gets so many numbers.
 NUMBERS_PER_PROCESS = 1_000_000
 # The clients come back as soon as the brokers do.
@@ -105,6 +107,8 @@ class Load:
         """Send small records and a large one, without waiting for the answers."""
         for _ in range(2 * KEYED_PARTITIONS):
             self._send(KEYED, SMALL_BYTES)
+        for partition in range(KEYED_PARTITIONS * (self._chance.random() < 0.4)):
+            self._send(KEYED, MIDDLE_BYTES, partition=partition)
         self._send(LARGE, LARGE_BYTES)
 
     def _send(self, topic: str, size: int, **where: int) -> None:
