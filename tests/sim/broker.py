@@ -227,16 +227,17 @@ class SimBroker:
     def read(self, name: str) -> bytes:
         return self.disk.read(f"{DATA_DIR}/{name}")
 
-    def tail(self, topic: str, partition: int) -> bytes:
-        """Return the newest batches of a replica, which only the running broker's memory and its journal have."""
+    def with_tail(self, topic: str, partition: int, files: list[bytes]) -> list[bytes]:
+        """Return a replica's segment files with the last one's tail, which is in the running broker's memory."""
         hosted = self.node.partitions.if_open(topic, partition) if self.opened else None
-        return b"" if hosted is None else b"".join(map(tail_of, hosted.log.segments[-1:]))
+        if hosted is None or not files or not hosted.log.segments:
+            return files
+        return [*files[:-1], joined(files[-1], hosted.log.segments[-1])]
 
     def records(self, topic: str, partition: int) -> dict[int, bytes | None]:
         """Return the values in a replica's segments, by offset."""
-        data = b"".join(map(self.read, self.files(f"{topic}-{partition}/*.log"))) + self.tail(
-            topic, partition
-        )
+        files = [self.read(name) for name in self.files(f"{topic}-{partition}/*.log")]
+        data = b"".join(self.with_tail(topic, partition, files))
         batches = split_batches(memoryview(data)) if data else []
         return {each.offset: each.value for batch in batches for each in decode_records(batch)}
 
@@ -353,7 +354,9 @@ class SimBroker:
         self._log.note(self.name, text)
 
 
-def tail_of(segment: Segment) -> bytes:
-    """Return the batches that a segment's file lacks so far."""
+def joined(data: bytes, segment: Segment) -> bytes:
+    """Return a segment's file and the batches that it lacks so far. A failed write may have left a part of these."""
     file = segment._file
-    return (file and file.from_memory(file.on_disk.size, file.size - file.on_disk.size)) or b""
+    if file is None or file.size <= file.on_disk.size:
+        return data
+    return data[: file.on_disk.size] + file.from_memory(file.on_disk.size, file.size - file.on_disk.size)

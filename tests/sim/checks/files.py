@@ -42,9 +42,7 @@ def is_in_damaged_journal(broker: SimBroker, tp: tuple[str, int], batch: bytes) 
 
 
 def segment_files(broker: SimBroker, tp: tuple[str, int]) -> list[bytes]:
-    """Return a replica's segments. The tail of the last one is in the broker's memory only."""
-    files = [broker.disk.read(path) for path in _segment_paths(broker, tp)]
-    return [*files[:-1], files[-1] + broker.tail(*tp)] if files else []
+    return broker.with_tail(*tp, [broker.disk.read(path) for path in _segment_paths(broker, tp)])
 
 
 def replayed_segment_files(broker: SimBroker, tp: tuple[str, int], topic_id: bytes) -> list[bytes]:

@@ -9,7 +9,7 @@ from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.errors import ProtocolError
 from kbroker.protocol.records import Record, RecordBatch, split_batches
 from kbroker.replication.partition import Partition
-from tests.sim.broker import DATA_DIR, SimBroker, tail_of
+from tests.sim.broker import DATA_DIR, SimBroker, joined
 from tests.sim.checks.files import (
     BATCH_HEAD,
     batches_in,
@@ -187,7 +187,7 @@ def _open_segments(broker: SimBroker, partition: Partition, start: int) -> Itera
     """Yield the files of a replica's segments, from the one with the offset `start` on."""
     segments = partition.log.segments
     first = max((at for at, segment in enumerate(segments) if segment.base <= start), default=0)
-    return (broker.disk.read(each.file.path) + tail_of(each) for each in segments[first:] if each.file.size)
+    return (joined(broker.disk.read(each.file.path), each) for each in segments[first:] if each.file.size)
 
 
 _decoded = lru_cache(maxsize=1024)(records_in)
