@@ -15,6 +15,7 @@ An editable install is never compiled: what is edited would not be what runs.
 from __future__ import annotations
 
 import os
+import sys
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -26,7 +27,9 @@ MYPY_OPTIONS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=
 # For this warning of -Wall, gcc reads the lines of the 47 MB of generated C again and again: for minutes.
 _QUIET = "-Wno-misleading-indentation"
 # Python needs only the functions `PyInit_*`. The table of all other names would stay in every broker's memory.
-C_OPTIONS = (_QUIET, "-fvisibility=hidden")
+C_OPTIONS: tuple[str, ...] = (_QUIET, "-fvisibility=hidden")
+if sys.platform == "linux":  # a call of the interpreter takes one jump less
+    C_OPTIONS += ("-fno-plt",)
 CACHE_VARIABLE = "KBROKER_COMPILE_CACHE"
 OPTIMIZATION_VARIABLE = "KBROKER_COMPILE_OPTIMIZATION"
 

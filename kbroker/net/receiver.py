@@ -26,9 +26,9 @@ TURN_SECONDS_MAX: Final = 0.002
 # Size of the read behind a large frame: most of the next large frame should go to its own buffer.
 AFTER_LARGE_READ = 16 << 10
 
-WHOLE_FRAME_MIN = SIZE_BYTES + FRAME_SIZE_MIN
+WHOLE_FRAME_MIN: Final[int] = SIZE_BYTES + FRAME_SIZE_MIN
 
-_size_at = Struct(">i").unpack_from  # twice as fast as int.from_bytes of a slice
+_size_at: Final = Struct(">i").unpack_from  # twice as fast as int.from_bytes of a slice
 
 
 class Receiver:
@@ -188,7 +188,8 @@ class Receiver:
                 buffers = self._buffers
                 view = buffers.view
                 got = self._recv_into(view)
-                if got >= WHOLE_FRAME_MIN and _size_at(view)[0] + SIZE_BYTES == got <= self._frame_size_max:
+                size: int = _size_at(view)[0]
+                if got >= WHOLE_FRAME_MIN and size + 4 == got <= self._frame_size_max:
                     self._loud = got >= LOUD_BYTES_MIN
                     self._on_frame(self._owner, view, 4, got)
                 else:

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, cast
+from typing import Any, Final, cast
 
 from kbroker.net.connecting import ConnectAttempt, resolve
 from kbroker.net.listening import OnReady, accept_all, broke, listen
@@ -28,13 +28,16 @@ assert sys.platform == "linux"
 logger = logs.get_logger("net")
 
 # Ready sockets taken per wake-up. More wait for the next one, so that timers get their time between.
-EVENTS_PER_WAKE_MAX = 512
+EVENTS_PER_WAKE_MAX: Final = 512
 # Wake-ups served in a row before asyncio gets its turn whatever happens.
-ROUNDS_MAX = 64
+ROUNDS_MAX: Final = 64
 # The peer has ended its side, or the connection is over.
 ENDS = select.EPOLLRDHUP | select.EPOLLHUP | select.EPOLLERR
 # The mask of a descriptor that is not in epoll's set.
 OUT_OF_SET = -1
+# Read at each wake-up: a name of another module would be looked up each time.
+_WRITABLE: Final[int] = select.EPOLLOUT
+_monotonic: Final[Callable[[], float]] = time.monotonic
 
 
 class _Watched:
@@ -58,6 +61,7 @@ class SelectorNet:
         self.selector.select = self.select
         self._turn = turn
         self._epoll: select.epoll = self.selector._selector
+        self._poll: Callable[[float, int], list[tuple[int, int]]] = self._epoll.poll
         self._loop: _Rounds | None = None
         self._calls: dict[int, _Watched] = {}  # by descriptor
         turn.attach(broke, monotonic=time.monotonic)
@@ -116,7 +120,7 @@ class SelectorNet:
         find nothing to do and cost a fifth of a small request.
         """
         turn, loop = self._turn, self._loop
-        deadline = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else _monotonic() + timeout
         next_timer = loop.next_timer() if loop is not None else None
         at_once = turn.busy  # asked for by asyncio's callbacks; they may use call_soon, so do not sleep now
         if at_once:
@@ -124,7 +128,7 @@ class SelectorNet:
         for _ in range(ROUNDS_MAX):
             wait = -1 if timeout is None else 0 if timeout <= 0 else -(-timeout // 0.001) * 0.001
             try:
-                events = self._epoll.poll(0 if at_once else wait, EVENTS_PER_WAKE_MAX)
+                events = self._poll(0 if at_once else wait, EVENTS_PER_WAKE_MAX)
             except InterruptedError:
                 return []
             theirs = self._serve(events)
@@ -136,7 +140,7 @@ class SelectorNet:
             if loop.next_timer() is not next_timer:
                 return theirs
             if deadline is not None:
-                timeout = deadline - time.monotonic()
+                timeout = deadline - _monotonic()
                 if timeout <= 0:
                     return theirs
         return []
@@ -158,7 +162,7 @@ class SelectorNet:
                 continue
             read, write = ours.read, ours.write
             try:
-                if event & ~select.EPOLLOUT:
+                if event & ~_WRITABLE:
                     if read is not None:
                         read()
                     elif write is not None:  # an error, seen while only writing
@@ -166,7 +170,7 @@ class SelectorNet:
                     elif event & ENDS:
                         # bytes alone are from before somebody stopped reading, in this very turn
                         self._hung_up(fd, ours)
-                if event & select.EPOLLOUT and write is not None and calls.get(fd) is ours:
+                if event & _WRITABLE and write is not None and calls.get(fd) is ours:
                     write()
             except Exception as error:  # noqa: BLE001 - a door: one socket's failure is its own
                 self._broke_at(fd, error)

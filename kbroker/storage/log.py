@@ -399,12 +399,11 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         self._unwritten.turn_ends()
         if not (self.unsynced.is_copying and self._hold()):
             self._write_or_take_back()
-        context = self.context
         readable = self._unwritten.readable
-        if not context.fsync:
+        if not self.unsynced.fsync:
             self.flushed = readable
         elif not self.unsynced.queued and self.flushed < readable:
-            context.flusher.add(self.unsynced)
+            self.context.flusher.add(self.unsynced)
         self.observer.log_moved()
 
     def _hold(self) -> bool:

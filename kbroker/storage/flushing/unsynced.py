@@ -95,6 +95,7 @@ class Unsynced:
         "_segments",
         "context",
         "files_removed",
+        "fsync",
         "has_followers",
         "log",
         "names_new",
@@ -104,7 +105,9 @@ class Unsynced:
 
     def __init__(self, context: FlushContext, log: FlushedLog) -> None:
         self.context = context
-        self._journal = context.journal  # asked for each write, and the context is not compiled
+        # for each write, since the context is not compiled
+        self._journal = context.journal
+        self.fsync = context.fsync
         self.log = log
         self.has_followers = False  # a commit waits for other replicas too
         self.queued = False  # the flusher has it, or is syncing it
@@ -152,7 +155,7 @@ class Unsynced:
         self.size += size
         if self._copying:
             self._copy(segment, batches, size)
-        elif self.size >= WRITE_BACK_STEP_BYTES and not self.context.fsync:
+        elif self.size >= WRITE_BACK_STEP_BYTES and not self.fsync:
             self.context.write_back.add(segment.file.path, self.size)
             self.size = 0
 

@@ -6,6 +6,7 @@ How far the log is appended, and what follows a write, is known to the log.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from mmap import mmap
 from typing import TYPE_CHECKING, Final, Protocol, cast
@@ -49,10 +50,12 @@ class UnwrittenBatches:
         "_context",
         "_draining",
         "_lent",
+        "_monotonic",
         "_must_write",
         "_quick_writes_needed",
         "_size",
         "_tails",
+        "_turn",
         "_write_asked",
         "in_flight",
         "readable",
@@ -62,7 +65,10 @@ class UnwrittenBatches:
 
     def __init__(self, context: FlushContext) -> None:
         self._context = context
-        self._tails = context.tails  # asked for each batch, and the context is not compiled
+        # for each batch, since the context is not compiled
+        self._tails = context.tails
+        self._turn = context.turn
+        self._monotonic: Callable[[], float] = context.clock.monotonic
         self.readable = 0  # all batches below are in the file or in its tail
         self.written = 0  # all batches below are in the file; those of a tail may be there too by now
         self.in_flight: Write | None = None  # the oldest batches, handed to a thread
@@ -122,7 +128,7 @@ class UnwrittenBatches:
         else:
             self._batches.append(batch.view)
             self._must_write = True
-            borrowers = self._context.turn.borrowers
+            borrowers = self._turn.borrowers
             if borrowers is None:
                 in_time = False
             elif not self._lent:
@@ -139,7 +145,7 @@ class UnwrittenBatches:
         """Have the turn call `item.write_out` at its end."""
         if not self._write_asked:
             self._write_asked = True
-            self._context.turn.write(item)
+            self._turn.write(item)
 
     def turn_ends(self) -> None:
         """Take note that the turn has called `write_out`: the next batch asks for it again."""
@@ -182,7 +188,7 @@ class UnwrittenBatches:
     def write(self, file: SegmentFile, end: int) -> int:
         """Write the queue into `file`; it ends before offset `end`. Return its bytes. After an OSError it still waits."""
         assert self.in_flight is None
-        monotonic = self._context.clock.monotonic
+        monotonic = self._monotonic
         began = monotonic()
         file.append(self._batches)
         seconds = monotonic() - began
