@@ -30,6 +30,8 @@ _QUIET = "-Wno-misleading-indentation"
 C_OPTIONS: tuple[str, ...] = (_QUIET, "-fvisibility=hidden")
 if sys.platform == "linux":  # a call of the interpreter takes one jump less
     C_OPTIONS += ("-fno-plt",)
+# Each module has a tiny extension of its own. With its code in the pages of its constants, it takes 3 pages and not 5.
+LINKER_OPTIONS = ("-Wl,-z,noseparate-code",) if sys.platform == "linux" else ()
 CACHE_VARIABLE = "KBROKER_COMPILE_CACHE"
 OPTIMIZATION_VARIABLE = "KBROKER_COMPILE_OPTIMIZATION"
 
@@ -78,6 +80,7 @@ def _compile(root: Path, modules: list[str], work: Path) -> dict[str, Path]:
     )
     for extension in extensions:
         extension.extra_compile_args = [*extension.extra_compile_args, *C_OPTIONS]
+        extension.extra_link_args = [*extension.extra_link_args, *LINKER_OPTIONS]
     command: Any = Distribution({"name": "kbroker", "ext_modules": extensions}).get_command_obj("build_ext")
     command.build_lib, command.build_temp = str(work / "lib"), str(work / "temp")
     command.ensure_finalized()
