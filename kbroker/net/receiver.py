@@ -28,6 +28,7 @@ AFTER_LARGE_READ = 16 << 10
 
 WHOLE_FRAME_MIN: Final[int] = SIZE_BYTES + FRAME_SIZE_MIN
 
+_SIZE_BYTES: Final[int] = SIZE_BYTES  # a name of an uncompiled module is looked up at each use
 _size_at: Final = Struct(">i").unpack_from  # twice as fast as int.from_bytes of a slice
 
 
@@ -189,7 +190,7 @@ class Receiver:
                 view = buffers.view
                 got = self._recv_into(view)
                 size: int = _size_at(view)[0]
-                if got >= WHOLE_FRAME_MIN and size + 4 == got <= self._frame_size_max:
+                if got >= WHOLE_FRAME_MIN and size + _SIZE_BYTES == got <= self._frame_size_max:
                     self._loud = got >= LOUD_BYTES_MIN
                     self._on_frame(self._owner, view, 4, got)
                 else:

@@ -315,7 +315,7 @@ class Partition(Observer, Settler):
         if not now_ms:
             now_ms = self._wall_ms()
         batch = check_produced(records, self._batch_rules(), now_ms, self.tp)
-        return self._append_checked(batch, now_ms, permit)
+        return self._append_produced(batch, acks, now_ms, permit)
 
     def is_slow(self, records: memoryview) -> bool:
         """Tell whether a batch takes too long for one step of the loop, so that it needs `append_in_slices`."""
@@ -347,7 +347,13 @@ class Partition(Observer, Settler):
         if config.compression_type != "producer" and len(records) > RECOMPRESSED_ON_LOOP_BYTES_MAX:
             batch = yield in_thread(threads, recompressed, batch, config, limits.decompressed_max)
         self._check_may_append(acks)
-        return self._append_checked(batch, now_ms, permit)
+        return self._append_produced(batch, acks, now_ms, permit)
+
+    def _append_produced(self, batch: RecordBatch, acks: int, now_ms: int, permit: Permit | None) -> Appended:
+        appended = self._append_checked(batch, now_ms, permit)
+        if acks == WRITTEN:  # now, since the wait of a request that pauses begins in a later turn
+            self.log.write_through()
+        return appended
 
     def append_own(self, batch: RecordBatch, permit: Permit | None = None) -> Appended:
         """Append a batch that this broker built itself, in a writable buffer, as with acks=all.
@@ -463,7 +469,6 @@ class Partition(Observer, Settler):
             if waiters is None:
                 waiters = self._committed_waiters = deque()
         else:
-            self.log.write_through()
             waiters = self._written_waiters
             if waiters is None:
                 waiters = self._written_waiters = deque()

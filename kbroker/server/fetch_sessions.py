@@ -202,6 +202,7 @@ class SessionPartition(Watcher):
             partition.high_watermark,
             partition.last_stable_offset,
             partition.log.start,
+            aborted=NO_ABORTED,
             read_replica=replica,
         )
 
@@ -221,11 +222,12 @@ class SessionPartition(Watcher):
             partition.high_watermark,
             partition.last_stable_offset,
             partition.log.start,
+            aborted=NO_ABORTED,
             diverging_epoch=EpochEndOffset(epoch=epoch, end_offset=end),
         )
 
     def _refusal(self, error: ErrorCode) -> PartitionAnswer:
-        return PartitionAnswer(self.topic, self.index, -1, -1, -1, error_code=error)
+        return PartitionAnswer(self.topic, self.index, -1, -1, -1, aborted=NO_ABORTED, error_code=error)
 
 
 def _aborted_in(partition: Partition, offset: int, region: Region) -> list[AbortedTransaction]:

@@ -535,9 +535,11 @@ class PartitionLog(Writer, Borrower, FlushedLog):
 
     # -- flushing
 
-    def follower_is_ahead(self) -> None:
-        """Take note that a commit waits for this log's next flush, or soon will."""
-        if self.unsynced.queued and not self.unsynced.flushing:
+    def follower_is_ahead(self, offset: int) -> None:
+        """Take note that a follower has flushed up to `offset`, so that a commit waits for this log's flushes."""
+        unsynced = self.unsynced
+        unsynced.follower_reached(offset)
+        if unsynced.queued and not unsynced.flushing and unsynced.journal_bytes:
             self.context.flusher.hurry()
 
     def flushed_to(self, end: int, cut_synced: bool) -> bool:

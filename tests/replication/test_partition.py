@@ -64,6 +64,20 @@ def test_acks_1_is_answered_when_written_and_acks_all_when_flushed(stand):
     assert (2, 2) == (stand.log.flushed, stand.partition.high_watermark)
 
 
+def test_a_batch_with_acks_1_skips_the_tail_although_its_wait_begins_later(stand):
+    stand.send("first")
+    stand.broker.directory.tails.reserve.note_journalled(1 << 20)
+    stand.broker.make_journal()
+
+    written = []
+    for acks in (WRITTEN, COMMITTED):
+        stand.partition.append(writable(build_batch([record(b"x")])), acks)
+        stand.turn()
+        written.append(stand.log.written)
+
+    assert ([2, 2], 3) == (written, stand.log.readable)
+
+
 def test_without_fsync_written_records_are_committed():
     stand = Stand(fsync=False)
     stand.send("all")

@@ -438,7 +438,8 @@ def test_an_uncached_write_of_any_parts_is_read_back_between_cached_ones(tmp_pat
 
     if refused:
         monkeypatch.setattr(fcntl, "fcntl", refuse_direct)
-    file, data = RealDisk().open(f"{tmp_path}/f", create=True), random.Random(1).randbytes(5 << 20)
+    disk = RealDisk()
+    file, data = disk.open(f"{tmp_path}/f", create=True), random.Random(1).randbytes(5 << 20)
     file.write_at([b"a" * 8192], 0)
     cuts = [0, 1, 1, 70_000, 2 << 20, (5 << 20) - 3, 5 << 20]
 
@@ -448,3 +449,12 @@ def test_an_uncached_write_of_any_parts_is_read_back_between_cached_ones(tmp_pat
     file.close()
 
     assert (4097 + len(data), b"a" * 4096 + data + b"z") == (file.size, (tmp_path / "f").read_bytes())
+    assert disk._writes_direct == (not refused) or not has_direct_io(tmp_path / "f")
+
+
+def has_direct_io(path):
+    try:
+        os.close(os.open(path, os.O_RDONLY | os.O_DIRECT))
+    except (AttributeError, OSError):
+        return False
+    return True

@@ -96,9 +96,9 @@ class Feed:
         self.position.report(self.session.broker_epoch, flushed, start)
         self.leading.follower_moved(self.position)
 
-    def log_moved(self, start: int, watermark: int, written: int) -> None:
+    def log_moved(self, start: int, watermark: int, readable: int) -> None:
         """Have the session send what the follower lacks. A watermark alone is urgent only for consumers there."""
-        if self.next_offset < written or self._sent_start < start:
+        if self.next_offset < readable or self._sent_start < start:
             self.session.send_soon(self)
         elif self._sent_watermark < watermark:
             if self._has_readers:
@@ -232,7 +232,7 @@ class Leading(LeaderRole):
         if self.shortage is not None:
             self._note_shortage()
         if position.flushed > partition.log.flushed:
-            partition.log.follower_is_ahead()
+            partition.log.follower_is_ahead(position.flushed)
         if self._deletions or self.in_sync.committed(partition.log.flushed) > partition.high_watermark:
             partition.log_moved()
         if not self._review_asked and position.broker not in self.in_sync.view.members:

@@ -113,8 +113,8 @@ class Flusher(Syncer):
         self._grouping: list[Unsynced] = []  # logs that wait for the journal's next group
         self._gathering = Gathering()
         self._gathering_timer_set = False
-        self._group_due = False  # one of them waits for nothing else
-        self._has_urgent = False  # one of them has no followers
+        self._group_due = False  # a log in `_grouping` must not wait any longer
+        self._has_urgent = False  # a log in `_grouping` has no followers
         self._in_group: list[Unsynced] = []  # those of the group that is being written
         # logs that wait to sync their own files; one may have grown large since it came
         self._small: deque[Unsynced] = deque()
@@ -166,7 +166,7 @@ class Flusher(Syncer):
             self._grouping.append(unsynced)
             if not unsynced.has_followers:
                 self._has_urgent = True
-            elif self._gathering.pays:
+            elif self._gathering.pays and not unsynced.is_behind_follower:
                 return self._gather()
             self._group_due = True
         self._ask_turn()

@@ -28,7 +28,7 @@ class Gathering:
         return self._points > 0
 
     def group_began(self, *, is_shared: bool, has_urgent: bool) -> None:
-        """Take note of a group. One of few logs is of a light load, which has nothing to gain."""
+        """Take note of a group. A group of few logs means a light load, where waiting saves nothing."""
         if not is_shared:
             self._points = min(self._points, max(0, self._points - 1))
         elif has_urgent:

@@ -31,7 +31,7 @@ WRITE_BACK_STEP_BYTES: Final = 64 << 10
 # A larger batch is written once: its flush syncs the segment, not the journal.
 JOURNALLED_BATCH_BYTES_MAX: Final = 32 << 10
 
-# In a flush by the journal. Never changed.
+# The files in flight while the journal does a flush. The list is never changed.
 _NO_FILES: Final[list[File]] = []
 
 # States of a truncation that a flush is to sync.
@@ -88,6 +88,7 @@ class Unsynced:
         "_cut",
         "_end",
         "_folder_new",
+        "_follower_end",
         "_in_flight",
         "_journal",
         "_others",
@@ -110,6 +111,7 @@ class Unsynced:
         self.fsync = context.fsync
         self.log = log
         self.has_followers = False  # a commit waits for other replicas too
+        self._follower_end = 0  # one of them has flushed up to here
         self.queued = False  # the flusher has it, or is syncing it
         self._end = 0  # the offset that the flush in progress will vouch for
         # None where there are none, as mostly: an empty list costs 56 bytes
@@ -239,7 +241,16 @@ class Unsynced:
 
     def set_followers(self, *, has_followers: bool) -> None:
         """Take note of whether a commit waits for other replicas too."""
-        self.has_followers = has_followers
+        self.has_followers, self._follower_end = has_followers, 0
+
+    def follower_reached(self, offset: int) -> None:
+        """Take note of the flushed end of a follower."""
+        self._follower_end = max(self._follower_end, offset)
+
+    @property
+    def is_behind_follower(self) -> bool:
+        """Whether a follower has flushed more than this log."""
+        return self._follower_end > 0 and self._follower_end > self.log.flushed
 
     # -- a flush, as the flusher calls it
 

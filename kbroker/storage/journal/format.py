@@ -24,7 +24,7 @@ _HEADER: Final = Struct(">8sBQQ")  # magic, version, journal id, first live sequ
 _GROUP: Final = Struct(">QQI")  # journal id, sequence number, bytes of the entries
 # topic id, partition, segment's base, position, end offset, bytes of the batches
 ENTRY: Final = Struct(">16siqIqI")
-# The same in two steps: the first three fields, which all entries of a segment share, and then these with the others.
+# An entry is packed in two steps, since all entries of a segment share the first three fields.
 ENTRY_PLACE: Final = Struct(">16siq")
 PLACED_ENTRY: Final = Struct(f">{ENTRY_PLACE.size}sIqI")
 HEADER_BYTES: Final = _CRC.size + _HEADER.size

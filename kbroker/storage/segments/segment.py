@@ -257,9 +257,8 @@ class Segment:
         """
         lasts, positions = self.recent_lasts, self.recent_positions
         count = len(lasts)
-        if (
-            count > 1 and up_to >= end and offset == lasts[count - 2] + 1
-        ):  # a reader that keeps up needs no search
+        # a reader that keeps up needs no search
+        if count > 1 and up_to >= end and offset == lasts[count - 2] + 1:
             start = positions[count - 1]
             if min_one or limit - start <= max_bytes:
                 return start, limit

@@ -38,11 +38,24 @@ def test_a_follower_that_is_ahead_ends_the_wait_and_the_next_batches_do_not_wait
     logs.write(*LED)
     assert waits(logs)
 
-    logs.logs[0].follower_is_ahead()
+    logs.logs[0].follower_is_ahead(logs.logs[0].end)
     logs.settle()
 
     assert not waits(logs)
     logs.write(*LED)
+    assert not waits(logs)
+
+
+def test_batches_that_a_follower_has_reported_during_a_flush_do_not_wait(logs):
+    for number in (*LED, *FOLLOWED):
+        logs.append(number)
+    logs.broker.turn.run()
+    logs.append(0)
+    logs.broker.turn.run()
+
+    logs.logs[0].follower_is_ahead(logs.logs[0].end)
+    logs.settle()
+
     assert not waits(logs)
 
 
