@@ -27,7 +27,6 @@ from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.transactions import methods
 from kbroker.transactions.left_open import LeftOpen
-from kbroker.transactions.machine import Add, Answer, NewId, Request
 from kbroker.transactions.marker_sender import MarkerSender
 from kbroker.transactions.marker_writer import MarkerWriter, WriteToGroups
 from kbroker.transactions.methods import AskConsent, AskFates, Consent, Fates, WriteMarkers
@@ -36,6 +35,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.transactions.hosted import HostedId
+    from kbroker.transactions.machine import Answer, NewId, Request
     from kbroker.transactions.shard import TransactionShard
 
 logger = logs.get_logger("transactions")
@@ -146,6 +146,8 @@ class TransactionCoordinator:
         try:
             shard = self.serving(transactional_id)
         except KafkaError as error:
+            from kbroker.transactions.machine import Answer
+
             return to(Answer(error.code))
         shard.handle(transactional_id, request, to)
 
@@ -170,6 +172,8 @@ class TransactionCoordinator:
             # A replaced leader lacks the markers that its successor got.
             if topic.partitions[tp.partition].leader_epoch > leader_epoch:
                 return answer(Consent(ErrorCode.NOT_LEADER_OR_FOLLOWER))
+        from kbroker.transactions.machine import Add
+
         partitions = frozenset([tp for tp, _, _ in asked.partitions])
         shard.handle(
             asked.transactional_id,
