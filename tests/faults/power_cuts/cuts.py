@@ -26,19 +26,9 @@ from tests.faults.power_cuts.sequences import (
 
 CUTS = int(os.environ.get("KBROKER_POWER_CUTS", "8"))
 SEED = int(os.environ.get("KBROKER_FAULT_SEED", "1"))
-ENDINGS = [
-    KILL_IN_FOLDERS,
-    RESTORE,
-    KILL,
-    FSYNC_OFF,
-    KILL_IN_FOLDERS,
-    CUT,
-    KILL,
-    STOP,
-    FULL,
-    FAILED_WRITE,
-    KILL,
-]
+# Every second ending is a kill.
+ENDINGS = [KILL_IN_FOLDERS, RESTORE, KILL, FSYNC_OFF, KILL_IN_FOLDERS, CUT, KILL, STOP]
+ENDINGS += [KILL, FULL, KILL, FAILED_WRITE]
 SET_UPS = [("ext4", 1), ("xfs", 1), ("ext4", 3), ("xfs", 3)]
 # A check reads all that its history has written, so histories are short.
 CUTS_PER_HISTORY_MAX = 4

@@ -71,7 +71,9 @@ def _ask(sim: SimCluster, request: AlterMovesRequest | DescribeMovesRequest):
 def _kill_during_moves(stage: Stage) -> None:
     """Kill the controller, the source of a move and its target, in any order. Each starts again a moment later."""
     sim = stage.sim
-    for role in sim.random.sample(["controller", "source", "target"], 3):
+    roles = sim.random.sample(["controller", "source", "target"], 3)
+    # The moves may end before the last kill, so a role that was spared comes first.
+    for role in sorted(roles, key=lambda role: stage.counts[f"{role} killed"]):
         sim.run(sim.random.uniform(0, 0.5))
         if not sim.scheduler.run(10, lambda: _copies(stage) and sim.controller_now()):
             return  # all is moved
