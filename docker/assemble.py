@@ -34,6 +34,7 @@ PROGRAMS = ("python3", "bash", "busybox", "nc", "openssl")
 UNUSED_STDLIB = """
 __pycache__ __phello__ _pyrepl config-3* curses dbm ensurepip idlelib pydoc* sqlite3 test tkinter turtle* unittest venv
 xmlrpc doctest.py pdb.py sitecustomize.py _pydecimal.py _pydatetime.py _pyio.py
+imaplib.py mailbox.py modulefinder.py pickletools.py poplib.py pyclbr.py smtplib.py tabnanny.py
 _codecs_*.so _ctypes_test*.so _curses*.so _dbm*.so _sqlite3*.so _test*.so _xx*.so readline*.so xx*.so
 """
 # rich needs the first three for Markdown and syntax highlighting; kbroker uses only its cell widths and progress bars.
