@@ -505,12 +505,17 @@ class LivesWithTails(LivesWithKills):
         super().turn()
 
     def _between_lives(self) -> None:
-        if self._is_open and self.broker.directory.health.failed is None and self.chance.random() < 0.5:
+        if self._is_open and not self._has_failed_disk() and self.chance.random() < 0.5:
             self._kept = self.log.written
             self.disk.kill()
         else:
             self._kept = 0
             super()._between_lives()
+
+    def _has_failed_disk(self) -> bool:
+        """Tell whether the disk has lost bytes, also where only a thread knows that so far."""
+        errors = [error.errno for _, _, error in self.ended if isinstance(error, OSError)]
+        return self.broker.directory.health.failed is not None or errno.EIO in errors
 
     def _open(self) -> None:
         self._is_open = False
