@@ -16,14 +16,22 @@ from bench.limits import limited
 LONG_S = 30
 
 
+@pytest.fixture
 def hang():
-    """Wait for a peer that never answers, and try again after each error, as the bench's waits do."""
+    """A function that waits for a silent peer, and tries again after each error, as the bench's waits do.
+
+    Its sockets are opened here, because a limit can interrupt any line, also between `socketpair` and `with`.
+    """
     ours, theirs = socket.socketpair()
-    with ours, theirs:
-        ours.settimeout(LONG_S)
+
+    def wait():
         for _ in range(2):
             with contextlib.suppress(Exception):
                 ours.recv(1)
+
+    with ours, theirs:
+        ours.settimeout(LONG_S)
+        yield wait
 
 
 @pytest.fixture
@@ -31,7 +39,7 @@ def bench(tmp_path):
     return Bench(1.0, 1, tmp_path, "python", {}, None, say=lambda line: None)
 
 
-def test_a_case_that_hangs_is_reported_and_the_next_one_runs(bench):
+def test_a_case_that_hangs_is_reported_and_the_next_one_runs(bench, hang):
     worked = [
         bench.attempt("kafka", "first", hang, limit_s=0.01),
         bench.attempt("kafka", "second", partial(bench.put, "kafka", "fetch", 1.0), limit_s=LONG_S),
@@ -42,14 +50,14 @@ def test_a_case_that_hangs_is_reported_and_the_next_one_runs(bench):
     assert {"fetch": {"kafka": [1.0]}} == bench.values
 
 
-def test_the_limit_of_a_step_is_not_taken_for_the_failure_of_one_of_its_rows(bench):
+def test_the_limit_of_a_step_is_not_taken_for_the_failure_of_one_of_its_rows(bench, hang):
     with pytest.raises(TimeoutError), limited(0.01):
         bench.attempt("kafka", "row", hang, limit_s=LONG_S)
 
     assert [] == bench.failed
 
 
-def test_the_limit_of_a_step_still_holds_after_that_of_a_row(bench):
+def test_the_limit_of_a_step_still_holds_after_that_of_a_row(bench, hang):
     def step():
         bench.attempt("kafka", "row", hang, limit_s=0.001)
         hang()
@@ -74,7 +82,7 @@ def test_a_keyed_row_that_fails_leaves_the_brokers_to_the_next_row(bench, monkey
     assert ["keyed1_10k"] == list(bench.values)
 
 
-def test_a_broker_whose_start_hangs_is_ended():
+def test_a_broker_whose_start_hangs_is_ended(hang):
     class Stuck:
         ended = False
         prepare = staticmethod(hang)
