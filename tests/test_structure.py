@@ -173,6 +173,7 @@ KEPT_OUT = (
     "structlog",
     "pysyncobj",
     "kbroker.groups.classic",
+    "kbroker.groups.group_shard",
     "kbroker.groups.streams",
     "kbroker.protocol.messages.streams_groups",
     "kbroker.console",

@@ -183,3 +183,8 @@ def is_subscribed(group: GroupInUse, topic: str) -> bool:
         return False
     known = group.subscribed()
     return known is None or topic in known
+
+
+def is_of_other_topic(topic_id: bytes, current: bytes | None) -> bool:
+    """Tell whether an offset was committed to another topic than the one that has its name now."""
+    return current is not None and topic_id not in (ZERO_UUID, current)

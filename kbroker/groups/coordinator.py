@@ -25,6 +25,8 @@ from kbroker.coordination.shards import Shards, spread
 from kbroker.coordination.state_machine_log import batch_room
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.answers import refusal, reply
+from kbroker.groups.committed_offsets import is_of_other_topic
+from kbroker.groups.context import GroupContext
 from kbroker.groups.events import (
     NO_MEMBER,
     Commit,
@@ -39,7 +41,6 @@ from kbroker.groups.events import (
     Request,
 )
 from kbroker.groups.group import Group, GroupEnvironment
-from kbroker.groups.group_shard import GroupContext, GroupShard, HostedGroup, is_other
 from kbroker.groups.kinds import CLASSIC, SHARE
 from kbroker.groups.limits import GroupLimits
 from kbroker.groups.topic_catalog import TopicCatalog
@@ -51,6 +52,7 @@ from kbroker.seams import Clock, Random, Threads, Timer
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
+    from kbroker.groups.group_shard import GroupShard, HostedGroup
     from kbroker.groups.share.group import ShareGroup
 
 logger = logs.get_logger("groups")
@@ -123,6 +125,8 @@ class GroupCoordinator:
         )
 
     def _new_shard(self, partition: Partition) -> GroupShard:
+        from kbroker.groups.group_shard import GroupShard  # a broker without groups saves its memory
+
         return GroupShard(partition, self._context)
 
     def _id_of(self, name: str) -> bytes | None:
@@ -249,7 +253,7 @@ class GroupCoordinator:
             topic = where[0]
             if topic not in ids:
                 ids[topic] = self._id_of(topic)
-            if not is_other(offset.topic_id, ids[topic]):
+            if not is_of_other_topic(offset.topic_id, ids[topic]):
                 found[where] = offset
         return FetchedOffsets(ErrorCode.NONE, found, unstable)
 
@@ -264,7 +268,7 @@ class GroupCoordinator:
             return
         if hosted is not None:
             for topic, partition, offset in hosted.offsets.committed.copy().all():
-                if not is_other(offset.topic_id, self._id_of(topic)):
+                if not is_of_other_topic(offset.topic_id, self._id_of(topic)):
                     yield topic, partition, offset.offset
 
     def delete_offsets(self, group_id: str, request: DeleteOffsets) -> None:
@@ -377,7 +381,7 @@ class GroupCoordinator:
 
 
 def _tick_group(owner: AlarmOwner) -> None:
-    hosted = cast(HostedGroup, owner)
+    hosted = cast("HostedGroup", owner)
     try:
         hosted.shard.tick(hosted)
     except Exception as error:  # a door: others have alarms too

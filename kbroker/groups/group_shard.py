@@ -11,16 +11,15 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from math import inf
-from typing import Any, NamedTuple
+from typing import Any
 
-from kbroker.cooperative import PAUSE, Places, Queue, Work, as_long_as, run_now, slices
-from kbroker.coordination.alarms import Alarms
+from kbroker.cooperative import PAUSE, Work, as_long_as, run_now, slices
 from kbroker.coordination.failures import client_error_of
-from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups.answers import REPLY_ITEMS, refusal, reply
-from kbroker.groups.committed_offsets import SUBSCRIBING
+from kbroker.groups.committed_offsets import SUBSCRIBING, is_of_other_topic
+from kbroker.groups.context import GroupContext
 from kbroker.groups.events import (
     Become,
     Commit,
@@ -39,7 +38,7 @@ from kbroker.groups.events import (
     Write,
     Written,
 )
-from kbroker.groups.group import Group, GroupEnvironment, Kind, Opened
+from kbroker.groups.group import Group, Kind, Opened
 from kbroker.groups.group_offsets import GroupOffsets
 from kbroker.groups.kinds import CLASSIC, KINDS, SHARE, module_of
 from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
@@ -47,11 +46,8 @@ from kbroker.groups.records import KEY_RULES, Entry, Record, read_record
 from kbroker.groups.refusals import RAISE_LIMIT
 from kbroker.groups.write_behind import Waiter, WriteBehind
 from kbroker.observe import logs
-from kbroker.protocol.wire import ZERO_UUID
 from kbroker.replication.partition import Partition
 from kbroker.replication.transaction_rules import EndMarker
-from kbroker.seams import Clock, Threads
-from kbroker.turn import Turn
 
 logger = logs.get_logger("groups")
 
@@ -59,24 +55,6 @@ logger = logs.get_logger("groups")
 GROUP_COST_IN_TOMBSTONES = 6
 # The least time between two lines of a shard about groups that are too large: their members try again at once.
 WARNING_SECONDS = 10.0
-
-
-class GroupContext(NamedTuple):
-    """The services and limits that all shards of a broker share."""
-
-    turn: Turn
-    threads: Threads
-    clock: Clock
-    alarms: Alarms
-    env: GroupEnvironment
-    feature_level: Callable[[], int]
-    require_level: Callable[[int, Done], None]  # `FeatureGate.require`
-    commit_timeout_ms: Callable[[], int]
-    loaders: Places  # partitions whose groups are being loaded
-    queue: Queue
-    codec: int
-    id_of: Callable[[str], bytes | None]  # of the topic that has this name now
-    was_deleted: Callable[[bytes], bool]  # the topic of this id, in this cluster
 
 
 class HostedGroup:
@@ -368,7 +346,7 @@ class GroupShard:
             outdated = {
                 name
                 for name, topic_id in found.offsets.topics()
-                if is_other(topic_id, id_of(name)) or was_deleted(topic_id)
+                if is_of_other_topic(topic_id, id_of(name)) or was_deleted(topic_id)
             }
             if outdated:
                 self._outdated.append((hosted, outdated))
@@ -588,11 +566,6 @@ class GroupShard:
             return self._remove(hosted, self._removal_ended)
         if old:
             offsets.remove(old, self._removal_ended)
-
-
-def is_other(topic_id: bytes, current: bytes | None) -> bool:
-    """Tell whether an offset was committed to another topic than the one that has its name now."""
-    return current is not None and topic_id not in (ZERO_UUID, current)
 
 
 def _nothing() -> None:
