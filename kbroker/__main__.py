@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import atexit
+import gc
+
 
 def main() -> None:
     """Run the command line."""
     from kbroker.cli import main as command_line
 
+    # Python's last collections would walk all modules, which adds a tenth to a short command.
+    atexit.register(gc.freeze)
     command_line()
 
 
