@@ -24,7 +24,7 @@ from kbroker.cli.output import json_text, printable, size_cell, table
 from kbroker.cli.progress import Progress
 from kbroker.cli.restore.command import restore
 from kbroker.model import uuid_text
-from kbroker.sizes import size_text
+from kbroker.sizes import counted, size_text
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -144,8 +144,8 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
             click.echo(json_text(json.dumps(document, indent=2, ensure_ascii=False)))
         elif not faults:
             click.echo(
-                f"{which} is {found['state']} and matches its checksums: {found['topics']:,} topics, "
-                f"{records:,} records, {size_text(found['bytes'])}"
+                f"{which} is {found['state']} and matches its checksums: {counted(found['topics'], 'topic')}, "
+                f"{counted(records, 'record')}, {size_text(found['bytes'])}"
             )
         else:
             table(

@@ -35,6 +35,7 @@ from kbroker.console.static_files import static_routes
 from kbroker.console.tables import breakable
 from kbroker.console.visitors import same
 from kbroker.errors import KafkaError
+from kbroker.sizes import counted
 from kbroker.web.guard import Guard, Offence
 
 HERE = Path(__file__).parent
@@ -140,9 +141,10 @@ def build_templates() -> Environment:
         trim_blocks=True,
         lstrip_blocks=True,
     )
-    for name in ("counted", "duration", "moment", "number", "sentence", "size", "visible"):
+    for name in ("duration", "moment", "number", "sentence", "size", "visible"):
         templates.filters[name] = getattr(display, name)
-    templates.filters.update(breakable=breakable, headers=record_display.headers, shown=record_display.shown)
+    templates.filters.update(breakable=breakable, counted=counted)
+    templates.filters.update(headers=record_display.headers, shown=record_display.shown)
     templates.globals.update(address=display.address, version=__version__)
     return templates
 

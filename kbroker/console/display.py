@@ -64,11 +64,6 @@ def size(size_bytes: int | None) -> str:
     return "–" if size_bytes is None else size_text(size_bytes)
 
 
-def counted(count: int, noun: str) -> str:
-    """Return "1 topic" or "2 topics"."""
-    return f"{count:,} {noun}{'s' * (count != 1)}"
-
-
 def sentence(text: str) -> str:
     """Return a client's message with a full stop, and with a capital unless it may begin with a name."""
     if text.partition(" ")[0] in _FIRST_WORDS:

@@ -111,7 +111,7 @@ def test_provisioning_and_helm_test_work_over_mutual_tls_with_acls_and_mapped_pr
     findings = release.helm("test", "kbroker", "--logs")
 
     assert "certificate accepted" in findings
-    assert "5 in 1 topics" in findings
+    assert "5 in 1 topic," in findings
 
 
 def put_certificate(release):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 from kbroker.client.health import Condition, Health, PartitionHealth, some
+from kbroker.sizes import counted
 
 _ALL_OF_THEM = "kbroker cluster status lists them"
 # the worst first
@@ -54,4 +55,6 @@ def _partitions(partitions: list[PartitionHealth]) -> Finding:
             detail = f"{len(found)} of {len(partitions)} partitions {words}, of {topics}"
             return finding("partitions", f"{detail}; {found[0].name}: {found[0].reason}", cure)
     topic_count = len({each.topic for each in partitions})
-    return ok("partitions", f"{len(partitions)} in {topic_count} topics, all with leaders and in sync")
+    return ok(
+        "partitions", f"{len(partitions)} in {counted(topic_count, 'topic')}, all with leaders and in sync"
+    )

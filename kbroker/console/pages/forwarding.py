@@ -18,7 +18,7 @@ from starlette.responses import Response
 from kbroker.client.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.producer import BATCH_BYTES, Producer, RecordRefused, body_of
-from kbroker.console.display import address, counted
+from kbroker.console.display import address
 from kbroker.console.page import INT64_MAX, Page, status_of
 from kbroker.console.pages.selection import (
     PARAMETERS,
@@ -29,6 +29,7 @@ from kbroker.console.pages.selection import (
     selection_of,
 )
 from kbroker.errors import KafkaError
+from kbroker.sizes import counted
 
 # A round is read and sent within one request, so it has so many records, which are found within this time.
 ROUND_RECORDS_MAX, ROUND_SECONDS = 1000, 2.0

@@ -11,10 +11,11 @@ from kbroker.client import groups
 from kbroker.client.admin import Place
 from kbroker.client.errors import ClientError
 from kbroker.client.resets import NothingCommitted, Reset, obstacle_to_reset, plan_reset
-from kbroker.console.display import address, counted
+from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, INT64_MAX, Page
 from kbroker.console.pages.groups import group_of
 from kbroker.console.pages.selection import position_of
+from kbroker.sizes import counted
 
 # The previewed offsets, which the form sends back: "end" or "15m" would mean others by then.
 _Previewed = list[

@@ -15,11 +15,12 @@ from kbroker.client.errors import ClientError, Unreachable, raise_error
 from kbroker.client.log_dirs import disk_use
 from kbroker.client.topics import id_of, partitions_of
 from kbroker.config.hints import with_cure
-from kbroker.console.display import address, counted
+from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Missing, Page
 from kbroker.console.tables import Keys, Order
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
+from kbroker.sizes import counted
 
 REPLICAS_MAX = (1 << 15) - 1
 
