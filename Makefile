@@ -196,7 +196,7 @@ screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every 
 	$(BIN)/python -m tests.browser.screenshots $(ARGS)
 
 oldest: $(DEV_STAMP)  ## the lower bounds of pyproject.toml in an environment of their own, and the wheel beside an old FastAPI
-	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(BIN)/python -m tools.oldest $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(BIN)/python -m tools.oldest $(if $(SELECTED),--hypothesis-profile=short) $(PYTEST_ARGS)
 
 readme: $(DEV_STAMP)  ## README's first screen to the letter, in a copy of the clone with an environment of its own
 	$(PYTEST) tests/readme $(PYTEST_ARGS)

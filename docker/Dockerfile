@@ -11,7 +11,7 @@ COPY constraints.txt .
 RUN --mount=type=secret,id=ca \
     cp /etc/ssl/certs/ca-certificates.crt $PIP_CERT \
     && if [ -e /run/secrets/ca ]; then cat /run/secrets/ca >>$PIP_CERT; fi \
-    && /venv/bin/pip install --constraint constraints.txt hatchling mypy setuptools
+    && /venv/bin/pip install --constraint constraints.txt --no-compile hatchling mypy setuptools
 
 FROM debian AS wheel
 COPY pyproject.toml LICENSE NOTICE ./
