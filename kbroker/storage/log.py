@@ -539,7 +539,7 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         """Take note that a follower has flushed up to `offset`, so that a commit waits for this log's flushes."""
         unsynced = self.unsynced
         unsynced.follower_reached(offset)
-        if unsynced.queued and not unsynced.flushing and unsynced.journal_bytes:
+        if unsynced.awaits_group:
             self.context.flusher.hurry()
 
     def flushed_to(self, end: int, cut_synced: bool) -> bool:

@@ -160,7 +160,7 @@ class Flusher(Syncer):
     def add(self, unsynced: Unsynced) -> None:
         """Flush a log as soon as possible. One with followers may wait for the next group of others."""
         unsynced.enqueued()
-        if not unsynced.journal_bytes:
+        if not unsynced.awaits_group:
             self._add_own(unsynced)
         else:
             self._grouping.append(unsynced)
@@ -190,7 +190,7 @@ class Flusher(Syncer):
             self._ask_turn()
 
     def _add_own(self, unsynced: Unsynced) -> None:
-        unsynced.skip_journal()
+        unsynced.leave_group()
         is_named = unsynced.names_new and unsynced.size < LARGE_BYTES_MIN
         (self._named if is_named else self._small).append(unsynced)
 

@@ -94,6 +94,7 @@ class Unsynced:
         "_others",
         "_position",
         "_segments",
+        "awaits_group",
         "context",
         "files_removed",
         "fsync",
@@ -113,6 +114,7 @@ class Unsynced:
         self.has_followers = False  # a commit waits for other replicas too
         self._follower_end = 0  # one of them has flushed up to here
         self.queued = False  # the flusher has it, or is syncing it
+        self.awaits_group = False  # the flusher keeps it until the journal's next group begins
         self._end = 0  # the offset that the flush in progress will vouch for
         # None where there are none, as mostly: an empty list costs 56 bytes
         self._segments: list[Segment] | None = None  # their `.log`s were written since the last flush began
@@ -257,6 +259,12 @@ class Unsynced:
     def enqueued(self) -> None:
         """Take note that the flusher has it, until `end` or `fail`."""
         self.queued = True
+        self.awaits_group = self.journal_bytes > 0
+
+    def leave_group(self) -> None:
+        """Take note that the flusher has it for a sync of its own files."""
+        self.awaits_group = False
+        self.skip_journal()
 
     def begin(self) -> list[Callable[[], object]]:
         """Begin a flush of all that is written now: return the calls for a thread. Their order matters."""
@@ -282,6 +290,7 @@ class Unsynced:
         assert copies is not None
         (segment,) = segments  # a roll makes a new name, which the journal cannot sync
         self._segments = self._copies = None
+        self.awaits_group = False
         self._begin(_NO_FILES)
         group.add(self.log, segment, self._position, self._end, copies, size)
 

@@ -6,7 +6,7 @@ import pytest
 
 from kbroker.storage.flushing.flusher import GATHERING_SECONDS_MAX
 from kbroker.storage.journal.journal import SHARED_ENTRIES_MIN
-from tests.support.journalled import Logs
+from tests.support.journalled import LARGE, Logs
 
 LED, FOLLOWED = range(SHARED_ENTRIES_MIN), range(SHARED_ENTRIES_MIN, 2 * SHARED_ENTRIES_MIN)
 
@@ -43,6 +43,17 @@ def test_a_follower_that_is_ahead_ends_the_wait_and_the_next_batches_do_not_wait
 
     assert not waits(logs)
     logs.write(*LED)
+    assert not waits(logs)
+
+
+def test_a_follower_ends_the_wait_of_a_log_that_has_got_a_batch_too_large_for_the_journal(logs):
+    logs.write(*LED)
+    logs.write(0, size=LARGE)
+    assert waits(logs)
+
+    logs.logs[0].follower_is_ahead(logs.logs[0].end)
+    logs.settle()
+
     assert not waits(logs)
 
 
