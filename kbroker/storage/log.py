@@ -899,8 +899,8 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         self.broken = KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{self.tp} was deleted")
 
     def release(self) -> None:
-        """Close descriptors and drop memory maps. No thread writes afterwards."""
-        if self._unwritten.threaded:
+        """Close descriptors and drop memory maps. No thread writes afterwards, and a deleted log writes nothing."""
+        if self._unwritten.threaded or self.deleted:
             self._drop_unwritten()
         if self.deleted and self.segments:
             self.segments[-1].give_up()

@@ -408,6 +408,21 @@ def test_a_new_topic_gets_no_tail_of_a_deleted_one_whose_folder_could_not_be_ren
     assert new.size == logs.disk.size(segment(0))
 
 
+def test_a_deleted_log_whose_folder_could_not_be_renamed_begins_no_tail():
+    logs = Logs().start(journal_bytes=JOURNAL_BYTES)
+    logs.write(1, 2, size=5000)  # from here on small batches are held, and log 0 has had no tail
+    logs.append(0)
+    logs.disk.fail = lambda what, path: errno.ENOSPC if what == "rename" else None
+    with pytest.raises(OSError, match="rename failed"):
+        logs.directory.delete(tp(0))
+    before = logs.disk.operations
+
+    logs.settle()
+    wait(logs)
+
+    assert [] == appends(logs, before)
+
+
 @patches
 def test_a_batch_that_found_no_memory_in_the_tail_is_not_acknowledged(logs, monkeypatch):
     def no_memory(*arguments):
