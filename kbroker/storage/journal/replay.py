@@ -95,12 +95,13 @@ def replay(
         runs: _Runs = {}
         size = 0
         for group in groups:
+            if size + group.size > PART_BYTES:
+                yield from segments.write(runs)
+                runs, size = {}, 0
             _collect(group, runs)
             size += group.size
             yield group.size // ITEM_BYTES
-            if size >= PART_BYTES or group is groups[-1]:
-                yield from segments.write(runs)
-                runs, size = {}, 0
+        yield from segments.write(runs)
     yield from _sync(disk, segments.written)
     if groups:
         logger.info("journal replayed", path=path, groups=len(groups), segments=len(segments.written))
@@ -125,7 +126,10 @@ class _JournalFile:
             self._at = at - at % format.BLOCK_BYTES
             end = min(len(self), format.whole_blocks(max(after, at + READ_BYTES)))
             self._read = self._readable(self._at, end - self._at)
-        return bytes(memoryview(self._read)[at - self._at : after - self._at])
+        wanted = bytes(memoryview(self._read)[at - self._at : after - self._at])
+        if len(wanted) > READ_BYTES:  # a large group would be in memory twice
+            self._read = bytearray()
+        return wanted
 
     def _readable(self, at: int, size: int) -> bytearray:
         data, path = bytearray(size), self._file.path
@@ -203,9 +207,8 @@ class _Segments:
     ) -> None:
         self._disk = disk
         self._path = path
-        self._same = (
-            f"{contents.journal_id:016x}{contents.next_sequence:016x}"  # for a replay that is repeated
-        )
+        # A replay that is repeated puts its entries aside in the same folders.
+        self._stray_suffix = f"{contents.journal_id:016x}{contents.next_sequence:016x}{STRAY}"
         self._names = {(topic_id.bytes, tp.partition): tp for tp, topic_id in partitions.items()}
         self._starts = starts
         self._deleted = deleted
@@ -225,11 +228,10 @@ class _Segments:
             if tp is not None:
                 if disk.exists(file := f"{path}/{tp}/{segment_name(base)}.log"):
                     left = self._spend(partial(self._write_file, file, left))
-                left = [
-                    run for run in left if run.end > self._starts.get(tp, 0)
-                ]  # retention has deleted the others
+                # Retention has deleted the others.
+                left = [run for run in left if run.end > self._starts.get(tp, 0)]
             if left:  # rule J5: neither a folder nor a segment is made again
-                folder = f"{path}/{topic_id.hex()}-{partition}.{self._same}{STRAY}"
+                folder = f"{path}/{topic_id.hex()}-{partition}.{self._stray_suffix}"
                 self._spend(partial(_put_aside, disk, folder, left))
             yield 0
 
