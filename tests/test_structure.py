@@ -172,6 +172,8 @@ KEPT_OUT = (
     "prometheus_client",
     "structlog",
     "pysyncobj",
+    "kbroker.coordination.record_building",
+    "kbroker.coordination.state_machine_log",
     "kbroker.groups.classic",
     "kbroker.groups.group_shard",
     "kbroker.groups.streams",

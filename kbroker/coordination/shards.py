@@ -7,14 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import lru_cache
-from typing import Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
 from kbroker.cluster.state import Change, ClusterState
-from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
+
+if TYPE_CHECKING:  # a broker without shards saves its memory
+    from kbroker.coordination.state_machine_log import StateMachineLog
 
 # Hashes that are remembered, some 10 MB. Those of long keys are not: clients have none, and a key of 32 KB each could fill
 # the memory.
@@ -67,7 +69,7 @@ class Shards(Generic[S]):
     @property
     def loading(self) -> bool:
         """Whether some shards are still being loaded."""
-        return any(shard.state_log.state is LogState.LOADING for shard in self._led.values())
+        return any(shard.state_log.is_loading for shard in self._led.values())
 
     def serving(self, key: str) -> S:
         """Return the shard that serves a key. KafkaError for the client if there is none here, or not yet."""
@@ -82,9 +84,8 @@ class Shards(Generic[S]):
         shard = self._led.get(index)
         if shard is None:
             shard = self._open(index)
-        state = shard.state_log.state
-        if state is not LogState.SERVING:
-            loading = state is LogState.LOADING
+        if not shard.state_log.is_serving:
+            loading = shard.state_log.is_loading
             raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if loading else ErrorCode.NOT_COORDINATOR)
         return shard
 

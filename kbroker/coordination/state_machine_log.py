@@ -100,6 +100,16 @@ class StateMachineLog:
         """The bytes of records that fit one batch."""
         return batch_room(self.partition.config)
 
+    @property
+    def is_loading(self) -> bool:
+        """Whether the state is being read from the log."""
+        return self.state is LogState.LOADING
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the state is loaded, and takes changes."""
+        return self.state is LogState.SERVING
+
     # -- loading
 
     def load(self) -> None:

@@ -22,7 +22,6 @@ from kbroker.cooperative import Job, Places, Scheduler, Steps, Work, run_now
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.shards import Shards, spread
-from kbroker.coordination.state_machine_log import batch_room
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.answers import refusal, reply
 from kbroker.groups.committed_offsets import is_of_other_topic
@@ -137,6 +136,8 @@ class GroupCoordinator:
         return f"{prefix}-{UUID(int=self._random.getrandbits(128), version=4)}"
 
     def _batch_bytes(self) -> int:
+        from kbroker.coordination.state_machine_log import batch_room  # loaded with the first shard
+
         return batch_room(self._settings.topic_config(self._state.topic_config(GROUPS_TOPIC)))
 
     def config_of(self, group_id: str) -> GroupConfig:

@@ -10,9 +10,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from kbroker.cooperative import Work
-from kbroker.coordination.record_building import Record
 from kbroker.errors import ErrorCode
 from kbroker.replication.transaction_rules import Permit
+
+if typing.TYPE_CHECKING:
+    from kbroker.coordination.record_building import Record
 
 
 class Now(NamedTuple):

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
 from kbroker.cooperative import Work
-from kbroker.coordination.record_building import Record
 from kbroker.errors import ErrorCode
 from kbroker.groups.committed_offsets import GroupInUse
 from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Now
 from kbroker.groups.limits import GroupLimits
 from kbroker.groups.topic_catalog import TopicCatalog
+
+if TYPE_CHECKING:
+    from kbroker.coordination.record_building import Record
 
 
 class GroupEnvironment(NamedTuple):

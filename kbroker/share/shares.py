@@ -19,7 +19,6 @@ from kbroker.cooperative import Places, Scheduler, Work
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.shards import Shards, coordinator_of
-from kbroker.coordination.state_machine_log import LogState
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId
 from kbroker.replication.partition import Partition
@@ -295,7 +294,7 @@ class Shares:
     def stored(self) -> Iterator[tuple[ShareKey, StoredState]]:
         """Yield the states that are coordinated here. The caller may pause between them."""
         for shard in self.shards:
-            if shard.state_log.state is LogState.SERVING:
+            if shard.state_log.is_serving:
                 yield from list(shard.states.items())
 
     @contextmanager

@@ -19,7 +19,6 @@ from kbroker.coordination.calls import Calls
 from kbroker.coordination.catch_up import CatchUp
 from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.coordination.shards import Shards
-from kbroker.coordination.state_machine_log import LogState
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
@@ -138,7 +137,7 @@ class TransactionCoordinator:
     def ids(self) -> Iterator[HostedId]:
         """Yield the transactional ids of all shards that serve. The caller may pause between them."""
         for shard in self.shards:
-            if shard.state_log.state is LogState.SERVING:
+            if shard.state_log.is_serving:
                 yield from list(shard.ids.values())
 
     def handle(self, transactional_id: str, request: Request, to: Callable[[Answer], None]) -> None:
