@@ -15,7 +15,7 @@ from kbroker.storage.segments.region import Region
 # From this size on a piece of a region is sent from a memory map, without a copy of ours.
 REGION_MAP_MIN: Final = 32 << 10
 # The last bytes of a file are copied instead. The file grows, so each read near its end would need a new map.
-UNMAPPED_TAIL_BYTES: Final = SHARE_BYTES
+UNMAPPED_END_BYTES: Final = SHARE_BYTES
 # From this size on a region may be sent by sendfile.
 REGION_SENDFILE_MIN: Final = SHARE_BYTES
 _HAS_SENDFILE: Final[bool] = sys.platform == "linux"
@@ -47,11 +47,7 @@ def next_piece(region: Region, stream: Stream, buffers: Buffers, taken: int) -> 
     if size >= REGION_MAP_MIN:
         size = min(size, stream.piece_max)
     try:
-        if (
-            size >= REGION_MAP_MIN
-            and not stream.copies
-            and region.file.size - region.at > UNMAPPED_TAIL_BYTES
-        ):
+        if size >= REGION_MAP_MIN and not stream.copies and region.file.size - region.at > UNMAPPED_END_BYTES:
             mapped = region.file.map(region.at + size)
             if mapped is not None and region.file.is_cached(region.at, size):
                 return mapped[region.at : region.at + size]

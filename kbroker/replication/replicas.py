@@ -157,7 +157,7 @@ class Replicas:
             return found
         return self._open(self._state.topics_by_id.get(UUID(bytes=topic_id)), partition)
 
-    def open_ones(self, *, by_id: bool) -> dict[Any, Partition]:
+    def open_partitions(self, *, by_id: bool) -> dict[Any, Partition]:
         """Return the table of the open partitions by topic name or id, and index. It stays current, and is only read.
 
         A change may have put off work for a partition: only one that `is_leader` may be used without `get`.

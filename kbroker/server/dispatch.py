@@ -28,7 +28,7 @@ from kbroker.server.handlers.api_versions import unsupported_version
 from kbroker.server.services import Services
 
 if TYPE_CHECKING:
-    from kbroker.server.produce_pass import Opening, PassedProduce, ProducePass
+    from kbroker.server.produce_pass import PassedProduce, ProducePass, RequestPrefix
     from kbroker.server.request_meters import RequestMeters
 
 logger = logs.get_logger("server")
@@ -76,7 +76,7 @@ class Peer:
         "ip",
         "listener",
         "lost",
-        "opening",
+        "prefix",
         "principal",
     )
 
@@ -95,7 +95,9 @@ class Peer:
         self.accesses: dict[int, Access] = {}  # by api key, where there is an authorizer
         self.client_bytes = b""  # the client id as it came in the latest request
         self.client_id: str | None = None
-        self.opening: Opening | None = None  # of the last Produce, if it had one batch and this client id
+        self.prefix: RequestPrefix | None = (
+            None  # of the last Produce, if it had one batch and this client id
+        )
         # open responses whose `on_lost` is called if the connection ends before them
         self.lost: dict[Slot, None] | None = None
 
@@ -158,16 +160,16 @@ class Dispatcher:
                 peer, row.key, self._apis[row.key].needs
             )
         call = Call(row.version, peer, connection, access)
-        opening = peer.opening
-        if opening is not None and opening.produce_pass is row.produce_pass:
-            passed = opening.read(buffer, start, end)
+        prefix = peer.prefix
+        if prefix is not None and prefix.produce_pass is row.produce_pass:
+            passed = prefix.read(buffer, start, end)
             if passed is not None:
                 self._handle(connection, call, row, correlation_id, buffer, passed)
                 return
         body = _read_header(peer, buffer, start, end, client_size, row.flexible)
         passed = self._handle(connection, call, row, correlation_id, buffer[body:end], None)
         if passed is not None:
-            peer.opening = passed.opening(buffer, start, body)
+            peer.prefix = passed.prefix(buffer, start, body)
 
     def _handle(
         self,
@@ -353,10 +355,10 @@ def _read_header(
         client = buffer[body : body + client_size].tobytes()  # a view is compared item by item
         body += client_size
         if client != peer.client_bytes:
-            peer.client_bytes, peer.opening = client, None
+            peer.client_bytes, peer.prefix = client, None
             peer.client_id = decode_request_header(buffer, start, end).client_id
     elif peer.client_bytes:
-        peer.client_bytes, peer.client_id, peer.opening = b"", None, None
+        peer.client_bytes, peer.client_id, peer.prefix = b"", None, None
     if flexible:
         return (
             body + 1 if body < end and buffer[body] == 0 else decode_request_header(buffer, start, end).body

@@ -101,7 +101,7 @@ class ProducePass:
         self._version = version
         self.flexible = version >= FIRST_FLEXIBLE
         self._with_ids = version >= FIRST_WITH_TOPIC_IDS
-        self.partitions: dict[Any, Partition] = services.partitions.open_ones(by_id=self._with_ids)
+        self.partitions: dict[Any, Partition] = services.partitions.open_partitions(by_id=self._with_ids)
         self.first_batches = services.partitions.first_batches
         self.quotas = services.quotas
         self.turn = services.turn
@@ -120,7 +120,7 @@ class ProducePass:
         self._pack_answer: Callable[..., bytes] = Struct(layout).pack
         # throttle time 0; flexible versions have the tagged fields of the last topic before it, and their own behind
         self._response_end = bytes(6 if self.flexible else 4)
-        # whole responses for one batch, by the size of its `lead`
+        # whole responses for one batch, by the size of its `heading`
         self._pack_single: dict[int, Callable[..., bytes]] = {}
 
     def read(self, body: memoryview) -> PassedProduce | None:
@@ -193,14 +193,22 @@ class ProducePass:
                 first += 1
         if count <= 0 or is_large(len(request.batches) + 1 + count):
             return -1
-        lead = body[repeated:first].tobytes()
-        name = lead[at - repeated : name_end - repeated]
+        heading = body[repeated:first].tobytes()
+        name = heading[at - repeated : name_end - repeated]
         if not request.batches:
             request.first_batch_at = first
-        return self.read_batches(request, body, first, count, name if self._with_ids else name.decode(), lead)
+        return self.read_batches(
+            request, body, first, count, name if self._with_ids else name.decode(), heading
+        )
 
     def read_batches(
-        self, request: PassedProduce, body: memoryview, at: int, count: int, topic: str | bytes, lead: bytes
+        self,
+        request: PassedProduce,
+        body: memoryview,
+        at: int,
+        count: int,
+        topic: str | bytes,
+        heading: bytes,
     ) -> int:
         """Add `count` batches of a topic, and return the position behind them; -1 if they are unusual."""
         flexible, batches = self.flexible, request.batches
@@ -228,9 +236,9 @@ class ProducePass:
             end = at + size
             if size < HEADER_BYTES or (flexible and body[end]):
                 return -1
-            batches.append(_Batch(topic, lead, index, at, end))
+            batches.append(_Batch(topic, heading, index, at, end))
             request.size += size
-            lead = b""
+            heading = b""
             at = end + 1 if flexible else end
         return at
 
@@ -252,10 +260,10 @@ class ProducePass:
                 answer = pack(batch.index, appended.base, appended.append_time_ms, batch.log_start, end)
             else:
                 answer = pack(batch.index, appended.base, appended.append_time_ms)
-            if len(batch.lead):
-                parts.append(batch.lead)
+            if len(batch.heading):
+                parts.append(batch.heading)
             parts.append(answer)
-            size += len(batch.lead) + len(answer)
+            size += len(batch.heading) + len(answer)
         parts.append(self._response_end)
         if self.flexible:
             parts[0] = _FLEXIBLE_RESPONSE_HEADER(size + 5, correlation_id)
@@ -264,17 +272,17 @@ class ProducePass:
         return b"".join(parts)
 
     def _encode_single(self, batch: _Batch, correlation_id: int) -> bytes:
-        lead, end, appended = batch.lead, self._answer_end, batch.appended
-        pack = self._pack_single.get(len(lead))
+        heading, end, appended = batch.heading, self._answer_end, batch.appended
+        pack = self._pack_single.get(len(heading))
         if pack is None:
             header = ">iix" if self.flexible else ">ii"
-            layout = f"{header}{len(lead)}s{_ANSWER}{len(end)}s{len(self._response_end)}x"
-            pack = self._pack_single[len(lead)] = Struct(layout).pack
-        size = (5 if self.flexible else 4) + len(lead) + _ANSWER_BYTES + len(end) + len(self._response_end)
+            layout = f"{header}{len(heading)}s{_ANSWER}{len(end)}s{len(self._response_end)}x"
+            pack = self._pack_single[len(heading)] = Struct(layout).pack
+        size = (5 if self.flexible else 4) + len(heading) + _ANSWER_BYTES + len(end) + len(self._response_end)
         return pack(
             size,
             correlation_id,
-            lead,
+            heading,
             batch.index,
             appended.base,
             appended.append_time_ms,
@@ -287,7 +295,7 @@ class ProducePass:
         topics: list[TopicProduceResponse] = []
         answers: list[PartitionProduceResponse] = []
         for batch in batches:
-            if batch.lead:
+            if batch.heading:
                 topic, answers = batch.topic, []
                 topics.append(
                     TopicProduceResponse(name=topic, partition_responses=answers)
@@ -308,13 +316,13 @@ class ProducePass:
         return response
 
 
-class Opening:
+class RequestPrefix:
     """The bytes of a request of one batch from its client id up to its partition, and what they mean.
 
     The next request of the connection mostly begins with the same bytes, and only its rest has to be read.
     """
 
-    __slots__ = ("_acks", "_body_at", "_bytes", "_lead", "_timeout_ms", "_topic", "produce_pass")
+    __slots__ = ("_acks", "_body_at", "_bytes", "_heading", "_timeout_ms", "_topic", "produce_pass")
 
     def __init__(self, request: PassedProduce, buffer: memoryview, start: int, body: int) -> None:
         self.produce_pass = request.produce_pass
@@ -323,7 +331,7 @@ class Opening:
         self._acks = request.acks
         self._timeout_ms = request.timeout_ms
         self._topic = request.batches[0].topic
-        self._lead = request.batches[0].lead
+        self._heading = request.batches[0].heading
 
     def read(self, buffer: memoryview, start: int, end: int) -> PassedProduce | None:
         """Return the request in a frame. None: it begins otherwise, or its rest is unusual."""
@@ -335,7 +343,7 @@ class Opening:
             produce_pass, buffer, start + self._body_at, end, self._acks, self._timeout_ms
         )
         try:
-            at = produce_pass.read_batches(request, buffer, at, 1, self._topic, self._lead)
+            at = produce_pass.read_batches(request, buffer, at, 1, self._topic, self._heading)
         except (IndexError, struct_error):
             return None
         if not produce_pass.flexible:
@@ -386,11 +394,11 @@ class PassedProduce:
         self._call: Call | None = None
         self._slot: Slot | None = None
 
-    def opening(self, buffer: memoryview, start: int, body: int) -> Opening | None:
+    def prefix(self, buffer: memoryview, start: int, body: int) -> RequestPrefix | None:
         """Return how this request begins, if it has one batch. Its frame is at `start`, and its body at `body`."""
         if len(self.batches) > 1 or body - start > HEADER_KEPT_BYTES_MAX:
             return None
-        return Opening(self, buffer, start, body)
+        return RequestPrefix(self, buffer, start, body)
 
     def serve(self, call: Call) -> Answer | Steps[Answer | Filler]:
         """Append the batches, and return what a handler returns."""
@@ -448,7 +456,7 @@ class PassedProduce:
             topic, size = batch.topic, batch.end - batch.start
             if (
                 access is not None
-                and (number == first or len(batch.lead))
+                and (number == first or len(batch.heading))
                 and topic not in access.topics
                 and not access.allows(Resource.TOPIC, topic, False)
             ):
@@ -531,8 +539,8 @@ class _Batch:
         "appended",
         "end",
         "error",
+        "heading",
         "index",
-        "lead",
         "log_start",
         "partition",
         "request",
@@ -544,9 +552,11 @@ class _Batch:
     partition: Partition
     appended: Appended
 
-    def __init__(self, topic: str | bytes, lead: bytes, index: int, start: int, end: int) -> None:
+    def __init__(self, topic: str | bytes, heading: bytes, index: int, start: int, end: int) -> None:
         self.topic = topic  # name or id
-        self.lead = lead  # the bytes of the response before its answer; only a topic's first batch has any
+        self.heading = (
+            heading  # the bytes of the response before its answer; only a topic's first batch has any
+        )
         self.index = index
         self.start = start
         self.end = end

@@ -47,13 +47,13 @@ class TailReserve:
         self._wanted = 0  # the allowance that the file was last written for
         self._journalled = 0  # bytes since the last checkpoint
         self._allowance = 0
-        self._spent = False  # a write has met a full disk; any thread sets this
+        self._suspended = False  # no tail may grow until the file is made anew; any thread sets this
         self.idle = True  # no thread writes or removes the file
 
     @property
     def allowance(self) -> int:
         """Bytes that all tails together may have."""
-        return 0 if self._spent else self._allowance
+        return 0 if self._suspended else self._allowance
 
     def note_journalled(self, size: int) -> None:
         """Take note of bytes that have gone through the journal. The file grows to twice their sum."""
@@ -62,7 +62,7 @@ class TailReserve:
             self._grow()
 
     def _grow(self) -> None:
-        if self.idle and not self._spent:
+        if self.idle and not self._suspended:
             wanted = self._wanted = min(self._bytes_max, max(2 * self._journalled, TAILS_BYTES_MIN))
             self._reserve.resize(wanted + wanted // 4)  # a full disk takes it in portions, and some get lost
             self._threads.run(self._fill, partial(self._filled, wanted))
@@ -78,7 +78,7 @@ class TailReserve:
         if is_whole and wanted == self._wanted:
             self._allowance = wanted
         elif wanted == self._wanted:  # until the next checkpoint
-            self._spent = True
+            self._suspended = True
 
     def spend(self, write: Callable[[], None]) -> None:
         """Call `write`, and again with space of the reserves while it finds the disk full. Safe in any thread."""
@@ -87,7 +87,7 @@ class TailReserve:
         except OSError as error:
             if error.errno not in FULL:
                 raise
-        self._spent = True
+        self._suspended = True
         self._reserve.resize(0)
         self._health.reserve.spend(partial(self._reserve.spend, write), keep=0.5)
 
@@ -98,15 +98,15 @@ class TailReserve:
     def checkpoint(self, *, has_tails: bool) -> None:
         """End the allowance if the journal was hardly used, or the file has shrunk. The file goes once no tail is left."""
         is_unused, self._journalled = self._journalled <= self._begins_at, 0
-        if self._wanted and self.idle and (is_unused or self._spent or self._reserve.missing):
+        if self._wanted and self.idle and (is_unused or self._suspended or self._reserve.missing):
             self._allowance = 0
-            self._spent = True
+            self._suspended = True
             if not has_tails:
                 self._threads.run(self.remove, self._removed)
                 self.idle = False
 
     def _removed(self, _: None, error: BaseException | None) -> None:
-        self.idle, self._spent, self._wanted = True, False, 0
+        self.idle, self._suspended, self._wanted = True, False, 0
 
     def remove(self) -> None:
         """Remove the file, which no tail and no replay needs. OSError."""
@@ -117,4 +117,4 @@ class TailReserve:
     def release(self) -> None:
         """Leave the file as it is."""
         self._reserve.resize(0)
-        self._spent, self._wanted = True, 0
+        self._suspended, self._wanted = True, 0

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 # A tail is due after this time at the latest, so that programs which read the files lag little.
 TAIL_SECONDS_MAX: Final = 1.0
 # A tail is due at this size: a larger write would save nothing more.
-TAIL_BYTES_MAX: Final = 512 << 10
+TAIL_DUE_BYTES: Final = 512 << 10
 # The thread gets tails of so many bytes together at a time. Their memory is free when it has written all of them.
 ROUND_BYTES: Final = 2 << 20
 
@@ -71,7 +71,7 @@ class Tails:
                 self._set_timer()
         file.hold(batches, self._spend)
         self.size += file.recount()
-        if file.counted_bytes >= TAIL_BYTES_MAX:
+        if file.counted_bytes >= TAIL_DUE_BYTES:
             self._due[file] = None
         if not self._writing and (self._due or self._is_crowded()):
             self._begin_round()
