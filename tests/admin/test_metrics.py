@@ -145,6 +145,19 @@ def test_a_deleted_topic_and_an_unknown_one_have_no_series(broker, client, port)
     assert [] == [key for key in scrape(port) if "orders" in key]
 
 
+def test_the_memory_of_tails_is_a_gauge(client, port):
+    client.create("orders", 1)
+    batch = build_batch([record(bytes(30_000))])
+
+    def tail_bytes():
+        assert 0 == produce(client, "orders", batch, acks=-1)
+        return scrape(port)["tail_bytes",]
+
+    assert 0 == scrape(port)["tail_bytes",]
+    eventually(tail_bytes, "a batch in a tail", such_that=lambda size: size >= len(batch))
+    eventually(lambda: scrape(port)["tail_bytes",], "the write of all tails", equals=0)
+
+
 def test_a_scrape_opens_no_partition(broker, port):
     broker.create_topic("orders", 300)
 
