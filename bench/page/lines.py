@@ -40,7 +40,7 @@ class Line:
 
     def advantage(self, ours: float | str | None, kafka: float | str | None) -> float | None:
         """Return how many times better kbroker's figure is than Kafka's: below 1 it is worse."""
-        if not (isinstance(ours, float) and isinstance(kafka, float)) or min(ours, kafka) < 0:
+        if not (isinstance(ours, float) and isinstance(kafka, float)):
             return None
         if ours == kafka:
             return 1.0

@@ -10,6 +10,8 @@ from dataclasses import asdict, dataclass, field
 from fnmatch import fnmatchcase
 
 NOT_CARRIED, NO_RESULT = "not carried", "no result"
+# A growth of memory below zero: a JVM frees more meanwhile than the load takes.
+WITHIN_NOISE = "within the noise"
 
 
 @dataclass(slots=True)
@@ -69,7 +71,8 @@ class Result:
     def median(self, broker: str, key: str) -> float | str | None:
         """Return a figure, or the word for why it is missing, or None if the run did not attempt it."""
         if rounds := self.figures.get(broker, {}).get(key):
-            return statistics.median(rounds)
+            median = statistics.median(rounds)
+            return median if median >= 0 else WITHIN_NOISE
         gaps = self.gaps.get(broker, {})
         return next((word for pattern, word in gaps.items() if fnmatchcase(key, pattern)), None)
 

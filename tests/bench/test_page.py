@@ -14,7 +14,7 @@ from bench.common import Bench
 from bench.metrics import BY_KEY
 from bench.page import __main__ as command
 from bench.page import chart, lines, plan, run, text
-from bench.page.result import Method, Result
+from bench.page.result import NO_RESULT, Method, Result
 
 
 def empty_result(**method):
@@ -181,6 +181,12 @@ def test_a_row_is_lost_also_if_kafkas_figure_is_zero():
     assert 1 == chart.drawn(result).count("lost lost-line")
 
 
+def test_a_growth_of_memory_below_zero_is_no_figure():
+    result = result_with({"connection_kb": -1.4}, {"fsync_connection_kb": 2.9})
+
+    assert ["| memory of an idle connection | KB | within the noise | 2.90 |"] == rows(result, "start")
+
+
 def test_a_table_of_which_nothing_was_attempted_says_so():
     assert "The run did not measure this." == text.blocks(result_with())["wide"]
 
@@ -223,6 +229,17 @@ def test_a_lost_row_has_a_bar_as_long_as_one_that_is_won_by_the_same_factor(fact
 
 
 # -- the command
+
+
+def test_the_manual_has_the_figures_of_the_stored_run_which_is_whole_and_no_trial():
+    result = Result.from_json((command.ROOT / command.STORED).read_text())
+    files = command.files(result)
+
+    assert [] == [name for name, content in files.items() if content != (command.ROOT / name).read_text()]
+    assert [] == result.method.trial
+    assert [] == [
+        name for name in command.PAGES if NO_RESULT in files[name] or text.NOT_MEASURED in files[name]
+    ]
 
 
 @pytest.fixture
