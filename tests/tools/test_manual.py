@@ -88,3 +88,7 @@ def words_of(pattern):
 
 def test_the_architecture_stays_a_map():
     assert 0 < words_of("docs/architecture.md") <= 2_000, "move details to a page of the design"
+
+
+def test_the_manual_without_its_decisions_stays_short():
+    assert 0 < words_of("docs/*.md") <= 65_000, "cut what repeats"
