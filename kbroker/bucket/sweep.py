@@ -69,8 +69,9 @@ class Sweep:
             yield from self._sweep_data(0, needed, set())
             raise
         # Rule B8d: after a later sweep has deleted a point, a delayed write may store another under its number.
+        # A floor of a later sweep also gives up points that this one has not listed, and so would not delete.
         yield self._cluster.barrier
-        if self._cluster.state.backup.floor != floor:
+        if self._cluster.state.backup.floor != floor or floor > self._newest.summary.number:
             return
         # Points go before their objects: one that is listed is usable.
         old = [each for each in self._numbers if each < floor and each not in kept]

@@ -857,6 +857,32 @@ def test_a_sweep_that_a_later_one_has_overtaken_trusts_no_point_that_it_has_read
         assert "delete" not in {operation for _, operation, _ in sim.store.requests}
 
 
+def test_a_sweep_deletes_nothing_if_a_later_one_keeps_only_points_that_it_has_not_listed(monkeypatch):
+    with backed_up(
+        options={"kbroker.bucket.sweep.interval.ms": "20000", "kbroker.bucket.keep.ms": "5000"}
+    ) as sim:
+        old_enough, listed, paused = sweep.Sweep._old_enough, [], []
+
+        def pause_after_listing(self, now_ms, keep_ms):
+            listed.extend(self._numbers)
+            yield paused.append
+            return (yield from old_enough(self, now_ms, keep_ms))
+
+        monkeypatch.setattr(sweep.Sweep, "_old_enough", pause_after_listing)
+        for _ in range(200):
+            write(sim, b"more")
+            sim.run(0.3)
+            if paused and sim[0].state.backup.newest > listed[-1] + 1:
+                break
+        backup = sim[0].state.backup
+        later = SweepPoints(backup.url, backup.newest, backup.whole, backup.swept_ms)
+        sim[0].node.cluster.propose_as_leader(later, paused[0])
+        sim.run(1)
+
+        assert listed[-1] + 1 < sim[0].state.backup.floor
+        assert "delete" not in {operation for _, operation, _ in sim.store.requests}
+
+
 def test_deleted_topics_records_and_values_leave_the_bucket_of_an_idle_cluster_and_other_objects_stay():
     others = dict.fromkeys(["notes.txt", "points/1.point", "data/000000000001-x.chunk", "data/x/y"], b"")
     with backed_up(options=SWEEPING, config=COMPACTED) as sim:

@@ -198,7 +198,7 @@ class Walk:
                 return
             needed |= self._points[number].reach
         yield
-        if cluster.floor != committed and "B8d" not in without:
+        if (cluster.floor != committed or committed > numbers[-1]) and "B8d" not in without:
             return
         staying = set()
         for number in (each for each in numbers if each < floor and each not in kept):
