@@ -271,9 +271,12 @@ def test_the_pass_and_the_handler_answer_store_count_and_audit_alike(tmp_path, s
         twins.do(lambda twin: limit(twin, producer_byte_rate=1e9))
     history = History(twins, seed)
 
-    for _ in range(120):
-        history.step()
-    twins.settle()
+    for _ in range(6):
+        for _ in range(20):
+            history.step()
+        # Without time, a throttled connection or a full disk would refuse the rest of the history.
+        twins.do(lambda twin: twin.advance(10**7))
+        twins.settle()
 
     assert (True, 0) == (twins.passing.passed >= 10, twins.common.passed)
 
