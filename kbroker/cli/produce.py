@@ -105,7 +105,10 @@ def no_such_file(name: str, words: Sequence[str]) -> str:
     help="For each record.",
 )
 @click.option(
-    "-p", "--partition", type=click.IntRange(0), help="To this partition [default: by key, else in turn]."
+    "-p",
+    "--partition",
+    type=click.IntRange(0),
+    help="To this partition [default: by key, else batches take turns].",
 )
 @click.option("--repartition", is_flag=True, help="With --input json: ignore the partitions that lines name.")
 @click.option(

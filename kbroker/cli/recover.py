@@ -84,7 +84,7 @@ def _recover(disk: Disk, path: str, *, dry_run: bool, yes: bool) -> None:
         f"Remove the folder `{CLUSTER_FOLDER}` from the data directory of every other broker, and nothing else.\n"
         f"Then start broker {node_id}, and after it all other brokers: those whose disks are gone on empty directories.\n"
         "Each partition goes on from its latest log. Hold no unclean election.\n"
-        "Keep the brokers that were given up switched off: until they reach a recovered broker, they may take writes.\n"
+        "Start no lost broker on its old disk: until it reaches a recovered broker, it may take writes.\n"
         f"With kbroker.cluster.voter.auto.enable=false, broker {node_id} stays the only voter until you add others."
     )
 

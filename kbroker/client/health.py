@@ -17,7 +17,10 @@ NO_MAJORITY_CURE = (
     "(docs/lost-majority.md)"
 )
 _FORK_KINDS = {1: "recovery", 2: "restore"}
-_REPLACED = "it holds a log from before `kbroker recover`: stop it, and remove the folder `cluster` from its data directory"
+_REPLACED = (
+    "it holds a log from before `kbroker recover`: stop it, and remove the folder `cluster` from its data directory, "
+    "or leave it off if a new broker has its id"
+)
 _RIVAL = (
     "it holds a second history of this cluster, which may take writes too: choose one, and start the brokers of the other "
     "on empty data directories"
