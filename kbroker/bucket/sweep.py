@@ -69,7 +69,7 @@ class Sweep:
             yield from self._sweep_data(0, needed, set())
             raise
         # Rule B8d: after a later sweep has deleted a point, a delayed write may store another under its number.
-        # A floor of a later sweep also gives up points that this one has not listed, and so would not delete.
+        # And with a floor beyond its listing, this sweep would delete the objects of points that it leaves there.
         yield self._cluster.barrier
         if self._cluster.state.backup.floor != floor or floor > self._newest.summary.number:
             return

@@ -95,9 +95,8 @@ class Peer:
         self.accesses: dict[int, Access] = {}  # by api key, where there is an authorizer
         self.client_bytes = b""  # the client id as it came in the latest request
         self.client_id: str | None = None
-        self.prefix: RequestPrefix | None = (
-            None  # of the last Produce, if it had one batch and this client id
-        )
+        # of the last Produce, if it had one batch and this client id
+        self.prefix: RequestPrefix | None = None
         # open responses whose `on_lost` is called if the connection ends before them
         self.lost: dict[Slot, None] | None = None
 

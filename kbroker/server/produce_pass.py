@@ -554,9 +554,8 @@ class _Batch:
 
     def __init__(self, topic: str | bytes, heading: bytes, index: int, start: int, end: int) -> None:
         self.topic = topic  # name or id
-        self.heading = (
-            heading  # the bytes of the response before its answer; only a topic's first batch has any
-        )
+        # the bytes of the response before its answer; only a topic's first batch has any
+        self.heading = heading
         self.index = index
         self.start = start
         self.end = end

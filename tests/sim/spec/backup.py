@@ -33,7 +33,7 @@ POINT_RULES = {
     "B8a": "The oldest kept point is committed before anything is deleted, and never goes back.",
     "B8b": "A sweep deletes no object with a higher number than the oldest kept point.",
     "B8c": "The newest whole point up to the oldest kept one stays too, however old.",
-    "B8d": "A sweep deletes only if the oldest kept point is not beyond its listing, and is the same after its reads.",
+    "B8d": "A sweep deletes nothing if the oldest kept point is newer than its listing, or changes during its reads.",
     "B8e": "An old point that the store refuses to delete keeps its objects.",
 }
 RULES = {
