@@ -15,7 +15,7 @@ from typing import Any
 
 from kbroker.cooperative import PAUSE, Work, as_long_as, run_now, slices
 from kbroker.coordination.failures import client_error_of
-from kbroker.coordination.state_machine_log import LogState, StateMachineLog
+from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups.answers import REPLY_ITEMS, refusal, reply
 from kbroker.groups.committed_offsets import SUBSCRIBING, is_of_other_topic
@@ -475,9 +475,9 @@ class GroupShard:
 
     def topics_deleted(self, names: frozenset[str]) -> None:
         """Remove the offsets of deleted topics: a new topic of the same name begins at 0."""
-        if self.state_log.state is LogState.LOADING:
+        if self.state_log.is_loading:
             self._deleted_while_loading |= names
-        if self.state_log.state is LogState.SERVING:
+        if self.state_log.is_serving:
             deleting = self._deleting  # a reload replaces it, and begins again
             deleting.append(names)
             removal = as_long_as(lambda: deleting is self._deleting, self._remove_offsets_of(names))
@@ -541,7 +541,7 @@ class GroupShard:
         del self.groups[group_id]
 
         def removed(error: ErrorCode) -> None:
-            if error and error != ErrorCode.REQUEST_TIMED_OUT and self.state_log.state is LogState.SERVING:
+            if error and error != ErrorCode.REQUEST_TIMED_OUT and self.state_log.is_serving:
                 self._put_back(hosted)
             done(client_error_of(error))
 
@@ -556,7 +556,7 @@ class GroupShard:
     def expire(self, hosted: HostedGroup, retention_ms: int) -> None:
         """Remove expired offsets of a group, and the group once it has neither offsets nor members."""
         offsets = hosted.offsets
-        if hosted.gone or self.state_log.state is not LogState.SERVING or offsets.has_pending_commits:
+        if hosted.gone or not self.state_log.is_serving or offsets.has_pending_commits:
             return
         if hosted.is_behind:
             return hosted.when_saved(self._removal_ended)  # repeats a failed write; the next round goes on

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from kbroker.cooperative import Queue, Work
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.record_building import Record, size_of
-from kbroker.coordination.state_machine_log import LogState, StateMachineLog
+from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode
 from kbroker.groups.answers import REPLY_ITEMS, reply
 from kbroker.groups.events import Reply
@@ -96,7 +96,7 @@ class WriteBehind:
                 waiter(error)
         if not error:
             self.flush()
-        elif self._log.state is LogState.SERVING and self._is_overfull():
+        elif self._log.is_serving and self._is_overfull():
             self._log.read_anew()
 
     def _is_overfull(self) -> bool:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from kbroker.coordination.alarms import Alarms
 from kbroker.coordination.failures import client_error_of
-from kbroker.coordination.state_machine_log import LogState, StateMachineLog
+from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
@@ -153,7 +153,7 @@ class HostedId:
             return
         self._advancing = True
         try:
-            while self._host.log.state is LogState.SERVING and self._step():
+            while self._host.log.is_serving and self._step():
                 pass
         finally:
             self._advancing = False

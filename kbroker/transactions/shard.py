@@ -10,7 +10,7 @@ from kbroker.cooperative import Places, Work
 from kbroker.coordination.alarms import Alarms
 from kbroker.coordination.catch_up import CatchUp
 from kbroker.coordination.newest_records import KeyRules
-from kbroker.coordination.state_machine_log import LogState, StateMachineLog
+from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.replication.partition import Partition
@@ -99,7 +99,7 @@ class TransactionShard:
         """
 
         def caught_up(succeeded: bool) -> None:
-            is_current = succeeded and self.state_log.state is LogState.SERVING
+            is_current = succeeded and self.state_log.is_serving
             to(answer if is_current else Answer(ErrorCode.NOT_COORDINATOR))
 
         if self.state_log.partition.is_replicated:
