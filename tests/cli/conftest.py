@@ -11,7 +11,6 @@ import subprocess
 import sys
 import tempfile
 import threading
-from contextlib import ExitStack
 
 import pytest
 from click.testing import CliRunner
@@ -74,18 +73,16 @@ def cli(broker, monkeypatch):
     monkeypatch.setattr(probe, "STEP_SECONDS_MAX", LIMIT_S)
 
     def run(*args, stdin=b"", code=0):
-        # The reading thread of a failed `produce` lives on, so the next run must not get its descriptor.
-        file = files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - closed with the stack
-        file.write(stdin)
-        file.seek(0)
-        monkeypatch.setattr(produce_module, "stdin_fd", file.fileno)
-        done = Done(CliRunner().invoke(main, [str(arg) for arg in args], prog_name="kbroker"))
+        with tempfile.TemporaryFile() as file:
+            file.write(stdin)
+            file.seek(0)
+            monkeypatch.setattr(produce_module, "stdin_fd", file.fileno)
+            done = Done(CliRunner().invoke(main, [str(arg) for arg in args], prog_name="kbroker"))
         assert code in (done.code, None), f"{done.err}{done.out}{done.exception!r}"
         assert done.exception is None or isinstance(done.exception, SystemExit), done.exception
         return done
 
-    with ExitStack() as files:
-        yield run
+    return run
 
 
 @pytest.fixture

@@ -92,6 +92,9 @@ async def _read_chunks(fd: int) -> AsyncIterator[tuple[bytes, bool]]:
     loop = asyncio.get_running_loop()
     chunks: asyncio.Queue[bytes | Exception] = asyncio.Queue()
     room = threading.Semaphore(CHUNKS_MAX)
+    left = threading.Event()
+    # The thread can outlive its consumer, and by then another file may have the number `fd`.
+    duplicate = os.dup(fd)
 
     def put(chunk: bytes | Exception) -> None:
         if not loop.is_closed():
@@ -99,9 +102,8 @@ async def _read_chunks(fd: int) -> AsyncIterator[tuple[bytes, bool]]:
 
     def read() -> None:
         try:
-            while True:
-                room.acquire()
-                chunk = _read_some(fd)
+            while room.acquire() and not left.is_set():
+                chunk = _read_some(duplicate)
                 put(chunk)
                 if not chunk:
                     return
@@ -109,16 +111,22 @@ async def _read_chunks(fd: int) -> AsyncIterator[tuple[bytes, bool]]:
             return  # the loop is closed: nobody listens any more
         except Exception as error:  # noqa: BLE001 - whoever waits for lines must hear of it, or waits for ever
             put(error)
+        finally:
+            os.close(duplicate)
 
     threading.Thread(target=read, name="stdin", daemon=True).start()
-    while True:
-        chunk = await chunks.get()
+    try:
+        while True:
+            chunk = await chunks.get()
+            room.release()
+            if isinstance(chunk, Exception):
+                raise chunk
+            if not chunk:
+                return
+            yield chunk, not chunks.empty()
+    finally:
+        left.set()
         room.release()
-        if isinstance(chunk, Exception):
-            raise chunk
-        if not chunk:
-            return
-        yield chunk, not chunks.empty()
 
 
 def _read_some(fd: int) -> bytes:

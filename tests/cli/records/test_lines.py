@@ -8,6 +8,8 @@ import itertools
 import os
 import re
 import resource
+import threading
+from contextlib import aclosing, suppress
 from pathlib import Path
 
 import pytest
@@ -58,6 +60,26 @@ async def test_a_file_is_read_to_its_end(tmp_path):
         got = [line async for some, _ in lines.read_lines(opened.fileno()) for line in some]
 
     assert (300_001, b"last") == (len(got), got[-1])
+
+
+async def test_the_thread_of_a_consumer_that_left_does_not_read_the_next_file_with_its_descriptor(
+    high, tmp_path
+):
+    reading, writing = high
+    (tmp_path / "next").write_bytes(b"of another reader\n")
+    os.write(writing, b"one\n")
+    others = set(threading.enumerate())
+    async with aclosing(lines._read_chunks(reading)) as chunks:
+        await anext(chunks)
+        [thread] = [each for each in threading.enumerate() if each not in others and each.name == "stdin"]
+
+    with (tmp_path / "next").open("rb", buffering=0) as file:
+        os.dup2(file.fileno(), reading)
+        with suppress(BrokenPipeError):  # the thread may have ended already
+            os.write(writing, b"two\n")
+        thread.join(LIMIT_S)
+
+        assert (False, b"of another reader\n") == (thread.is_alive(), file.read())
 
 
 @pytest.mark.parametrize("error", [OSError("the disk"), ValueError("what nobody thought of")])
