@@ -113,9 +113,10 @@ class Health:
         # A voter without a registration is down. Kafka's voters may be no brokers, and are never known to be.
         voting_brokers = (survey.quorum.voters or ()) if survey.quorum.are_brokers else ()
         self._down = {*survey.members, *voting_brokers} - self._up
+        # Users' topics come first, because the 50 partitions of an internal topic would fill a table or a message.
         self.partitions = [
             self._partition(topic.name or "", each)
-            for topic in survey.topics
+            for topic in sorted(survey.topics, key=lambda topic: topic.is_internal)
             for each in sorted(topic.partitions, key=lambda each: each.partition_index)
         ]
         self.brokers = self._brokers()

@@ -57,6 +57,22 @@ def test_a_broker_may_stop_if_voters_and_partitions_can_spare_it(judged, may_sto
     assert may_stop == [each.id for each in judged.brokers if each.may_stop]
 
 
+def test_an_outage_names_the_topics_of_users_before_the_internal_ones():
+    def offline(name, count, **more):
+        parts = [
+            MetadataResponsePartition(partition_index=n, leader_id=-1, replica_nodes=[0])
+            for n in range(count)
+        ]
+        return MetadataResponseTopic(name=name, partitions=parts, **more)
+
+    topics = [offline("__consumer_offsets", 50, is_internal=True), offline("orders", 1)]
+    members = {0: Member(Address("host", 0), None, True)}
+    judged = Health(Survey(members, topics, Quorum(True, 0, frozenset([0]), True)))
+
+    assert ["orders-0", "__consumer_offsets-0"] == [each.name for each in judged.unhealthy[:2]]
+    assert judged.verdict.startswith("reads or writes are refused by orders-0, ")
+
+
 def test_doctor_warns_of_a_healthy_topic_that_can_lose_no_broker():
     [warning] = [each for each in check_health(health([0, 1], [0, 1])) if each.status == "warning"]
 
