@@ -54,7 +54,11 @@ backup.add_command(restore)
 @backup.command("list")
 @url_argument
 @click.option(
-    "-t", "--topic", metavar="TOPIC", help="List only the points that have this topic, with its id and size."
+    "-t",
+    "--topic",
+    metavar="TOPIC",
+    help="List only the points that have this topic, with its id and size. "
+    "LAST marks the last whole point of each id.",
 )
 @_output_option
 def list_points(bucket: Bucket, topic: str | None, output: str) -> None:

@@ -336,14 +336,16 @@ def test_a_topic_with_records_is_refused_and_both_printed_ways_bring_the_deleted
     successor = broker.call(lambda node: node.cluster.state.topics["t"].id)
     backup.point(backup.row(batch_at(0), topic_id=backup.create("t", successor.int)))
 
-    beside, deletion, in_place = commands_in(restore(code=1))
+    beside, _saving, copy, deletion, in_place = commands_in(restore(code=1))  # the point above has saved it
 
     assert [b"the successor's"] * 4 == [each.value for each in broker.records("t")]
     cli(*beside)
+    cli(*copy)
     cli(*deletion)
     assert [in_place] == commands_in(restore(code=1))[:1], "both are deleted now, so the user chooses"
     cli(*in_place)
     assert [[0, 1, 2]] * 2 == [offsets(broker, topic=each) for each in ("t", "t-restored")]
+    assert [0] == offsets(broker, topic="t-new")
     broker.produce("t", "3")
     assert all("already: nothing is changed" in cli(*each).out for each in (in_place, beside))
 

@@ -116,8 +116,11 @@ def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets
         wait_for_point(url, lambda row: row.topic_id != deleted.topic_id and row.end)
 
         refused = reader.types("kbroker backup restore", status=1)
-        beside, deletion, in_place = re.findall(r"(?m)^ +(kbroker .*)$", refused)
+        beside, saving, copy, deletion, in_place = re.findall(r"(?m)^ +(kbroker .*)$", refused)
         output(started(cluster, beside))
+    output(started(cluster, saving))
+    output(started(cluster, copy))
+    written_since = [(each.offset, each.value) for each in cluster.records("orders")]
     output(started(cluster, deletion))
     assert "groups with restored offsets: billing" in output(started(cluster, in_place))
 
@@ -132,6 +135,7 @@ def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets
         == [*enumerate([b"%d" % each for each in range(100)] + [b"late"] * len(records[0][100:]))]
     )
     assert deleted.end <= len(records[0])
+    assert [] != written_since == [(each.offset, each.value) for each in cluster.records("orders-new")]
     assert [[b"3"], [b"3"]] == [consumed(cluster, name, 1) for name in ("orders", "orders-restored")]
     assert 3 == len(partition_of(cluster[0], "orders").isr_nodes)
 

@@ -59,7 +59,7 @@ async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
             f"  {_described(each)}:\n    {wish.command(each.topic_id, wish.target)}"
             for each in meant or lives
         )
-        raise Failure("\n".join([f"{why} {wish.topic}. Choose one:", *ways]))
+        raise Failure("\n".join([f"{why} {wish.topic}. Choose one; the most recent stands last:", *ways]))
     [life] = meant
     choice, point = await source.call(
         partial(points.read_chosen, at_ms=wish.at_ms, allow_partial=wish.allow_partial, among=life.numbers)

@@ -22,6 +22,7 @@ from kbroker.cluster import restored_state
 from kbroker.config.alter import members_of
 from kbroker.config.topics import RESTORE_SOURCE, RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import uuid_text
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.messages.own import RestoreRecordsRequest, RestoreRecordsResponse
 from kbroker.protocol.records import RecordBatch, split_batches
@@ -244,10 +245,13 @@ def _refusal(there: Target, ends: list[int], origin: Origin, wish: Wish) -> Fail
         end >= row.end for end, row in zip(ends, topic.rows, strict=True)
     ):
         lines.append("  If an earlier run has restored it, nothing is left to do.")
+    living = ("--topic", name, "--id", uuid_text(there.id), "--as", f"{name}-new")
     lines += [
         f"  Either restore the topic of {origin} under another name:",
         beside,
-        f"  Or stop the producers of {name}, and delete it with its records (`kbroker backup now` saves them first):",
+        f"  Or stop the producers of {name}, copy its records to {name}-new, and replace it:",
+        f"    {wish.other('backup', 'now')}",
+        f"    {wish.other('backup', 'restore', wish.url, *living)}",
         f"    {wish.other('topic', 'delete', name)}",
         f"    {wish.command(topic.id, name)}",
     ]
