@@ -83,7 +83,7 @@ def _recover(disk: Disk, path: str, *, dry_run: bool, yes: bool) -> None:
         f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.\n"
         f"Remove the folder `{CLUSTER_FOLDER}` from the data directory of every other broker, and nothing else.\n"
         f"Then start broker {node_id}, and after it all other brokers: those whose disks are gone on empty directories.\n"
-        "Each partition goes on from its latest log. Hold no unclean election.\n"
+        "Each partition goes on from its latest log. Hold no unclean election before all brokers have started.\n"
         "Start no lost broker on its old disk: until it reaches a recovered broker, it may take writes.\n"
         f"With kbroker.cluster.voter.auto.enable=false, broker {node_id} stays the only voter until you add others."
     )

@@ -18,8 +18,8 @@ NO_MAJORITY_CURE = (
 )
 _FORK_KINDS = {1: "recovery", 2: "restore"}
 _REPLACED = (
-    "it holds a log from before `kbroker recover`: stop it, and remove the folder `cluster` from its data directory, "
-    "or leave it off if a new broker has its id"
+    "it holds a log from before `kbroker recover`: stop it. If its id has been started on a new disk since, do not use "
+    "its old disk again. Otherwise remove the folder `cluster` from its data directory"
 )
 _RIVAL = (
     "it holds a second history of this cluster, which may take writes too: choose one, and start the brokers of the other "

@@ -16,7 +16,10 @@ from kbroker.seams import Clock
 SIGHTING_SECONDS = 30.0
 SIGHTINGS_MAX = 64
 
-_REPLACED_CURE = "remove the folder `cluster` from its data directory, and it joins the recovered cluster"
+_REPLACED_CURE = (
+    "if its id has been started on a new disk since, do not use its old disk again. "
+    "Otherwise remove the folder `cluster` from its data directory, and it joins the recovered cluster"
+)
 _RIVAL_CURE = (
     "they never merge. Choose one, stop the brokers of the other, and start those on empty data directories: "
     "see docs/recovery.md#two-histories-run"

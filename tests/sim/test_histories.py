@@ -20,7 +20,10 @@ from tests.sim.defects import planted
 from tests.sim.runs import histories
 from tests.sim.world.bucket import URL
 
-REPLACED = "`kbroker recover` has replaced: remove that folder"
+REPLACED = (
+    "`kbroker recover` has replaced. If this broker's id has been started on a new disk since, "
+    "do not use this disk again. Otherwise remove that folder"
+)
 
 
 def write(sim, value, at=None):

@@ -140,7 +140,8 @@ def _connect(
 def _why_no_connection(address: Address, source: AddressSource, error: OSError) -> tuple[str, str]:
     if isinstance(error, ConnectionRefusedError):
         if source.advertised:
-            return f"nobody listens at {address}", source.cure("an address and port where clients reach it")
+            elsewhere = source.cure("an address and port where clients reach it")
+            return f"nobody listens at {address}", f"start {source.name} if it is down, or {elsewhere}"
         assumed = f" ({DEFAULT_PORT} where none is given)" if address.port == DEFAULT_PORT else ""
         return f"nobody listens at {address}", f"start the broker, or give the port of its listener{assumed}"
     if isinstance(error, TimeoutError):
