@@ -6,6 +6,7 @@ import hashlib
 
 from bench.client import Address
 from bench.stalls.stage import TOPIC, Stage, alteration, check, description, scenes
+from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import api_versions, cluster, configs, metadata, own, quotas, security
 from kbroker.security.acls import ANY, Operation, Pattern, Permission, Resource
 from kbroker.security.sasl.scram import SHA_512, ScramClient
@@ -24,7 +25,9 @@ def descriptions(stage: Stage) -> None:
     stage.measure("", cluster.DescribeClusterRequest())
     stage.measure("", own.DescribeRefusalsRequest())
     stage.measure("", own.DescribeBackupRequest())
-    stage.measure("no bucket", own.CreateRestorePointRequest(timeout_ms=1000))
+    stage.measure(
+        "no bucket", own.CreateRestorePointRequest(timeout_ms=1000), expected=[ErrorCode.INVALID_CONFIG]
+    )
     stage.measure("", own.DescribeHistoryRequest())
     stage.measure("", own.DescribeDeadLettersRequest(group_id="nobody"))
     stage.measure("", own.DescribeRetriesRequest(group_id="nobody"))

@@ -16,9 +16,10 @@ from bench.stalls.stage import (
     scenes,
     search,
 )
+from kbroker.config.topics import RESTORE_SOURCE
 from kbroker.cooperative import SLICE
 from kbroker.protocol import compression
-from kbroker.protocol.messages import cluster, fetch, list_offsets, topics, transactions
+from kbroker.protocol.messages import cluster, fetch, list_offsets, own, topics, transactions
 from kbroker.protocol.wire import Message
 
 # A huge batch has this many times `size` records: nearly the 16 MiB that a batch may have after decompression.
@@ -133,4 +134,18 @@ def delete_records(stage: Stage) -> None:
     stage.measure("# partitions", request)
 
 
-SCENES = scenes(produce, fetches, searches, partition_views, delete_records)
+def restore_records(stage: Stage) -> None:
+    source, batch = "bench", stage.batch(1)
+    topic = stage.create("restored", 1, {RESTORE_SOURCE: source})
+    request = own.RestoreRecordsRequest(
+        topic=topic.name,
+        topic_id=topic.id,
+        source=source,
+        end_offset=stage.size,
+        records=b"".join(offset.to_bytes(8) + batch[8:] for offset in range(stage.size)),
+        is_last=True,
+    )
+    check("end of the restored log", stage.size, stage.measure("# batches", request).end_offset)
+
+
+SCENES = scenes(produce, fetches, searches, partition_views, delete_records, restore_records)
