@@ -342,7 +342,12 @@ def test_a_topic_with_records_is_refused_and_both_printed_ways_bring_the_deleted
     cli(*beside)
     cli(*copy)
     cli(*deletion)
-    assert [in_place] == commands_in(restore(code=1))[:1], "both are deleted now, so the user chooses"
+    choice = restore(code=1)
+    assert [in_place] == commands_in(choice)[:1], "both are deleted now, so the user chooses"
+    assert (
+        "several deleted topics have had the name t. Choose one; the last was deleted most recently"
+        in choice.err
+    )
     cli(*in_place)
     assert [[0, 1, 2]] * 2 == [offsets(broker, topic=each) for each in ("t", "t-restored")]
     assert [0] == offsets(broker, topic="t-new")

@@ -54,12 +54,16 @@ async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
     if wish.topic_id is None:
         meant = topics.meant(lives, living_id, wish.at_ms)
     if len(meant) != 1:
-        why = "several topics have had the name" if meant else "no topic of this id has had the name"
+        why = (
+            f"several deleted topics have had the name {wish.topic}. Choose one; the last was deleted most recently:"
+            if meant
+            else f"no topic of this id has had the name {wish.topic}. Choose one:"
+        )
         ways = (
             f"  {_described(each)}:\n    {wish.command(each.topic_id, wish.target)}"
             for each in meant or lives
         )
-        raise Failure("\n".join([f"{why} {wish.topic}. Choose one; the most recent stands last:", *ways]))
+        raise Failure("\n".join([why, *ways]))
     [life] = meant
     choice, point = await source.call(
         partial(points.read_chosen, at_ms=wish.at_ms, allow_partial=wish.allow_partial, among=life.numbers)
