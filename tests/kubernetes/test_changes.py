@@ -128,7 +128,7 @@ def break_first_pod(release):
 
 
 def extra_volume(release, secret):
-    release.kubectl("create", "secret", "generic", secret)
+    release.kubectl("create", "secret", "generic", secret, "--from-literal=key=value")
     values = release.folder / ("mended.yaml" if secret != "first" else "values.yaml")
     volumes = {"extraVolumes": [{"name": "extra", "secret": {"secretName": secret}}]}
     values.write_text(json.dumps(volumes | {"extraVolumeMounts": [{"name": "extra", "mountPath": "/extra"}]}))

@@ -198,7 +198,10 @@ def test_a_fault_beside_such_files_is_the_only_one_that_is_named(preflight):
     "values, secrets, words",
     [
         pytest.param(
-            "bucket.existingSecret=keys", {}, "need the secret keys: create it", marks=pytest.mark.long
+            "bucket.existingSecret=keys",
+            {},
+            "need the secret keys with at least one key: create it",
+            marks=pytest.mark.long,
         ),
         (f"{SASL},tls.existingSecret=ours", {"ours": {"tls.crt": "-"}}, "secret ours with tls.crt, tls.key"),
         (

@@ -23,7 +23,7 @@ with start.failures_reported():
 
 
 def absent(wanted: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the secrets and ConfigMaps that do not exist, or lack a key."""
+    """Return the secrets and ConfigMaps that do not exist, or lack a key. An empty one counts as missing."""
     return [
         each
         for each in wanted["sources"]

@@ -152,7 +152,7 @@ def check_sources(wanted: Json, installed: Json) -> None:
     pods = [state_of(pod, 0, wanted | {"replacesFrom": 0}) for pod in broker_pods(wanted).values()]
     for each in options.absent(wanted):
         if each["isNeeded"] and rollout.stopped(pods) and not wanted["maintenance"]:
-            keys = f" with {', '.join(each['files'])}" * bool(each["files"])
+            keys = f" with {', '.join(each['files']) or 'at least one key'}"
             raise Refusal(
                 f"the new pods need the {each['what']}{keys}: create it first, or correct the values"
             )
