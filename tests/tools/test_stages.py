@@ -19,7 +19,7 @@ writer:
 reader:
 \t@cat pipe
 tests:
-\t@cd {ROOT} && {sys.executable} -m pytest -q -n 1 tests/test_model.py tests/test_racks.py
+\t@cd {ROOT} && KBROKER_TESTS_ON=source {sys.executable} -m pytest -q -n 1 tests/test_model.py tests/test_racks.py
 pipe:
 \t@mkfifo pipe
 """
