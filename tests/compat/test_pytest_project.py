@@ -25,7 +25,17 @@ def test_a_project_tests_its_consumer_groups_on_our_fixtures(
         env["KBROKER_TEST_BOOTSTRAP"] = peer.plain.servers
 
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-W", "ignore"],
+        [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-q",
+            "-p",
+            "no:cacheprovider",
+            "-W",
+            "ignore",
+            "--basetemp=temporary",
+        ],
         cwd=project,
         env=env,
         capture_output=True,

@@ -202,7 +202,17 @@ def test_fixtures_are_there_for_whoever_installed_kbroker(tmp_path, embedded, ki
     (tmp_path / "test_it.py").write_text(FIXTURES.format(kind=kind))
     variable = {"KBROKER_TEST_BOOTSTRAP": embedded.bootstrap_servers} if kind == "ExternalBroker" else {}
     done = subprocess.run(
-        [sys.executable, "-P", "-m", "pytest", "-q", "-p", "no:cacheprovider", str(tmp_path)],
+        [
+            sys.executable,
+            "-P",
+            "-m",
+            "pytest",
+            "-q",
+            "-p",
+            "no:cacheprovider",
+            "--basetemp=temporary",
+            str(tmp_path),
+        ],
         capture_output=True,
         text=True,
         cwd=tmp_path,

@@ -9,6 +9,7 @@ from tests.support.clients import require
 from tools import stages
 
 ROOT = Path(__file__).parents[2]
+# Without --basetemp, the inner pytest would remove the folders of earlier runs, which can take a minute.
 MAKEFILE = f"""
 good:
 \t@echo output of good
@@ -19,7 +20,8 @@ writer:
 reader:
 \t@cat pipe
 tests:
-\t@cd {ROOT} && KBROKER_TESTS_ON=source {sys.executable} -m pytest -q -n 1 tests/test_model.py tests/test_racks.py
+\t@cd {ROOT} && KBROKER_TESTS_ON=source {sys.executable} -m pytest -q -n 1 --basetemp=$(CURDIR)/temporary \\
+\t\ttests/test_model.py tests/test_racks.py
 pipe:
 \t@mkfifo pipe
 """
