@@ -35,8 +35,9 @@ STREAMS_GROUPS = KAFKA_4_4  # streams groups (KIP-1071) and their records
 RETRY_PAUSES = 14  # pauses before the retries of share groups, and their call between brokers
 TOPIC_RESTORE = 15  # topics that are restored in a running cluster, and restores from damaged backups
 POINTS_ON_DEMAND = TOPIC_RESTORE  # restore points on request and at a stop, and their calls between brokers
+MIRRORS = 16  # topics that follow a topic of another cluster
 
-LEVEL = TOPIC_RESTORE  # the highest that this version knows
+LEVEL = MIRRORS  # the highest that this version knows
 
 
 class FirstUse(NamedTuple):
