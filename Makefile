@@ -101,7 +101,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -s INT -k 60)
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help run test slow readme integration everything style format types unit sim fuzz compiled faults failover power-cuts compat \
+.PHONY: help run test slow readme integration everything style format types unit sim fuzz mutants compiled faults failover power-cuts compat \
 	integration-clients integration-faults integration-containers browser screenshot oldest docs image containers kubernetes dist bench clean
 
 help:  ## this list
@@ -174,6 +174,11 @@ fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, pa
 		tests/schemas/test_avro_data.py tests/schemas/test_protobuf_data.py \
 		tests/schemas/test_fuzz.py tests/schemas/test_json_schema_reads.py tests/schemas/test_protobuf_reads.py \
 		--timeout 0 --show-capture=no $(PYTEST_ARGS)
+
+MUTATED ?= kbroker/storage/flushing kbroker/storage/journal kbroker/replication/partition.py
+MUTANT_TESTS ?= tests/storage tests/replication tests/node/test_slow_logs.py tests/server/test_produce_pass.py
+mutants: $(DEV_STAMP)  ## the statements of MUTATED that can be deleted or inverted while MUTANT_TESTS pass (ARGS="--count 150 --seconds 5")
+	$(BIN)/python -m tools.mutants $(MUTATED) $(ARGS) -- $(MUTANT_TESTS) -m 'not long' --hypothesis-profile=short $(PYTEST_ARGS)
 
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
 

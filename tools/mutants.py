@@ -1,0 +1,232 @@
+"""Mutation testing: delete or invert one statement at a time, and list the changes that no test notices.
+
+    python -m tools.mutants kbroker/storage/flushing --count 50 -- tests/storage -m "not long"
+
+The arguments behind `--` go to pytest. A first run finds the tests that reach each statement. Each mutant then meets only
+these, quickest first, in a forked process. No file is changed, so a broker in a child process runs without the mutation.
+"""
+
+# ruff: noqa: T201, TID251 -- a command line
+
+from __future__ import annotations
+
+import argparse
+import ast
+import builtins
+import gc
+import math
+import multiprocessing
+import random
+import sys
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from types import CodeType, FunctionType
+from typing import Any
+
+import pytest
+from _pytest.runner import runtestprotocol
+
+DELETABLE = (ast.Assign, ast.AugAssign, ast.Expr, ast.Raise, ast.Delete, ast.Break, ast.Continue)
+# A test hangs if it takes this many times as long as without the mutation, and these seconds more.
+HANG_TIMES = 10
+HANG_SECONDS = 10
+# The limit for one test of the first run.
+TEST_SECONDS_MAX = 600
+PROBE = "statement_reached"
+
+Edit = Callable[[ast.stmt], list[ast.stmt]]
+
+
+@dataclass(frozen=True, order=True)
+class Mutant:
+    """A statement that is deleted, or a condition that is inverted."""
+
+    path: Path
+    line: int
+    change: str
+
+    def __str__(self) -> str:
+        return f"{self.path}:{self.line}: {self.change}"
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The result of one test, and the numbers of the mutants whose statements it has reached."""
+
+    passed: bool
+    seconds: float
+    reached: frozenset[int]
+
+
+def mutants_of(path: Path) -> set[Mutant]:
+    """Return the mutants of a file's functions. Constructors are left out: every test notices a missing field."""
+    found = set()
+    for function in ast.walk(ast.parse(path.read_text())):
+        if not isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef) or function.name == "__init__":
+            continue
+        for node in ast.walk(function):
+            if isinstance(node, ast.If | ast.While):
+                found.add(Mutant(path, node.lineno, f"inverted `{ast.unparse(node.test)}`"))
+            elif isinstance(node, DELETABLE) and not _is_text(node):
+                found.add(Mutant(path, node.lineno, f"deleted `{ast.unparse(node)}`"))
+    return found
+
+
+def _is_text(node: ast.stmt) -> bool:
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+
+
+def _mutate(node: ast.stmt) -> list[ast.stmt]:
+    if isinstance(node, ast.If | ast.While):
+        node.test = ast.UnaryOp(ast.Not(), node.test)
+        return [node]
+    return [ast.If(ast.Constant(False), [node], [])]  # its names stay local, and a generator stays one
+
+
+def _probe(number: int, node: ast.stmt) -> list[ast.stmt]:
+    return [ast.Expr(ast.Call(ast.Name(PROBE, ast.Load()), [ast.Constant(number)], [])), node]
+
+
+class _Editor(ast.NodeTransformer):
+    def __init__(self, edits: dict[int, Edit]) -> None:
+        self._edits = edits
+
+    def visit(self, node: ast.AST) -> Any:
+        self.generic_visit(node)
+        if isinstance(node, (*DELETABLE, ast.If, ast.While)) and node.lineno in self._edits:
+            return self._edits[node.lineno](node)
+        return node
+
+
+def _codes(code: CodeType) -> Iterator[CodeType]:
+    for each in code.co_consts:
+        if isinstance(each, CodeType):
+            yield each
+            yield from _codes(each)
+
+
+def _apply(path: Path, functions: list[FunctionType], edits: dict[int, Edit]) -> None:
+    """Give a file's functions the code that results from the edits, which are keyed by line."""
+    tree = ast.fix_missing_locations(_Editor(edits).visit(ast.parse(path.read_text())))
+    module = compile(tree, str(path.resolve()), "exec", dont_inherit=True)
+    codes = {(code.co_qualname, code.co_firstlineno): code for code in _codes(module)}
+    for function in functions:
+        function.__code__ = codes[function.__code__.co_qualname, function.__code__.co_firstlineno]
+
+
+def _functions_of(path: Path) -> list[FunctionType]:
+    name = import_module(".".join(path.with_suffix("").parts)).__file__
+    return [
+        each for each in gc.get_objects() if type(each) is FunctionType and each.__code__.co_filename == name
+    ]
+
+
+class MutationRun:
+    """The pytest plugin that runs the collected tests against each mutant."""
+
+    def __init__(self, mutants: list[Mutant], seconds_max: float) -> None:
+        self._mutants = mutants
+        self._seconds_max = seconds_max
+        self._functions = {path: _functions_of(path) for path in {mutant.path for mutant in mutants}}
+        self.survivors = 0
+
+    def pytest_runtestloop(self, session: pytest.Session) -> bool:
+        """Take the place of pytest's own loop."""
+        if session.testsfailed or not session.items:
+            pytest.exit("the tests could not be collected", 2)
+        probes: dict[Path, dict[int, Edit]] = {path: {} for path in self._functions}
+        for number, mutant in enumerate(self._mutants):
+            probes[mutant.path][mutant.line] = partial(_probe, number)
+        first = self._run(probes, dict.fromkeys(session.items, TEST_SECONDS_MAX))
+        for test, outcome in first.items():
+            if not outcome.passed:
+                pytest.exit(f"{test.nodeid} fails without a mutation: mend or deselect it", 2)
+        quickest = sorted(first, key=lambda test: first[test].seconds)
+        for number, mutant in enumerate(self._mutants):
+            self._try(
+                mutant, {test: first[test].seconds for test in quickest if number in first[test].reached}
+            )
+        print(f"{self.survivors} of {len(self._mutants)} mutants survived")
+        return True
+
+    def _try(self, mutant: Mutant, reaching: dict[pytest.Item, float]) -> None:
+        limits, left = {}, self._seconds_max
+        for test, seconds in reaching.items():
+            if left > 0:
+                limits[test] = HANG_TIMES * seconds + HANG_SECONDS
+                left -= seconds
+        if all(each.passed for each in self._run({mutant.path: {mutant.line: _mutate}}, limits).values()):
+            self.survivors += 1
+            print(f"{mutant} passes {len(limits)} of the {len(reaching)} tests that reach it", flush=True)
+
+    def _run(
+        self, edits: dict[Path, dict[int, Edit]], limits: dict[pytest.Item, float]
+    ) -> dict[pytest.Item, Outcome]:
+        """Run tests on the edited code in a forked process, until one fails or exceeds its limit in seconds."""
+        receiver, sender = multiprocessing.Pipe(duplex=False)
+        child = multiprocessing.get_context("fork").Process(
+            target=self._run_here, args=(edits, list(limits), sender.send)
+        )
+        child.start()
+        outcomes = {}
+        try:
+            for test, limit in limits.items():
+                outcomes[test] = (
+                    receiver.recv() if receiver.poll(limit) else Outcome(False, limit, frozenset())
+                )
+                if not outcomes[test].passed:
+                    break
+        finally:
+            child.kill()
+            child.join()
+        return outcomes
+
+    def _run_here(
+        self, edits: dict[Path, dict[int, Edit]], tests: list[pytest.Item], report: Callable[[Outcome], None]
+    ) -> None:
+        reached: set[int] = set()
+        setattr(builtins, PROBE, reached.add)
+        for path, lines in edits.items():
+            _apply(path, self._functions[path], lines)
+        for test, following in zip(tests, [*tests[1:], None], strict=False):
+            reached.clear()
+            began = time.monotonic()
+            failed = any(each.failed for each in runtestprotocol(test, log=False, nextitem=following))
+            report(Outcome(not failed, time.monotonic() - began, frozenset(reached)))
+
+
+def _chosen(places: list[str]) -> list[Mutant]:
+    found = set()
+    for place in places:
+        name, _, line = place.partition(":")
+        for path in Path(name).rglob("*.py") if Path(name).is_dir() else [Path(name)]:
+            found |= {mutant for mutant in mutants_of(path) if line in ("", str(mutant.line))}
+    return sorted(found)
+
+
+def main(arguments: list[str]) -> int:
+    """Run the command. Its status is 1 if a mutant has survived."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("places", nargs="+", help="folders, files or FILE:LINE, relative to the clone")
+    parser.add_argument("--count", type=int, default=sys.maxsize, help="try a random sample of this size")
+    parser.add_argument("--seed", type=int, default=0, help="of the sample")
+    parser.add_argument("--seconds", type=float, default=math.inf, help="of tests for each mutant, at most")
+    split = arguments.index("--") if "--" in arguments else len(arguments)
+    options = parser.parse_args(arguments[:split])
+    try:
+        mutants = _chosen(options.places)
+    except OSError as error:
+        parser.error(str(error))
+    if not mutants:
+        parser.error("no function has a statement to change there")
+    sample = random.Random(options.seed).sample(mutants, min(options.count, len(mutants)))
+    run = MutationRun(sorted(sample), options.seconds)
+    return pytest.main(["-qq", "--tb=line", *arguments[split + 1 :]], [run]) or min(run.survivors, 1)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
