@@ -332,6 +332,55 @@ class Job(Generic[T]):
             raise error
 
 
+class Awaited(Generic[T]):
+    """A future: a callback whose value a job waits for with `value = yield from awaited`."""
+
+    __slots__ = ("_then", "ended", "error", "value")
+
+    def __init__(self) -> None:
+        self.ended = False
+        self.value: T
+        self.error: BaseException | None = None
+        self._then: Callable[[], object] | None = None
+
+    def __call__(self, value: T) -> None:
+        """End the wait with a value."""
+        self.resume(value, None)
+
+    def fail(self, error: BaseException) -> None:
+        """End the wait with an error, which is raised where it is waited for."""
+        self.resume(None, error)
+
+    def resume(self, value: Any, error: BaseException | None) -> None:
+        """End the wait with a value, or with an error, unless it has ended."""
+        if not self.ended:
+            self.ended, self.value, self.error = True, value, error
+            then, self._then = self._then, None
+            if then is not None:
+                then()
+
+    def then(self, call: Callable[[], object]) -> None:
+        """Call `call` when the wait has ended. There is one such call."""
+        if self.ended:
+            call()
+        else:
+            self._then = call
+
+    def result(self) -> T:
+        """Return the value of a wait that has ended, or raise its error."""
+        if self.error is not None:
+            raise self.error
+        return self.value
+
+    def __iter__(self) -> Steps[T]:
+        if not self.ended:
+            yield self._wait
+        return self.result()
+
+    def _wait(self, resume: Resume) -> None:
+        self.then(partial(resume, None, None))
+
+
 class Places:
     """A limit on the jobs that do something at a time. The others wait in the order of their arrival, outside the queue."""
 

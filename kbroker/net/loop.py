@@ -10,8 +10,9 @@ import socket
 import sys
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeVar
 
+from kbroker.cooperative import Awaited
 from kbroker.net.connecting import ConnectAttempt, resolve
 from kbroker.net.listening import OnReady, accept_all, broke, listen
 from kbroker.observe import logs
@@ -22,6 +23,8 @@ if sys.platform == "linux":
     from kbroker.net.selector import SelectorNet
 
 logger = logs.get_logger("net")
+
+T = TypeVar("T")
 
 
 class LoopNet:
@@ -115,3 +118,11 @@ def new_loop(turn: Turn) -> tuple[asyncio.AbstractEventLoop, Net]:
         return loop, net
     loop = asyncio.new_event_loop()
     return loop, LoopNet(loop, turn)
+
+
+async def result_of(awaited: Awaited[T]) -> T:
+    """Wait for an `Awaited` in a coroutine. Return its value, or raise its error."""
+    ended = asyncio.Event()
+    awaited.then(ended.set)
+    await ended.wait()
+    return awaited.result()

@@ -16,7 +16,7 @@ from kbroker.cluster import features
 from kbroker.cluster.commands import Command
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
-from kbroker.cooperative import Scheduler
+from kbroker.cooperative import Awaited, Scheduler
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.errors import DiskFailed, ErrorCode, Expelled, GaveWay, KafkaError, StartError
@@ -42,7 +42,7 @@ from kbroker.server.background import BackgroundWorker
 from kbroker.server.connections import ConnectionLimits, Connections
 from kbroker.server.dispatch import Dispatcher, Interceptor
 from kbroker.server.fetch_sessions import FetchSessions
-from kbroker.server.large_requests import Awaited, Driver
+from kbroker.server.large_requests import Driver
 from kbroker.server.listeners import Listeners
 from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
@@ -515,7 +515,7 @@ class Node:
 
     async def propose(self, command: Command) -> Any:
         """Give the cluster's log a command; return its result once it is durable and applied. KafkaError where refused."""
-        return await self._proposal(command)
+        return await waiting.applied(self.services, command)
 
     def _proposal(self, command: Command) -> Awaited[Any]:
         ended: Awaited[Any] = Awaited()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.cluster.lineage import Sighting
@@ -72,7 +73,7 @@ class Standalone:
         """Recover the logs, and register."""
         startup.check_level(services.cluster.state)
         self._restoring.check(services, opened)
-        opened = await self._restoring.run(services, opened, services.propose, founders=1)
+        opened = await self._restoring.run(services, opened, partial(waiting.applied, services), founders=1)
         # Without a registration, folders are Kafka's, also where a start that was cut short has adopted their topics.
         if not services.cluster.state.brokers and services.cluster.state.restored is None:
             await metadata.take_over(services, opened.partitions)

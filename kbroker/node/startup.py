@@ -239,7 +239,7 @@ async def register(services: Services, bound: Iterable[Endpoint]) -> None:
         min_insync_replicas=settings.static_min_insync_replicas,
         cordoned=settings.static_cordoned,
     )
-    directory.registered(await services.propose(registration))
+    directory.registered(await waiting.applied(services, registration))
 
 
 async def open_each(directory: LogDirectory, openings: Iterator[Work[None]], count: int) -> None:

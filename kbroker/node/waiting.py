@@ -6,12 +6,14 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 from math import inf
-from typing import TypeVar
+from typing import Any, TypeVar
 
-from kbroker.cooperative import Job, Queue, Steps
+from kbroker.cluster.commands import Command
+from kbroker.cooperative import Awaited, Job, Queue, Steps
+from kbroker.net.loop import result_of
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock
-from kbroker.server.large_requests import Awaited
+from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory
 
 T = TypeVar("T")
@@ -41,10 +43,15 @@ async def finished(steps: Steps[T], queue: Queue) -> T:
     job = Job(steps, queue, partial(ended.resume, None), expected=(BaseException,))
     try:
         job.start()
-        await ended
+        await result_of(ended)
     finally:
         job.cancel()
     return job.result
+
+
+async def applied(services: Services, command: Command) -> Any:
+    """Propose a command, and return its result once it is durable and applied. KafkaError if it is refused."""
+    return await result_of(services.propose(command))
 
 
 async def flushed(directory: LogDirectory, seconds_max: float = inf) -> None:

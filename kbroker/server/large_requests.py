@@ -7,12 +7,12 @@ request overtakes it, and its decoded request counts as memory in use.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
-from kbroker.cooperative import Job, Queue, Resume, Steps, Work, as_long_as, is_large
+from kbroker.cooperative import Awaited, Job, Queue, Steps, Work, as_long_as, is_large
+from kbroker.net.loop import result_of
 from kbroker.net.responses import Slot
 from kbroker.protocol.frames import encode_response_in_slices
 from kbroker.protocol.wire import Message
@@ -27,61 +27,6 @@ R = TypeVar("R")
 Answer = Message | Slot | NoResponse
 # Steps that have paused may return this in place of an answer: it gets the request's slot, bound, and fills it later.
 Filler = Callable[[Slot], None]
-
-
-class Awaited(Generic[T]):
-    """A callback that a handler waits for: `value = yield from awaited`. A coroutine may await it."""
-
-    __slots__ = ("_then", "ended", "error", "value")
-
-    def __init__(self) -> None:
-        self.ended = False
-        self.value: T
-        self.error: BaseException | None = None
-        self._then: Callable[[], object] | None = None
-
-    def __call__(self, value: T) -> None:
-        """End the wait with a value."""
-        self.resume(value, None)
-
-    def fail(self, error: BaseException) -> None:
-        """End the wait with an error, which is raised where it is waited for."""
-        self.resume(None, error)
-
-    def resume(self, value: Any, error: BaseException | None) -> None:
-        """End the wait with a value, or with an error, unless it has ended."""
-        if not self.ended:
-            self.ended, self.value, self.error = True, value, error
-            then, self._then = self._then, None
-            if then is not None:
-                then()
-
-    def then(self, call: Callable[[], object]) -> None:
-        """Call `call` when the wait has ended. There is one such call."""
-        if self.ended:
-            call()
-        else:
-            self._then = call
-
-    def result(self) -> T:
-        """Return the value of a wait that has ended, or raise its error."""
-        if self.error is not None:
-            raise self.error
-        return self.value
-
-    def __iter__(self) -> Steps[T]:
-        if not self.ended:
-            yield self._wait
-        return self.result()
-
-    def _wait(self, resume: Resume) -> None:
-        self.then(partial(resume, None, None))
-
-    def __await__(self) -> Generator[Any, None, T]:
-        ended = asyncio.Event()
-        self.then(ended.set)
-        yield from ended.wait().__await__()
-        return self.result()
 
 
 def each_partition(
@@ -163,7 +108,7 @@ class Driver:
             return answer
         relayed: Awaited[Message | BaseException] = Awaited()
         answer.relay_to(relayed)
-        if isinstance(response := await relayed, BaseException):
+        if isinstance(response := await result_of(relayed), BaseException):
             raise response
         return response
 

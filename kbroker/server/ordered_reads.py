@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.cooperative import Steps
+from kbroker.cooperative import Awaited, Steps
 from kbroker.net.buffers import SHARED_SIZE
 from kbroker.net.responses import ResponseQueue
 from kbroker.seams import Clock
 from kbroker.server.call import NO_RESPONSE
-from kbroker.server.large_requests import Awaited, is_work
+from kbroker.server.large_requests import is_work
 
 # A larger request begins at once: while it waited, it would keep the memory budget from other connections.
 REQUEST_BYTES_MAX = SHARED_SIZE

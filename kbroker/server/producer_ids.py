@@ -9,9 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 from kbroker.cluster.commands import AllocateProducerIds
-from kbroker.cooperative import Steps
+from kbroker.cooperative import Awaited, Steps
 from kbroker.model import BrokerId
-from kbroker.server.large_requests import Awaited
 
 # Ids in a block, as Kafka's: one command to the cluster for a thousand producers.
 BLOCK_SIZE = 1_000

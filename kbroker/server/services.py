@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from kbroker.cluster.lineage import Sighting
     from kbroker.cluster.log import ReplicatedLog
     from kbroker.config import Settings
+    from kbroker.cooperative import Awaited
     from kbroker.coordination.feature_gate import FeatureGate
     from kbroker.groups.coordinator import GroupCoordinator
     from kbroker.model import BrokerId
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from kbroker.server.authorization.authorizer import Authorizer
     from kbroker.server.background import BackgroundWorker
     from kbroker.server.fetch_sessions import FetchSessions
-    from kbroker.server.large_requests import Awaited, Driver
+    from kbroker.server.large_requests import Driver
     from kbroker.server.metadata_cache import MetadataCache
     from kbroker.server.producer_ids import ProducerIds
     from kbroker.server.quotas.limits import Quotas

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from kbroker.cooperative import Awaited
 from kbroker.server.background import BackgroundWorker
-from kbroker.server.large_requests import Awaited
 from tests.support.storage import ManualThreads
 
 

@@ -7,14 +7,13 @@ import weakref
 
 import pytest
 
-from kbroker.cooperative import PAUSE, SLICE, STEP_SECONDS
+from kbroker.cooperative import PAUSE, SLICE, STEP_SECONDS, Awaited
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.codec import ELEMENTS_PER_SLICE
 from kbroker.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataResponse, MetadataResponseTopic
 from kbroker.server.call import Call
-from kbroker.server.large_requests import Awaited
 from kbroker.server.quotas.limits import REQUEST
 from tests.server.quotas.test_throttle import EVERYBODY
 from tests.server.test_dispatch import House

@@ -22,6 +22,7 @@ from kbroker.cluster.features import REPLICATION
 from kbroker.cluster.local import LocalLog
 from kbroker.cluster.state import Change, Topic
 from kbroker.config import ResourceType, Settings
+from kbroker.cooperative import Awaited
 from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import BrokerId, Endpoint, new_uuid
@@ -31,7 +32,7 @@ from kbroker.replication.replicas import Replicas
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.call import Call
 from kbroker.server.fetch_sessions import FetchSessions
-from kbroker.server.large_requests import Awaited, Driver, response_of
+from kbroker.server.large_requests import Driver, response_of
 from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.quotas.limits import Quotas, Windows

@@ -15,6 +15,7 @@ from kbroker.config import ResourceType, Settings
 from kbroker.config.alter import SET, ConfigOp
 from kbroker.errors import StartError
 from kbroker.model import CLUSTER_METADATA_TOPIC, TopicPartition
+from kbroker.node import waiting
 from kbroker.observe import logs
 from kbroker.seams import Disk
 from kbroker.security.acl_hosts import KAFKA_MATCHES_FROM, names_network, network_of
@@ -43,11 +44,11 @@ async def take_over(services: Services, partitions: Mapping[TopicPartition, UUID
         return
     if acls := found.acls:
         if any(network_of(acl.host) for acl in acls):
-            await services.propose(EnableNetworkAcls())  # no other broker is registered
-        await services.propose(AlterAcls(added=acls))
+            await waiting.applied(services, EnableNetworkAcls())  # no other broker is registered
+        await waiting.applied(services, AlterAcls(added=acls))
         logger.info("ACLs of Apache Kafka taken over", acls=len(acls))
     if changes := _group_configs(found.group_configs):
-        await services.propose(AlterConfigs(changes))
+        await waiting.applied(services, AlterConfigs(changes))
         logger.info("configs of groups taken over", groups=len(changes))
 
 

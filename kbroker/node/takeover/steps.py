@@ -12,6 +12,7 @@ from kbroker.config import TopicConfig
 from kbroker.cooperative import Work
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition
+from kbroker.node import waiting
 from kbroker.node.startup import checkpointed, open_each
 from kbroker.node.takeover.emptied_start import fill_first_segment
 from kbroker.node.takeover.topics import adopted_topics
@@ -37,7 +38,7 @@ async def take_over(services: Services, folders: Mapping[TopicPartition, UUID]) 
         path=directory.path,
         transaction_partitions=services.settings.transaction_state_log_num_partitions,
     )
-    await services.propose(AdoptTopics(services.node_id, topics))
+    await waiting.applied(services, AdoptTopics(services.node_id, topics))
     logger.warning(
         "log directory of Apache Kafka adopted without its topics' configs: nothing is deleted by age or size",
         directory=directory.path,
@@ -52,7 +53,7 @@ async def take_over(services: Services, folders: Mapping[TopicPartition, UUID]) 
     await open_each(directory, iter(openings), len(openings))
     opened = directory.logs.values()
     seen = max((max(each.producers.producers, default=0) for each in opened), default=0)
-    await services.propose(AllocateProducerIds(services.node_id, seen + PRODUCER_IDS_SKIPPED))
+    await waiting.applied(services, AllocateProducerIds(services.node_id, seen + PRODUCER_IDS_SKIPPED))
     # A later start cuts a log at a gap above its recovery point.
     if not await checkpointed(directory, [each for each in opened if each.may_have_gaps]):
         raise StartError(

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from kbroker.cluster import features
-from kbroker.cooperative import Steps, Work
+from kbroker.cooperative import Awaited, Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer import assignors, patterns
 from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult, Partitions
@@ -32,7 +32,6 @@ from kbroker.server.handlers.assignments import described_assignment, heartbeat_
 from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, check_topics, named_too_often, shortened
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 OWN_MEMBER_ID_FROM = 1  # the client makes its member id (KIP-1082)

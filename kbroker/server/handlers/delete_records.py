@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.names import INTERNAL_TOPICS
-from kbroker.cooperative import Steps
+from kbroker.cooperative import Awaited, Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.topics import (
     DeleteRecordsPartition,
@@ -18,7 +18,7 @@ from kbroker.replication.partition import Partition
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.readable_end import WhenReadable, is_behind
-from kbroker.server.large_requests import Awaited, each_partition
+from kbroker.server.large_requests import each_partition
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 

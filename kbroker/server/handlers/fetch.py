@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kbroker.cooperative import STEP_SECONDS, Steps, Work, is_large, slices
+from kbroker.cooperative import STEP_SECONDS, Awaited, Steps, Work, is_large, slices
 from kbroker.errors import KafkaError
 from kbroker.net.responses import Encoded, Slot
 from kbroker.observe import logs
@@ -28,7 +28,6 @@ from kbroker.server.fetch_sessions import (
     WaitingRequest,
 )
 from kbroker.server.handlers.leader_hints import LeaderHints
-from kbroker.server.large_requests import Awaited
 from kbroker.server.read_step import Reader, ReadStep
 from kbroker.server.services import Services
 

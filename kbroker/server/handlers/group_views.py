@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from kbroker.cooperative import Steps, Work, slices
+from kbroker.cooperative import Awaited, Steps, Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.events import Listed
 from kbroker.groups.kinds import SHARE
@@ -23,7 +23,6 @@ from kbroker.protocol.messages.groups import (
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 NOT_FOUND_FROM = 6  # DescribeGroups says that a group is not there; before, that it is dead

@@ -6,7 +6,7 @@ The group decides when a member is answered. `group_views` lists, describes and 
 
 from __future__ import annotations
 
-from kbroker.cooperative import Steps, slices
+from kbroker.cooperative import Awaited, Steps, slices
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import (
     Heartbeat,
@@ -37,7 +37,6 @@ from kbroker.protocol.messages.groups import (
 )
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 # First versions in which JoinGroup...

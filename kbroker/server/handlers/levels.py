@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Steps
+from kbroker.cooperative import Awaited, Steps
 from kbroker.errors import KafkaError
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 

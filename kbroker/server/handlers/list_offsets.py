@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from kbroker.cooperative import Steps, counted
+from kbroker.cooperative import Awaited, Steps, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.list_offsets import (
     ListOffsetsPartition,
@@ -17,7 +17,6 @@ from kbroker.replication.partition import Partition
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.readable_end import WhenReadable, is_behind
-from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 from kbroker.storage.segments.lookup import OffsetAtTime

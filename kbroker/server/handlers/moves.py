@@ -13,7 +13,7 @@ from kbroker.cluster.moves.outlook import Outlook, outlook_of
 from kbroker.cluster.moves.planner import Plan, plan
 from kbroker.cluster.unregistering import check_removal
 from kbroker.cluster.weak_topics import NAMES_MAX, some
-from kbroker.cooperative import Steps, Work
+from kbroker.cooperative import Awaited, Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import (
     AlterMovesRequest,
@@ -27,7 +27,6 @@ from kbroker.protocol.messages.own import (
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.handlers.shared import reason
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 if TYPE_CHECKING:

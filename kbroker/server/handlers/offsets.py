@@ -7,7 +7,7 @@ from functools import partial
 from uuid import UUID
 
 from kbroker.cluster.state import ClusterState, Topic
-from kbroker.cooperative import Steps, Work
+from kbroker.cooperative import Awaited, Steps, Work
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.net.responses import Slot
@@ -26,7 +26,6 @@ from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 GROUP_NOT_FOUND_FROM = 9  # OffsetCommit answers GROUP_ID_NOT_FOUND; before, ILLEGAL_GENERATION

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, NamedTuple
 
-from kbroker.cooperative import PAUSE, STEP_SECONDS, Steps, Work, is_large, slices
+from kbroker.cooperative import PAUSE, STEP_SECONDS, Awaited, Steps, Work, is_large, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.produce import (
@@ -29,7 +29,6 @@ from kbroker.security.acls import Resource
 from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Call, NoResponse
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.produce_permits import ProducePermits
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 FIRST_WITH_TOPIC_IDS: Final = 13

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from kbroker.cooperative import Awaited
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import HEADER_BYTES, RecordBatch
 from kbroker.replication.partition import Partition
 from kbroker.replication.transaction_rules import Permit
 from kbroker.security.acls import Operation, Resource
 from kbroker.server.call import Call
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 from kbroker.transactions.permits import Applicant, Granted
 

@@ -5,12 +5,11 @@ from __future__ import annotations
 from contextlib import suppress
 
 from kbroker.cluster import features
-from kbroker.cooperative import Steps
+from kbroker.cooperative import Awaited, Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.producers import InitProducerIdRequest, InitProducerIdResponse
 from kbroker.security.acls import Operation, Resource
 from kbroker.server.call import Call
-from kbroker.server.large_requests import Awaited
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.services import Services
 from kbroker.transactions.machine import Answer, Init

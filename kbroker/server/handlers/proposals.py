@@ -9,12 +9,11 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
 
 from kbroker.cluster.commands import Command
-from kbroker.cooperative import Steps, weighed_slices
+from kbroker.cooperative import Awaited, Steps, weighed_slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 T = TypeVar("T")

@@ -12,7 +12,7 @@ from kbroker.cluster import features
 from kbroker.cluster.commands import Loss, NoteLosses
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.topics import RESTORE_SOURCE
-from kbroker.cooperative import ITEM_BYTES, Steps
+from kbroker.cooperative import ITEM_BYTES, Awaited, Steps
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError, wait_for_code
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.own import RestoredGap, RestoreRecordsRequest, RestoreRecordsResponse
@@ -22,7 +22,6 @@ from kbroker.security.acls import Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.proposals import catch_up, outcome_of
-from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX

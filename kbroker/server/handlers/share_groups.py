@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kbroker.cluster import features
-from kbroker.cooperative import Steps, Work
+from kbroker.cooperative import Awaited, Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.share import assignor
@@ -27,7 +27,6 @@ from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.share_acknowledge import MEMBER_ID_CHARACTERS_MAX
 from kbroker.server.handlers.shared import check_topics, named_too_often, shortened
-from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from kbroker.cluster import features
-from kbroker.cooperative import Steps, slices
+from kbroker.cooperative import Awaited, Steps, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.share.events import ChangePartitions, PartitionsChanged
@@ -22,7 +22,6 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.share_groups import share_group
 from kbroker.server.handlers.shared import named_too_often, shortened, shown_topics
-from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 from kbroker.share.methods import Action, StateAnswer, StateRequest

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from kbroker.cluster import features
-from kbroker.cooperative import PAUSE, Steps, Work
+from kbroker.cooperative import PAUSE, Awaited, Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH
 from kbroker.groups.kinds import STREAMS
@@ -27,7 +27,6 @@ from kbroker.protocol.messages.topics import CreatableTopic, CreatableTopicConfi
 from kbroker.server.call import Call
 from kbroker.server.handlers.shared import check_topics, shortened
 from kbroker.server.handlers.topics import DEFAULT, create_for_member
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 CLIENT_TAGS_FROM = 1  # older clients do not know the status

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS
-from kbroker.cooperative import Steps, Work
+from kbroker.cooperative import Awaited, Steps, Work
 from kbroker.coordination.shards import hashing_items
 from kbroker.errors import ErrorCode
 from kbroker.model import TopicPartition
@@ -27,7 +27,6 @@ from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.shared import unknown_partition
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 from kbroker.transactions import machine
 from kbroker.transactions.machine import Add, End

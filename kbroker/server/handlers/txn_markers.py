@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Steps, slices
+from kbroker.cooperative import Awaited, Steps, slices
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_EPOCH, TopicPartition
 from kbroker.protocol.messages.transactions import (
@@ -15,7 +15,6 @@ from kbroker.protocol.messages.transactions import (
 )
 from kbroker.replication.transaction_rules import EndMarker
 from kbroker.server.call import Call
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 RAISES_EPOCH_FROM = 2  # the marker's transaction.version

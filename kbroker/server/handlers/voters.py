@@ -12,7 +12,7 @@ from uuid import UUID
 from kbroker.cluster import unregistering
 from kbroker.cluster.commands import WishVote
 from kbroker.config.broker import VOTERS_MAX
-from kbroker.cooperative import Steps
+from kbroker.cooperative import Awaited, Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.voters import (
     AddRaftVoterRequest,
@@ -23,7 +23,6 @@ from kbroker.protocol.messages.voters import (
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.handlers.shared import reason
-from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 WAIT_SECONDS_MAX = 25.0  # for the change. Kafka's admin client gives a request up after 30 s.

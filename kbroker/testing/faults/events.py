@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kbroker.cooperative import Awaited
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.events import Join, Leave, LeavingMember, MemberView, Protocol, Recall
@@ -11,7 +12,7 @@ from kbroker.groups.share.events import LEAVE_EPOCH, ShareHeartbeat
 from kbroker.groups.share.group import ShareGroup
 from kbroker.groups.streams.events import StreamsHeartbeat
 from kbroker.groups.streams.group import StreamsGroup
-from kbroker.server.large_requests import Awaited
+from kbroker.net.loop import result_of
 from kbroker.server.services import Services
 from kbroker.testing.faults.rules import suggestion
 from kbroker.transactions.machine import Answer, Init
@@ -89,7 +90,7 @@ async def lose_offsets(services: Services, group: str) -> None:
         raise ValueError(f"group {group!r} has no offsets: wait_for('OffsetCommit', group={group!r}) first")
     removed: Awaited[ErrorCode] = Awaited()
     offsets.remove(partitions, removed)
-    await removed
+    await result_of(removed)
     if removed.value:
         raise KafkaError(removed.value)
 
@@ -104,7 +105,7 @@ async def fence_producer(services: Services, transactional_id: str) -> None:
     answered: Awaited[Answer] = Awaited()
     init = Init(states[transactional_id].timeout_ms, producer_id=-1, epoch=-1)
     services.transactions.handle(transactional_id, init, answered)
-    await answered
+    await result_of(answered)
     if answered.value.error:
         raise KafkaError(answered.value.error)
 
