@@ -1,6 +1,6 @@
-"""`Node`: one broker. Builds its parts, starts and stops them.
+"""`Node`: one broker. Starts and stops its parts, most of which `wiring` builds.
 
-The only module that knows all folders. The event loop and the process belong to `cli/process.py` or the embedded broker.
+The event loop and the process belong to `cli/process.py` or the embedded broker.
 A node whose disk has failed calls `on_failure`; they stop it, and raise its `failure`.
 """
 
@@ -12,18 +12,15 @@ from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from kbroker.cluster import features
 from kbroker.cluster.commands import Command
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
-from kbroker.cooperative import Awaited, Scheduler
-from kbroker.coordination.calls import Calls
-from kbroker.coordination.feature_gate import FeatureGate
-from kbroker.errors import DiskFailed, ErrorCode, Expelled, GaveWay, KafkaError, StartError
+from kbroker.cooperative import Scheduler
+from kbroker.errors import DiskFailed, Expelled, GaveWay, StartError
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
 from kbroker.net.buffers import OWN_LIMIT_MIN, Budget, Buffers
-from kbroker.node import backups, startup, waiting
+from kbroker.node import backups, startup, waiting, wiring
 from kbroker.node.changes import Changes
 from kbroker.node.monitoring import Monitoring
 from kbroker.node.network_acls import NetworkAcls
@@ -33,27 +30,16 @@ from kbroker.node.startup import Storage
 from kbroker.node.takeover import metadata
 from kbroker.observe import logs
 from kbroker.observe.health import Health
-from kbroker.replication.cleaner import Cleaner
-from kbroker.replication.log_maintenance import LogMaintenance
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Disk, Net, Random, Threads
 from kbroker.server.apis import APIS, OWN_APIS
-from kbroker.server.background import BackgroundWorker
 from kbroker.server.connections import ConnectionLimits, Connections
 from kbroker.server.dispatch import Dispatcher, Interceptor
-from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.large_requests import Driver
 from kbroker.server.listeners import Listeners
-from kbroker.server.metadata_cache import MetadataCache
-from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.quotas.limits import Quotas, Windows
 from kbroker.server.services import Services
-from kbroker.server.share_sessions import ShareSessions
-from kbroker.server.unsupported_clients import UnsupportedClients
-from kbroker.share.shares import Shares
-from kbroker.storage.checks.scrubber import Scrubber
 from kbroker.storage.directory import LogDirectory
-from kbroker.transactions.coordinator import TransactionCoordinator
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
@@ -61,8 +47,6 @@ if TYPE_CHECKING:
     from kbroker.bucket.backup import Backup
     from kbroker.bucket.store import Bucket
     from kbroker.node.membership import Membership
-    from kbroker.server.authentication.authenticator import Authenticator
-    from kbroker.server.authorization.authorizer import Authorizer
 
 logger = logs.get_logger("node")
 
@@ -74,23 +58,6 @@ STOP_FLUSH_SECONDS = 10.0
 LOAD_SECONDS = 1.0
 
 
-class _Coordinators(NamedTuple):
-    """The coordinators, and the gate that creates their topics."""
-
-    gate: FeatureGate
-    groups: GroupCoordinator
-    shares: Shares
-    transactions: TransactionCoordinator
-
-
-class _Background(NamedTuple):
-    """The work on the logs that no request asks for, in the order of its start."""
-
-    log_maintenance: LogMaintenance
-    cleaner: Cleaner
-    scrubber: Scrubber
-
-
 class _Parts(NamedTuple):
     """The parts that need the open log directory."""
 
@@ -98,7 +65,7 @@ class _Parts(NamedTuple):
     services: Services
     changes: Changes
     dispatcher: Dispatcher
-    background: _Background
+    background: wiring.Background
 
 
 class Node:
@@ -340,30 +307,16 @@ class Node:
 
     def _build(self, storage: Storage, bucket: Bucket | None) -> _Parts:
         """Build the parts that need the open log directory. None of them has begun to work."""
-        settings, clock = self.settings, self._clock
-        partitions = Replicas(
-            settings.node_id,
-            storage.cluster.state,
-            settings=settings,
-            directory=self.directory,
-            turn=self._turn,
-            clock=clock,
-            scheduler=self._scheduler,
-        )
-        calls = Calls(settings.node_id, self.membership.calls)
-        coordinators = self._build_coordinators(storage.cluster, partitions, calls)
-        backup = backups.new_backup(
-            bucket,
-            settings=settings,
-            cluster=storage.cluster,
-            partitions=partitions,
-            calls=calls,
+        services = wiring.build_services(
+            self.settings,
+            self.directory,
+            storage.cluster,
+            self.membership,
+            driver=self._driver,
+            quotas=self.quotas,
             health=self.health,
-            clock=clock,
-            threads=self._threads,
-            random=self._random,
+            bucket=bucket,
         )
-        services = self._build_services(storage, partitions, coordinators, backup)
         return _Parts(
             storage=storage,
             services=services,
@@ -375,128 +328,7 @@ class Node:
                 tracer=self.monitoring.tracer,
                 interceptor=self._interceptor,
             ),
-            background=self._build_background(partitions, backup),
-        )
-
-    def _build_coordinators(
-        self, cluster: ReplicatedLog, partitions: Replicas, calls: Calls
-    ) -> _Coordinators:
-        settings, clock = self.settings, self._clock
-        gate = FeatureGate(cluster, settings, clock=clock, random=self._random)
-        groups = GroupCoordinator(
-            settings=settings,
-            state=cluster.state,
-            partitions=partitions,
-            turn=self._turn,
-            scheduler=self._scheduler,
-            clock=clock,
-            threads=self._threads,
-            random=self._random,
-            leased=self.membership.leased,
-            require_level=gate.require,
-        )
-        shares = Shares(
-            settings=settings,
-            cluster=cluster.state,
-            partitions=partitions,
-            groups=groups,
-            calls=calls,
-            create_topic=self._create_topic,
-            turn=self._turn,
-            scheduler=self._scheduler,
-            clock=clock,
-            random=self._random,
-            threads=self._threads,
-            leased=self.membership.leased,
-        )
-        transactions = TransactionCoordinator(
-            settings=settings,
-            cluster=cluster,
-            gate=gate,
-            partitions=partitions,
-            calls=calls,
-            write_to_groups=groups.write_marker,
-            new_producer_id=self._new_producer_id,
-            turn=self._turn,
-            scheduler=self._scheduler,
-            clock=clock,
-            threads=self._threads,
-            leased=self.membership.leased,
-        )
-        return _Coordinators(gate, groups, shares, transactions)
-
-    def _build_services(
-        self, storage: Storage, partitions: Replicas, coordinators: _Coordinators, backup: Backup | None
-    ) -> Services:
-        settings, clock = self.settings, self._clock
-        services = Services(
-            node_id=settings.node_id,
-            settings=settings,
-            cluster=storage.cluster,
-            gate=coordinators.gate,
-            partitions=partitions,
-            groups=coordinators.groups,
-            transactions=coordinators.transactions,
-            directory=self.directory,
-            clock=clock,
-            random=self._random,
-            sessions=FetchSessions(
-                settings.max_incremental_fetch_session_cache_slots, clock=clock, random=self._random
-            ),
-            shares=coordinators.shares,
-            share_sessions=ShareSessions(settings.group_share_max_share_sessions, coordinators.shares),
-            producer_ids=ProducerIds(settings.node_id),
-            quotas=self.quotas,
-            metadata_cache=MetadataCache(),
-            unsupported_clients=UnsupportedClients(clock),
-            turn=self._turn,
-            background=BackgroundWorker(self._threads),
-            driver=self._driver,
-            propose=self._proposal,
-            authenticator=self._authenticator(storage),
-            authorizer=self._authorizer(storage),
-            seat=self.membership.seat,
-            sightings=self.membership.sightings,
-            backup=backup,
-        )
-        if services.authenticator and services.authorizer:
-            services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)
-        return services
-
-    def _build_background(self, partitions: Replicas, backup: Backup | None) -> _Background:
-        settings, clock = self.settings, self._clock
-        return _Background(
-            log_maintenance=LogMaintenance(partitions, self.directory, settings=settings, clock=clock),
-            scrubber=Scrubber(self.directory, settings),
-            cleaner=Cleaner(
-                partitions,
-                self.directory,
-                settings=settings,
-                clock=clock,
-                threads=self._threads,
-                in_process=self._compact_in_process,
-                uploads=None if backup is None else backup.leader,
-            ),
-        )
-
-    def _authorizer(self, storage: Storage) -> Authorizer | None:
-        if not (self.settings.authorizer_class_name or self.settings.kbroker_audit_log):
-            return None
-        from kbroker.server.authorization.authorizer import Authorizer
-
-        return Authorizer(self.settings, storage.cluster.state, self._clock)
-
-    def _authenticator(self, storage: Storage) -> Authenticator | None:
-        if all(endpoint.protocol == "PLAINTEXT" for endpoint in self.settings.listeners):
-            return None
-        from kbroker.server.authentication.authenticator import Authenticator
-
-        return Authenticator(
-            self.settings,
-            storage.cluster.state,
-            clock=self._clock,
-            threads=self._threads,
-            random=self._random,
+            background=wiring.build_background(services, compact_in_process=self._compact_in_process),
         )
 
     async def _wait_for_coordinators(self) -> None:
@@ -516,42 +348,6 @@ class Node:
     async def propose(self, command: Command) -> Any:
         """Give the cluster's log a command; return its result once it is durable and applied. KafkaError where refused."""
         return await waiting.applied(self.services, command)
-
-    def _proposal(self, command: Command) -> Awaited[Any]:
-        ended: Awaited[Any] = Awaited()
-
-        def propose(_: object = None, error: BaseException | None = None) -> None:
-            if error is None:
-                self.cluster.propose(command, ended.resume)
-            else:
-                ended.fail(error)
-
-        try:
-            features.check(command, self.cluster.state.brokers.values())
-        except KafkaError as error:
-            ended.fail(error)
-        else:
-            if (guard := features.guard_of(command, self.cluster.state.level_in_use)) is None:
-                propose()
-            else:
-                self.cluster.propose(guard, propose)
-        return ended
-
-    def _create_topic(
-        self, name: str, configs: dict[str, str], done: Callable[[BaseException | None], None]
-    ) -> None:
-        from kbroker.server.handlers.topics import create_for_broker
-
-        create_for_broker(self.services, name, configs, done)
-
-    def _new_producer_id(self) -> int:
-        """Return an id for a transactional producer. Without one at hand, ask for a block and let the client retry."""
-        ids = self.services.producer_ids
-        producer_id = ids.take()
-        if producer_id is None:
-            ids.refill(self._proposal)
-            raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-        return producer_id
 
     # -- stop
 

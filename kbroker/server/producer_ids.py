@@ -10,6 +10,7 @@ from typing import Any
 
 from kbroker.cluster.commands import AllocateProducerIds
 from kbroker.cooperative import Awaited, Steps
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId
 
 # Ids in a block, as Kafka's: one command to the cluster for a thousand producers.
@@ -35,6 +36,13 @@ class ProducerIds:
             return None
         taken = self._next
         self._next += 1
+        return taken
+
+    def take_now(self, propose: Propose) -> int:
+        """Return the next id. Without one at hand, ask for a block and raise an error that lets the client retry."""
+        if (taken := self.take()) is None:
+            self.refill(propose)
+            raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         return taken
 
     def take_from_new_block(self, propose: Propose) -> Steps[int]:

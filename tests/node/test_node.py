@@ -32,7 +32,7 @@ from kbroker.model import TopicPartition
 from kbroker.net.buffers import OWN_LIMIT_MIN
 from kbroker.net.listening import listen
 from kbroker.net.loop import LoopClock
-from kbroker.node import startup
+from kbroker.node import startup, wiring
 from kbroker.node.changes import Changes
 from kbroker.node.node import Node
 from kbroker.node.takeover import metadata
@@ -215,13 +215,13 @@ async def test_a_start_opens_adopts_recovers_and_registers_before_it_serves(live
     foreign(disk, ("orders", 0, TOPIC_ID))
     life = lives()
     steps = life.net.steps
-    propose = Node._proposal
+    propose = wiring._propose
 
-    def noted(self: Node, command: Any) -> Any:
+    def noted(cluster: Any, command: Any) -> Any:
         steps.append(type(command).__name__)
-        return propose(self, command)
+        return propose(cluster, command)
 
-    monkeypatch.setattr(Node, "_proposal", noted)
+    monkeypatch.setattr(wiring, "_propose", noted)
     for owner, name in ((Listeners, "bind"), (startup, "open_storage"), (startup, "open_partitions")):
         monkeypatch.setattr(owner, name, noting(steps, name, getattr(owner, name)))
     await life.start()
@@ -396,17 +396,18 @@ async def test_a_log_directory_that_comes_without_cluster_state_is_adopted(lives
     await produce(node, "orders", b"new")
 
 
-async def test_an_adoption_cut_short_by_a_crash_is_done_at_the_next_start(disk, lives):
+async def test_an_adoption_cut_short_by_a_crash_is_done_at_the_next_start(disk, lives, monkeypatch):
     """Whatever was durable by then, no folder is taken for a deleted topic's."""
     foreign(disk, ("orders", 0, TOPIC_ID))
     first = lives()
 
-    def cut(command: Any) -> Any:
+    def cut(cluster: Any, command: Any) -> Any:
         raise OSError(errno.ENOSPC, "no space left on device")
 
-    first.node._proposal = cut
-    with pytest.raises(StartError, match=r"no space left on device.*free some space"):
-        await first.start()
+    with monkeypatch.context() as patch:
+        patch.setattr(wiring, "_propose", cut)
+        with pytest.raises(StartError, match=r"no space left on device.*free some space"):
+            await first.start()
 
     node = await lives().start()
     assert b"orders 0" in data(node, "orders")

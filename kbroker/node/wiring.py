@@ -1,0 +1,224 @@
+"""Builds the parts of a broker that need its open log directory, and connects them. Starts none of them.
+
+Knows no sockets and no event loop, so that tests drive the same parts by hand. Clock, threads, turn, scheduler and
+randomness are those of the log directory.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from kbroker.cluster import features
+from kbroker.cluster.commands import Command
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.cluster.state import ClusterState
+from kbroker.config import Settings
+from kbroker.cooperative import Awaited, Done
+from kbroker.coordination.calls import Calls
+from kbroker.coordination.feature_gate import FeatureGate
+from kbroker.errors import KafkaError
+from kbroker.groups.coordinator import GroupCoordinator
+from kbroker.node import backups
+from kbroker.node.standalone import Standalone
+from kbroker.observe.health import Health
+from kbroker.replication.cleaner import Cleaner
+from kbroker.replication.log_maintenance import LogMaintenance
+from kbroker.replication.replicas import Replicas
+from kbroker.seams import Clock
+from kbroker.server.background import BackgroundWorker
+from kbroker.server.fetch_sessions import FetchSessions
+from kbroker.server.large_requests import Driver
+from kbroker.server.metadata_cache import MetadataCache
+from kbroker.server.producer_ids import ProducerIds
+from kbroker.server.quotas.limits import Quotas
+from kbroker.server.services import Services
+from kbroker.server.share_sessions import ShareSessions
+from kbroker.server.unsupported_clients import UnsupportedClients
+from kbroker.share.shares import Shares
+from kbroker.storage.checks.scrubber import Scrubber
+from kbroker.storage.directory import LogDirectory
+from kbroker.transactions.coordinator import TransactionCoordinator
+
+if TYPE_CHECKING:
+    from kbroker.bucket.store import Bucket
+    from kbroker.node.membership import Membership
+    from kbroker.server.authentication.authenticator import Authenticator
+    from kbroker.server.authorization.authorizer import Authorizer
+
+
+class Background(NamedTuple):
+    """The work on the logs that no request asks for, in the order of its start."""
+
+    log_maintenance: LogMaintenance
+    cleaner: Cleaner
+    scrubber: Scrubber
+
+
+def build_services(
+    settings: Settings,
+    directory: LogDirectory,
+    cluster: ReplicatedLog,
+    membership: Membership | Standalone,
+    *,
+    driver: Driver,
+    quotas: Quotas,
+    health: Health,
+    bucket: Bucket | None = None,
+) -> Services:
+    """Build the parts that handlers use."""
+    clock, threads, turn, random = directory.clock, directory.threads, directory.turn, directory.random
+    node_id, state, scheduler = settings.node_id, cluster.state, directory.queue.scheduler
+
+    def create_topic(name: str, configs: dict[str, str], done: Done) -> None:
+        from kbroker.server.handlers.topics import create_for_broker
+
+        create_for_broker(services, name, configs, done)
+
+    partitions = Replicas(
+        node_id, state, settings=settings, directory=directory, turn=turn, clock=clock, scheduler=scheduler
+    )
+    calls = Calls(node_id, membership.calls)
+    gate = FeatureGate(cluster, settings, clock=clock, random=random)
+    groups = GroupCoordinator(
+        settings=settings,
+        state=state,
+        partitions=partitions,
+        turn=turn,
+        scheduler=scheduler,
+        clock=clock,
+        threads=threads,
+        random=random,
+        leased=membership.leased,
+        require_level=gate.require,
+    )
+    shares = Shares(
+        settings=settings,
+        cluster=state,
+        partitions=partitions,
+        groups=groups,
+        calls=calls,
+        create_topic=create_topic,
+        turn=turn,
+        scheduler=scheduler,
+        clock=clock,
+        random=random,
+        threads=threads,
+        leased=membership.leased,
+    )
+    transactions = TransactionCoordinator(
+        settings=settings,
+        cluster=cluster,
+        gate=gate,
+        partitions=partitions,
+        calls=calls,
+        write_to_groups=groups.write_marker,
+        new_producer_id=lambda: services.producer_ids.take_now(services.propose),
+        turn=turn,
+        scheduler=scheduler,
+        clock=clock,
+        threads=threads,
+        leased=membership.leased,
+    )
+    backup = backups.new_backup(
+        bucket,
+        settings=settings,
+        cluster=cluster,
+        partitions=partitions,
+        calls=calls,
+        health=health,
+        clock=clock,
+        threads=threads,
+        random=random,
+    )
+    services: Services = Services(
+        node_id=node_id,
+        settings=settings,
+        cluster=cluster,
+        gate=gate,
+        partitions=partitions,
+        groups=groups,
+        transactions=transactions,
+        directory=directory,
+        clock=clock,
+        random=random,
+        sessions=FetchSessions(
+            settings.max_incremental_fetch_session_cache_slots, clock=clock, random=random
+        ),
+        shares=shares,
+        share_sessions=ShareSessions(settings.group_share_max_share_sessions, shares),
+        producer_ids=ProducerIds(node_id),
+        quotas=quotas,
+        metadata_cache=MetadataCache(),
+        unsupported_clients=UnsupportedClients(clock),
+        turn=turn,
+        background=BackgroundWorker(threads),
+        driver=driver,
+        propose=partial(_propose, cluster),
+        authenticator=_authenticator(settings, state, directory),
+        authorizer=_authorizer(settings, state, clock),
+        seat=membership.seat,
+        sightings=membership.sightings,
+        backup=backup,
+    )
+    if services.authenticator and services.authorizer:
+        services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)
+    return services
+
+
+def build_background(services: Services, *, compact_in_process: bool = False) -> Background:
+    """Build the parts that work on the logs from time to time."""
+    settings, partitions, directory = services.settings, services.partitions, services.directory
+    return Background(
+        log_maintenance=LogMaintenance(partitions, directory, settings=settings, clock=services.clock),
+        scrubber=Scrubber(directory, settings),
+        cleaner=Cleaner(
+            partitions,
+            directory,
+            settings=settings,
+            clock=services.clock,
+            threads=directory.threads,
+            in_process=compact_in_process,
+            uploads=None if services.backup is None else services.backup.leader,
+        ),
+    )
+
+
+def _authorizer(settings: Settings, state: ClusterState, clock: Clock) -> Authorizer | None:
+    if not (settings.authorizer_class_name or settings.kbroker_audit_log):
+        return None
+    from kbroker.server.authorization.authorizer import Authorizer
+
+    return Authorizer(settings, state, clock)
+
+
+def _authenticator(settings: Settings, state: ClusterState, directory: LogDirectory) -> Authenticator | None:
+    if all(endpoint.protocol == "PLAINTEXT" for endpoint in settings.listeners):
+        return None
+    from kbroker.server.authentication.authenticator import Authenticator
+
+    return Authenticator(
+        settings, state, clock=directory.clock, threads=directory.threads, random=directory.random
+    )
+
+
+def _propose(cluster: ReplicatedLog, command: Command) -> Awaited[Any]:
+    """Propose a command that all brokers know, after the one that keeps older versions out, if it needs that."""
+    ended: Awaited[Any] = Awaited()
+
+    def propose(_: object = None, error: BaseException | None = None) -> None:
+        if error is None:
+            cluster.propose(command, ended.resume)
+        else:
+            ended.fail(error)
+
+    try:
+        features.check(command, cluster.state.brokers.values())
+    except KafkaError as error:
+        ended.fail(error)
+    else:
+        if (guard := features.guard_of(command, cluster.state.level_in_use)) is None:
+            propose()
+        else:
+            cluster.propose(guard, propose)
+    return ended
