@@ -60,7 +60,7 @@ class SessionPartition(Watcher):
     __slots__ = (
         "epoch",
         "index",
-        "is_behind",
+        "is_full",
         "last_fetched_epoch",
         "max_bytes",
         "offset",
@@ -85,9 +85,8 @@ class SessionPartition(Watcher):
         self.sent_watermark = -2  # as in the last response; -2: in none yet
         self.sent_start = -2
         self.watched = False
-        # Of the last read, in a compacted log: it has left records that more waiting would not add, and its cost.
-        self.is_behind = False
-        self.sifted_headers = 0
+        self.is_full = False  # waiting would add no records to the last read
+        self.sifted_headers = 0  # the cost of the last read, in a compacted log
 
     def update(self, asked: FetchPartition) -> None:
         """Take the offset, the size limit and the epochs from a request."""
@@ -167,13 +166,13 @@ class SessionPartition(Watcher):
             room = min(room, self.max_bytes)
             region = partition.read(self.offset, room, at_least_one=at_least_one, decided=decided, wait=wait)
             records: Region | bytes = b"" if region is None else region
-            self.is_behind, self.sifted_headers = False, 0
+            self.is_full, self.sifted_headers = region is not None and region.is_full, 0
             if region is not None and partition.may_have_emptied(self.offset):
                 end = partition.last_stable_offset if decided else partition.high_watermark
                 sifted = sift(log, region, up_to=end, max_bytes=room, min_one=at_least_one, wait=wait)
                 records, region = (b"", None) if sifted is None else (sifted.records, sifted.source)
                 if sifted is not None:
-                    self.is_behind, self.sifted_headers = sifted.has_more, sifted.headers
+                    self.is_full, self.sifted_headers = sifted.is_full, sifted.headers
             aborted = None
             if decided:
                 aborted = NO_ABORTED if region is None else _aborted_in(partition, self.offset, region)
@@ -240,13 +239,13 @@ def _aborted_in(partition: Partition, offset: int, region: Region) -> list[Abort
 class ReadResult:
     """The records, errors and offsets that were read from a session's ready partitions."""
 
-    __slots__ = ("answers", "failed", "is_behind", "not_cached", "sifted_headers", "size")
+    __slots__ = ("answers", "failed", "is_full", "not_cached", "sifted_headers", "size")
 
     def __init__(self) -> None:
         self.answers: list[tuple[SessionPartition, PartitionAnswer]] = []
         self.size = 0  # bytes of records
         self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
-        self.is_behind = False  # a partition has more records than one read gives: answer without waiting
+        self.is_full = False  # a partition can add no more records to this response: answer without waiting
         self.sifted_headers = 0
         # If there are any, the result is not complete.
         self.not_cached: dict[SessionPartition, NotCached] = {}
@@ -372,8 +371,8 @@ class FetchSession:
             if data.size:
                 found.size += data.size
                 found.sifted_headers += entry.sifted_headers
-                if entry.is_behind or found.sifted_headers >= SIFTED_HEADERS_MAX:
-                    found.is_behind = True
+                if entry.is_full or found.sifted_headers >= SIFTED_HEADERS_MAX:
+                    found.is_full = True
                 del ready[entry]  # to the end: the next read begins with the others
                 ready[entry] = None
                 found.answers.append((entry, data))
@@ -385,6 +384,8 @@ class FetchSession:
                 if room >= ROOM_MIN and entry.offset >= end:
                     entry.watch()
                     del ready[entry]
+                elif found.size:  # its next batch does not fit
+                    found.is_full = True
                 if not incremental:
                     found.answers.append((entry, data))
                 elif entry.is_changed(data):

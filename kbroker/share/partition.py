@@ -63,6 +63,14 @@ class Delivery(NamedTuple):
     is_last_attempt: bool
 
 
+class Available(NamedTuple):
+    """An estimate of the records that a fetch would acquire now."""
+
+    size: int  # bytes
+    records: int
+    is_full: bool  # a limit ends them, so new records would add nothing
+
+
 class Retries(NamedTuple):
     """The records of a share partition that wait for their next delivery."""
 
@@ -255,11 +263,14 @@ class SharePartition:
 
     # -- records
 
-    def bytes_available(self, max_bytes: int, *, wait: bool) -> int:
-        """Return the size of the batches from the next available record on, up to about `max_bytes`."""
-        offer = None if self._window is None else self._window.offer(1)
+    def available(self, records_max: int, max_bytes: int, *, wait: bool) -> Available:
+        """Measure the batches from the next available record on, within the limits of a fetch."""
+        offer = None if self._window is None else self._window.offer(records_max)
         region = None if offer is None else self._read(offer.first, max_bytes, True, wait)
-        return 0 if region is None else region.size
+        if offer is None or region is None:
+            return Available(0, 0, is_full=False)
+        end = self.partition.last_stable_offset if self._reads_committed else self.partition.high_watermark
+        return Available(region.size, end - offer.first, is_full=region.is_full or offer.last < end)
 
     def acquire(
         self,

@@ -31,7 +31,7 @@ class Sifted(NamedTuple):
 
     records: Region | bytes
     source: Region  # the part of the log that they are from
-    has_more: bool  # the log goes on behind them, and a later read would not find more at once
+    is_full: bool  # a later read from the same offset would not find more
     headers: int  # that were gone through: the cost of the read
 
 
@@ -48,7 +48,7 @@ def sift(
             size, searched = _size_before_emptied(region, wait)
             headers += searched
             if size == region.size:
-                return Sifted(region, region, region.file is not log.segments[-1].file, headers)
+                return Sifted(region, region, region.is_full, headers)
             if size >= COPY_BYTES:
                 before = Region(log, region.file, region.at, size)
                 return Sifted(before, before, True, headers)

@@ -262,6 +262,34 @@ def test_a_fetch_waits_for_its_min_bytes(serve):
     assert [(0, 100, 1)] == anne.fetched()
 
 
+@pytest.mark.parametrize(
+    ("options", "limits", "last"),
+    [
+        ({}, {"max_bytes": 1000}, 49),
+        ({}, {"max_records": 150}, 149),
+        ({"partition_max_record_locks": 100}, {}, 99),
+    ],
+)
+def test_a_fetch_does_not_wait_for_min_bytes_that_a_limit_keeps_out(serve, options, limits, last):
+    _, queue = serve(**options)
+    queue.produce(50, 50, 50)
+    anne = queue.worker()
+    anne.client.sock.settimeout(30)
+
+    assert [(0, last, 1)] == anne.fetch(min_bytes=1 << 20, max_wait_ms=60_000, **limits)
+
+
+def test_a_fetch_does_not_wait_for_min_bytes_when_its_partitions_together_have_max_records(serve):
+    _, queue = serve(partitions=2)
+    queue.produce(5)
+    queue.produce(5, partition=1)
+    anne = queue.worker()
+    anne.client.sock.settimeout(30)
+    anne.fetch(max_records=0)
+
+    assert [(0, 4, 1)] * 2 == anne.fetch(partition=1, min_bytes=1 << 20, max_wait_ms=60_000, max_records=10)
+
+
 def test_a_fetch_does_not_wait_while_a_full_window_waits_for_its_members_acknowledgements(serve):
     _, queue = serve(partition_max_record_locks=100)
     queue.produce(100, 10)

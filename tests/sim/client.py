@@ -288,12 +288,20 @@ class SimClient:
         return result.base_offset
 
     async def fetch(
-        self, topic: str, partition: int, offset: int, *, wait_ms: int = 0, rack: str = "", at: At = None
+        self,
+        topic: str,
+        partition: int,
+        offset: int,
+        *,
+        wait_ms: int = 0,
+        min_bytes: int = 1,
+        rack: str = "",
+        at: At = None,
     ) -> fetch.PartitionData:
         wanted = fetch.FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=1 << 20)
         request = fetch.FetchRequest(
             max_wait_ms=wait_ms,
-            min_bytes=1,
+            min_bytes=min_bytes,
             rack_id=rack,
             topics=[fetch.FetchTopic(topic=topic, partitions=[wanted])],
         )

@@ -599,6 +599,15 @@ def test_the_first_consumer_of_a_follower_does_not_wait_for_a_watermark_that_was
     assert [b"b"] == [each.value for each in records_in(answer.records)]
 
 
+def test_a_follower_does_not_wait_for_min_bytes_that_its_response_has_no_room_for(racks):
+    for _ in range(2):
+        write(racks, b"b" * 600_000)
+
+    reading = racks.client.fetch("t", 0, 1, rack="c", min_bytes=1 << 20, wait_ms=5000, at=racks[2])
+
+    assert [1] == [each.offset for each in records_in(racks.wait(reading, 1).records)]
+
+
 def test_a_follower_never_makes_a_consumer_reset_its_position(racks):
     assert ErrorCode.OFFSET_NOT_AVAILABLE == refusal(
         racks, racks.client.fetch("t", 0, 5, rack="c", at=racks[2])

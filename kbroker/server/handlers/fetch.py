@@ -52,6 +52,7 @@ def handle_fetch(
 
     Whole batches below the high watermark, at once if there are `min_bytes` or an error, else when they arrive or
     after `max_wait_ms`, a minute at most. The first batch goes out even if it is larger than the limits (KIP-74).
+    A request does not wait for `min_bytes` once a partition's records end at a size limit or with a closed segment.
     A client beyond its quota gets an empty answer with the time to wait, and the same records afterwards (KIP-219).
     read_committed: up to the last stable offset, with the aborted transactions in what is sent.
     v7 sessions (KIP-227) · v9 leader epochs (KIP-320) · v11 reads at followers (KIP-392) · v12 flexible,
@@ -138,7 +139,6 @@ class _Fetch(WaitingRequest, Reader):
             quota = services.quotas.fetch_bytes_max(call)
             if quota is not None:
                 self._max_bytes = min(self._max_bytes, quota)
-                self._min_bytes = min(self._min_bytes, quota)  # more will never be found
         self._by_id = call.version >= FIRST_WITH_TOPIC_IDS
         self._wait_ms = request.max_wait_ms
         self._incremental = request.session_epoch > INITIAL_EPOCH
@@ -189,7 +189,7 @@ class _Fetch(WaitingRequest, Reader):
 
     def is_enough(self, found: ReadResult) -> bool:
         """Tell whether the request is answered with this, and does not wait, or no longer."""
-        return found.size >= self._min_bytes or found.failed or found.is_behind or self._wait_ms <= 0
+        return found.size >= self._min_bytes or found.failed or found.is_full or self._wait_ms <= 0
 
     def _is_partial(self, found: ReadResult) -> bool:
         """Tell whether partitions are missing: a full answer names all of them, not only the ready ones."""

@@ -189,7 +189,7 @@ class _ShareFetch:
         entries = list(islice(session.ready, PARTITIONS_PER_LOOK))
         has_more = len(session.ready) > len(entries)
         not_cached: list[NotCached] = []
-        if step.is_over or self._min_bytes <= 1 or has_more or self._has_min_bytes(entries, not_cached):
+        if step.is_over or self._min_bytes <= 1 or has_more or self._has_enough(entries, not_cached):
             self._acquire(entries, not_cached)
         if self._deliveries or self._failed:
             session.read_ended(owes=False)
@@ -220,19 +220,25 @@ class _ShareFetch:
                 return True
         return False
 
-    def _has_min_bytes(self, entries: list[FollowedPartition], not_cached: list[NotCached]) -> bool:
-        size = 0
+    def _has_enough(self, entries: list[FollowedPartition], not_cached: list[NotCached]) -> bool:
+        """Tell whether the partitions have `min_bytes`, or as much as a limit lets the response take of one."""
+        size = records = 0
         for entry in entries:
             try:
                 share = self._serving(entry)
                 if share is not None:
-                    size += share.bytes_available(self._max_bytes, wait=self._step.waits)
+                    found = share.available(
+                        self._max_records - records, self._max_bytes - size, wait=self._step.waits
+                    )
+                    size, records = size + found.size, records + found.records
+                    if found.is_full or size >= self._min_bytes or records >= self._max_records:
+                        return True
                     share.watch(entry)
             except NotCached as headers:
                 not_cached.append(headers.with_traceback(None))
             except KafkaError as error:
                 self._refuse(entry.key, error.code)
-        return size >= self._min_bytes
+        return False
 
     def _acquire(self, entries: list[FollowedPartition], not_cached: list[NotCached]) -> None:
         ready, member = self._session.ready, self._session.member

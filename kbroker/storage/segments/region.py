@@ -25,13 +25,15 @@ class TruncatableLog(Protocol):
 class Region:
     """Whole batches in a segment file, to be read when they are sent."""
 
-    __slots__ = ("at", "file", "is_final", "log", "size", "truncations")
+    __slots__ = ("at", "file", "is_final", "is_full", "log", "size", "truncations")
 
-    def __init__(self, log: TruncatableLog, file: File, at: int, size: int) -> None:
+    def __init__(self, log: TruncatableLog, file: File, at: int, size: int, *, is_full: bool = False) -> None:
         self.log = log
         self.file = file
         self.at = at
         self.size = size
+        # The region ends at the reader's size limit or with a closed segment: new records would not extend it.
+        self.is_full = is_full
         self.truncations = log.truncations
         self.is_final = False  # committed in a log without other replicas, so no leader has them cut
 
@@ -87,11 +89,12 @@ def find_region(
             indexes.keep(segment)
             damage = segment.damage
             end, limit = segments[at].base, segment.size if damage is None else damage.position
-        start, stop = segment.span(
+        start, stop, is_cut = segment.span(
             offset, end, limit, up_to=up_to, max_bytes=max_bytes, min_one=min_one, wait=wait
         )
         if start < stop:
-            return Region(log, segment.file, start, stop - start)
+            is_full = is_cut or stop - start >= max_bytes or (stop == limit and at < len(segments))
+            return Region(log, segment.file, start, stop - start, is_full=is_full)
         if start < limit:
             return None
         if segment.damage is not None:

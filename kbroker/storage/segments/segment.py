@@ -250,10 +250,11 @@ class Segment:
         max_bytes: int,
         min_one: bool,
         wait: bool = True,
-    ) -> tuple[int, int]:
+    ) -> tuple[int, int, bool]:
         """Return the file positions between which whole batches lie, from the one that holds `offset`, all below `up_to`.
 
         `end`: the offset where its batches end. `limit`: the file position where the written ones do. Empty: (x, x).
+        The third value tells whether `max_bytes` has ended the span.
         """
         lasts, positions = self.recent_lasts, self.recent_positions
         count = len(lasts)
@@ -261,10 +262,10 @@ class Segment:
         if count > 1 and up_to >= end and offset == lasts[count - 2] + 1:
             start = positions[count - 1]
             if min_one or limit - start <= max_bytes:
-                return start, limit
+                return start, limit, False
         at = bisect_left(lasts, offset)
         if at == count:
-            return limit, limit
+            return limit, limit, False
         start = positions[at]
         if not at and start:
             return self._old_span(offset, end, limit, up_to, max_bytes, min_one, wait)
@@ -276,36 +277,36 @@ class Segment:
         if stop - start > max_bytes:
             cut = bisect_right(positions, start + max_bytes) - 1
             if cut > at:
-                return start, positions[cut]
+                return start, positions[cut], True
             if not min_one:
-                return start, start
-            return start, positions[at + 1] if at + 1 < count else limit
-        return start, stop
+                return start, start, True
+            return start, positions[at + 1] if at + 1 < count else limit, True
+        return start, stop, False
 
     def _old_span(
         self, offset: int, end: int, limit: int, up_to: int, max_bytes: int, min_one: bool, wait: bool
-    ) -> tuple[int, int]:
-        """Return the same positions as `span` for batches that are not among the newest: by the index, then by headers."""
+    ) -> tuple[int, int, bool]:
+        """Return the same values as `span` for batches that are not among the newest: by the index, then by headers."""
         index, file = self.index, self.file
         assert index is not None
         first = scan.seek(file, index.floor(offset - self.base), limit, offset, wait=wait)
         if first is None:
-            return limit, limit
+            return limit, limit, False
         start, after = first
         stop = self._position_of(up_to, end, limit, wait)
         if after > stop:
-            return start, start
+            return start, start, False
         target = start + max_bytes
         if target >= stop:
-            return start, stop
+            return start, stop, False
         if after >= target:
-            return start, after if min_one or after == target else start
+            return start, after if min_one or after == target else start, True
         known = index.floor_position(target)
         if known < after:
             known = after
         if known - start < max_bytes // 2:  # a fuller answer is not worth reading headers for more
             known = scan.boundary(file, known, limit, target, wait=wait)
-        return start, known
+        return start, known, True
 
     def _position_of(self, up_to: int, end: int, limit: int, wait: bool) -> int:
         """Return the file position where the batches that lie whole below offset `up_to` end."""

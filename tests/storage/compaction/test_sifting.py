@@ -76,8 +76,8 @@ def test_long_runs_without_emptied_batches_are_not_copied():
 
     before, behind = sift(log, 0), sift(log, 4)
 
-    assert ([0, 1, 2], Region, True) == (offsets_in(before), type(before.records), before.has_more)
-    assert ([4, 5], Region, False) == (offsets_in(behind), type(behind.records), behind.has_more)
+    assert ([0, 1, 2], Region, True) == (offsets_in(before), type(before.records), before.is_full)
+    assert ([4, 5], Region, False) == (offsets_in(behind), type(behind.records), behind.is_full)
 
 
 def test_one_read_goes_through_a_limited_number_of_small_batches():
@@ -85,7 +85,7 @@ def test_one_read_goes_through_a_limited_number_of_small_batches():
 
     first = sift(log, 0)
 
-    assert ([*range(sifting.HEADERS_MAX)], True) == (offsets_in(first), first.has_more)
+    assert ([*range(sifting.HEADERS_MAX)], True) == (offsets_in(first), first.is_full)
 
 
 def test_the_offsets_of_a_damaged_header_skip_no_records():
