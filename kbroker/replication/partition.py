@@ -27,7 +27,8 @@ from kbroker.replication.recompression import (
     check_stored_size,
     recompressed,
 )
-from kbroker.replication.transaction_rules import EndMarker, Permit, check_batch, check_marker
+from kbroker.replication.refused_batches import RefusedBatches
+from kbroker.replication.transaction_rules import EndMarker, Permit, check_batch, check_marker, producer_in
 from kbroker.seams import Clock
 from kbroker.storage.log import Observer, PartitionLog
 from kbroker.storage.segments.region import Region
@@ -113,6 +114,7 @@ class Partition(Observer, Settler):
         "_limits",
         "_monotonic",
         "_on_waiting",
+        "_refused_batches",
         "_role_start",
         "_rules",
         "_settle_requested",
@@ -151,6 +153,7 @@ class Partition(Observer, Settler):
         clock: Clock,
         on_waiting: Callable[[Partition], None],
         traffic: TopicTraffic,
+        refused_batches: RefusedBatches,
         committed: int | None = None,  # an earlier high watermark; None: this is the only replica
         unknown_producers: FirstBatchCheck | None = None,  # None: the broker runs alone
     ) -> None:
@@ -163,6 +166,7 @@ class Partition(Observer, Settler):
         self._limits = limits
         self._rules: BatchRules | None = None  # made of `config` by the first append
         self._turn = turn
+        self._refused_batches = refused_batches
         self._unknown_producers = unknown_producers
         self._wall_ms = clock.wall_ms
         self._monotonic = clock.monotonic
@@ -350,6 +354,9 @@ class Partition(Observer, Settler):
         return self._append_produced(batch, acks, now_ms, permit)
 
     def _append_produced(self, batch: RecordBatch, acks: int, now_ms: int, permit: Permit | None) -> Appended:
+        if batch.producer_id >= 0 and self._refused_batches.refused:
+            known = producer_in(self.log, batch.producer_id)
+            self._refused_batches.check(self.tp, self.topic_id.bytes, batch, known)
         appended = self._append_checked(batch, now_ms, permit)
         if acks == WRITTEN:  # now, since the wait of a request that pauses begins in a later turn
             self.log.write_through()
@@ -634,6 +641,10 @@ class Partition(Observer, Settler):
 
     def log_cut(self, end: int, error: BaseException) -> None:
         """End the waits for records from `end` on: a failed write took them back."""
+        for sent in self.log.derived.pop_taken_back():
+            self._refused_batches.note_sent(
+                self.tp.topic, self.tp.partition, sent, ErrorCode.KAFKA_STORAGE_ERROR
+            )
         if self.leading is not None:
             self.leading.log_cut(end)
         if self.following is not None:

@@ -23,8 +23,8 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId, TopicPartition
 from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
-from kbroker.replication.first_batches import RefusedFirstBatches
 from kbroker.replication.partition import Partition, ValidationLimits
+from kbroker.replication.refused_batches import RefusedBatches
 from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock, Timer
 from kbroker.storage.directory import LogDirectory
@@ -114,7 +114,7 @@ class Replicas:
         self._with_deadlines: dict[Partition, None] = {}
         self._deadline_timer: Timer | None = None
         self.traffic: dict[str, TopicTraffic] = {}  # of the topics that have an open partition
-        self.first_batches = RefusedFirstBatches(clock)
+        self.refused_batches = RefusedBatches(clock)
         self.searches = TimeSearches(
             scheduler.requests,
             directory.threads,
@@ -251,6 +251,7 @@ class Replicas:
             clock=self._clock,
             on_waiting=self._watch_deadlines,
             traffic=self.traffic.setdefault(topic.name, TopicTraffic()),
+            refused_batches=self.refused_batches,
             committed=self._directory.checkpoints.watermarks.get(tp, 0) if len(view.replicas) > 1 else None,
             unknown_producers=None if self.replicator is None else self.replicator.unknown_producers,
         )

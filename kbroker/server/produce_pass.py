@@ -85,7 +85,6 @@ class ProducePass:
         "_response_end",
         "_version",
         "_with_ids",
-        "first_batches",
         "flexible",
         "monotonic",
         "partitions",
@@ -102,7 +101,6 @@ class ProducePass:
         self.flexible = version >= FIRST_FLEXIBLE
         self._with_ids = version >= FIRST_WITH_TOPIC_IDS
         self.partitions: dict[Any, Partition] = services.partitions.open_partitions(by_id=self._with_ids)
-        self.first_batches = services.partitions.first_batches
         self.quotas = services.quotas
         self.turn = services.turn
         self.monotonic: Callable[[], float] = services.clock.monotonic
@@ -445,8 +443,7 @@ class PassedProduce:
 
     def _append_each(self, call: Call) -> bool:
         produce_pass, batches, buffer, access = self.produce_pass, self.batches, self._buffer, call.access
-        partitions, first_batches = produce_pass.partitions, produce_pass.first_batches
-        awaits_some = bool(first_batches.refused)
+        partitions = produce_pass.partitions
         now_ms = produce_pass.wall_ms()
         first, last = self._done, len(batches) - 1
         until = produce_pass.monotonic() + STEP_SECONDS if first < last else 0.0
@@ -465,11 +462,7 @@ class PassedProduce:
             if partition is None or not partition.is_leader or partition.internal:
                 return False
             records = buffer[batch.start : batch.end]
-            if (
-                partition.is_slow(records)
-                or partition.log.is_congested(size)
-                or (awaits_some and first_batches.awaits(topic, partition, records))
-            ):
+            if partition.is_slow(records) or partition.log.is_congested(size):
                 return False
             try:
                 batch.appended = partition.append(records, self.acks, None, now_ms)

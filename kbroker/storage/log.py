@@ -277,7 +277,12 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         """
         count = batch.last_offset_delta + 1
         producers = self.derived.producers(self.end)
-        return producers.check(batch.producer_id, batch.producer_epoch, batch.base_sequence, count)
+        try:
+            return producers.check(batch.producer_id, batch.producer_epoch, batch.base_sequence, count)
+        except KafkaError as error:
+            if error.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+                self._refuse()  # a log that takes no writes may have made the gap itself
+            raise
 
     def _add(self, batch: RecordBatch, base: int, epoch: int) -> None:
         size = batch.size

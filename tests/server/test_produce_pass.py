@@ -350,7 +350,7 @@ def test_a_batch_does_not_overtake_its_producers_refused_first_one(twins):
     twins.send(second + first + second)
     twins.settle()
 
-    assert [[6], [45], [0], [0]] == [codes(answer, 9) for answer in twins.passing.wire.answers()]
+    assert [[6], [19], [0], [0]] == [codes(answer, 9) for answer in twins.passing.wire.answers()]
 
 
 @pytest.mark.parametrize(

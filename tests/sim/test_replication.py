@@ -285,7 +285,7 @@ def test_a_producers_later_batches_do_not_overtake_a_first_one_that_was_refused(
     sim.start()
     sim.run(1)
 
-    assert [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * 2 == [refusal(sim, send(each)) for each in (2, 3)]
+    assert [ErrorCode.NOT_ENOUGH_REPLICAS] * 2 == [refusal(sim, send(each)) for each in (2, 3)]
     assert [0, 1, 2, 3] == [sim.wait(send(each)) for each in range(4)]
 
 

@@ -10,6 +10,7 @@ from kbroker.model import BrokerId
 from kbroker.observe.meters import TopicTraffic
 from kbroker.protocol.records import Record, RecordBatch, build_batch, decode_records, record, split_batches
 from kbroker.replication.partition import Appended, Partition, ValidationLimits
+from kbroker.replication.refused_batches import RefusedBatches
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, ManualClock, config, region_bytes
 
@@ -46,6 +47,7 @@ class Stand:
             limits=LIMITS,
             turn=self.broker.turn,
             clock=self.clock,
+            refused_batches=RefusedBatches(self.clock),
             traffic=TopicTraffic(),
             on_waiting=self.waiting.append,
         )

@@ -191,7 +191,6 @@ class _Produce:
         "_clock",
         "_deadline",
         "_failed",
-        "_first_batches",
         "_internal",
         "_partitions",
         "_services",
@@ -209,7 +208,6 @@ class _Produce:
         self._call = call
         self._access = call.access
         self._partitions = services.partitions
-        self._first_batches = services.partitions.first_batches
         self._timeout_ms = request.timeout_ms
         self._clock = services.clock
         self._deadline = 0.0  # of the waits for congested logs, from the first one on
@@ -261,11 +259,7 @@ class _Produce:
     def want_permit(self, topic: TopicProduceData, data: PartitionProduceData) -> None:
         """Take note of a batch that the transaction's coordinator may have to be asked about."""
         assert self.permits is not None
-        try:
-            partition = self._hosted(topic, data, False)
-        except KafkaError:  # `append` will say so
-            partition = None
-        self.permits.want(partition, _view(data))
+        self.permits.want(self.find(topic, data), _view(data))
 
     def ask_for_permits(self) -> bool:
         """Ask the transaction's coordinator. Return whether the answer is there."""
@@ -308,7 +302,7 @@ class _Produce:
         `now_ms`: the time, if the caller has read it for all batches.
         """
         try:
-            if partition is None or self._failed is not None:  # a refused first batch bars the next one
+            if partition is None:
                 partition = self._partition(topic, data, True)
             if self._trace is not None:
                 self._trace.append_begins()
@@ -368,12 +362,6 @@ class _Produce:
         self, topic: TopicProduceData, data: PartitionProduceData, report: bool = False
     ) -> Partition:
         """Return the partition to append to; KafkaError where nothing may be appended. `report`: audit a denial."""
-        found = self._hosted(topic, data, report)
-        if self._first_batches.refused:
-            self._first_batches.check(topic.name or topic.topic_id, found, _view(data))
-        return found
-
-    def _hosted(self, topic: TopicProduceData, data: PartitionProduceData, report: bool) -> Partition:
         if self.refused is not None:
             raise self.refused
         index = data.index
@@ -405,7 +393,9 @@ class _Produce:
     def _refuse(
         self, topic: TopicProduceData, data: PartitionProduceData, error: KafkaError
     ) -> PartitionProduceResponse:
-        self._first_batches.note(topic.name or topic.topic_id, data.index, _view(data), error.code)
+        self._partitions.refused_batches.note(
+            topic.name or topic.topic_id, data.index, _view(data), error.code
+        )
         answer = PartitionProduceResponse(index=data.index)
         if self._failed is None:
             self._failed = answer

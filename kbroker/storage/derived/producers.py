@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.crc import crc32c
@@ -24,6 +24,15 @@ _ENTRY: Final = struct.Struct(">qhiqiqiq")
 _SENT: Final = struct.Struct("=iiqiq")
 _SENT_BYTES: Final = 28
 _pack_sent: Final = _SENT.pack
+
+
+class SentBatch(NamedTuple):
+    """A batch as its producer knows it, without offsets."""
+
+    producer_id: int
+    epoch: int
+    sequence: int  # of its first record
+    next_sequence: int  # behind its last one
 
 
 class ProducerBatch:
@@ -248,6 +257,18 @@ class ProducerStates:
     def mark_written(self) -> None:
         """Take note that all batches so far are written: `take_back` does not remove them any more."""
         self._before, self._first_id, self._first_before = None, -1, None
+
+    def unwritten(self, end: int) -> list[SentBatch]:
+        """Return the batches that `take_back` would remove. The written ones end at offset `end`."""
+        return [
+            SentBatch(
+                each, self.producers[each].epoch, sent.first_sequence, (sent.last_sequence + 1) % SEQUENCES
+            )
+            for each in self._all_before() | (self._before_write or {})
+            if each in self.producers
+            for sent in self.producers[each].sent
+            if sent.last_offset >= end
+        ]
 
     def take_back(self) -> None:
         """Remove the batches that were not written."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from kbroker.cooperative import Work, run_now
 from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.storage.derived.epochs import EpochCache, load_epochs, recover_epochs
-from kbroker.storage.derived.producers import ProducerStates
+from kbroker.storage.derived.producers import ProducerStates, SentBatch
 from kbroker.storage.derived.snapshots import ScannedLog, Snapshots, took_batch
 from kbroker.storage.segments.segment import OFFSET_MAX
 
@@ -34,6 +34,7 @@ class DerivedState:
         "_producers",
         "_segments",
         "_snapshots",
+        "_taken_back",
         "last_epoch",
         "transactions",
     )
@@ -46,6 +47,7 @@ class DerivedState:
         self.last_epoch = -1  # of the newest batch, when the epochs are loaded
         self._producers: ProducerStates | None = None
         self._snapshots: Snapshots | None = None
+        self._taken_back: list[SentBatch] | None = None
         self.transactions: Transactions | None = None  # None: there never were any
 
     # -- loading
@@ -155,7 +157,13 @@ class DerivedState:
         """Roll back the batches that were not written. Reads no file."""
         self._roll_back(end)
         if self._producers is not None:
+            self._taken_back = self._producers.unwritten(end)
             self._producers.take_back()
+
+    def pop_taken_back(self) -> list[SentBatch]:
+        """Return the producers' batches that the last `drop_unwritten` has rolled back, once."""
+        taken_back, self._taken_back = self._taken_back, None
+        return taken_back or []
 
     def drop_unflushed(self, end: int) -> None:
         """Roll back the batches that a failed fsync may have lost. Reads no file."""

@@ -124,9 +124,9 @@ class _Exchange:
     def _cut(self, request: Any, refusal: Refusal, error: ErrorCode) -> bool:
         """Take the refused elements out of the request. Return whether the handler has to answer the rest."""
         if isinstance(request, ProduceRequest) and error.retriable:
-            # As after a refusal of the broker's own: the producer's next batch must not overtake its first.
+            # As after a refusal of the broker's own: the producer's next batch is no gap, and must not overtake.
             for topic, data in refusal.refused:
-                self._services.partitions.first_batches.note(
+                self._services.partitions.refused_batches.note(
                     topic.name or topic.topic_id,
                     data.index,
                     memoryview(data.records or b""),

@@ -103,7 +103,7 @@ def test_a_batch_does_not_overtake_the_refused_first_batch_of_its_producer(kafka
     def send(sequence):
         return write(client, b"%d" % sequence, producer_id=7, producer_epoch=0, base_sequence=sequence)
 
-    assert [7, 45, 0, 0] == [send(0), send(1), send(0), send(1)]
+    assert [7, 19, 0, 0] == [send(0), send(1), send(0), send(1)]
 
 
 def test_a_fetch_with_an_error_does_not_wait_for_its_other_partitions(kafka_faults, client):

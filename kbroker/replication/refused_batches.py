@@ -1,0 +1,128 @@
+"""`RefusedBatches`: gives a retriable error to the batches that an idempotent producer has sent behind a refused one.
+
+Those batches are on their way before the producer learns of the refusal. The log would answer them with
+OUT_OF_ORDER_SEQUENCE_NUMBER, at which librdkafka raises its epoch and sends what other partitions have stored a second
+time. A log that does not know the producer would append them, and the refused batch could never follow.
+`unknown_producers` covers an earlier batch that went to another broker.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import Final, NamedTuple
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import TopicPartition
+from kbroker.protocol.records import HEADER_BYTES, RecordBatch
+from kbroker.seams import Clock
+from kbroker.storage.derived.producers import SEQUENCES, Producer, SentBatch
+
+# After this time, or beyond this number, the oldest refusal is forgotten: its batch counts as given up, and the next
+# one as a gap. The time is twice clients' default request.timeout.ms, for which the next one may wait at a congested log.
+KEPT_SECONDS = 60.0
+KEPT_MAX = 50_000
+# A batch behind more refused ones than this counts as a gap. Stock producers have five in flight.
+IN_FLIGHT_MAX: Final = 100
+
+_TOPIC_NAME_MAX: Final = 249
+# In a key, in place of a sequence number: the producer's first batch, wherever it ends.
+_FIRST: Final = -1
+
+# topic name or id, partition, producer id and epoch, the sequence number behind the batch
+_Key = tuple[str | bytes, int, int, int, int]
+
+
+class _Refusal(NamedTuple):
+    sequence: int  # the batch's first
+    error: ErrorCode
+    until: float
+
+
+class RefusedBatches:
+    """The batches that this broker has refused lately with a retriable error, and that have not come again."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self.refused: OrderedDict[_Key, _Refusal] = OrderedDict()  # the oldest first
+
+    def note(self, topic: str | bytes, index: int, records: memoryview, error: ErrorCode) -> None:
+        """Take note of a refusal. The partition need not exist."""
+        if not _is_passing(error) or len(records) < HEADER_BYTES or len(topic) > _TOPIC_NAME_MAX:
+            return
+        batch = RecordBatch(records)
+        if batch.producer_id >= 0:
+            sent = SentBatch(batch.producer_id, batch.producer_epoch, batch.base_sequence, _behind(batch))
+            self.note_sent(topic, index, sent, error)
+
+    def note_sent(self, topic: str | bytes, index: int, sent: SentBatch, error: ErrorCode) -> None:
+        """Take note of a batch that its producer will send again."""
+        refusal = _Refusal(sent.sequence, error, self._clock.monotonic() + KEPT_SECONDS)
+        for end in _ends(sent.sequence, sent.next_sequence):
+            key = (topic, index, sent.producer_id, sent.epoch, end)
+            self.refused[key] = refusal
+            self.refused.move_to_end(key)
+        self._forget_old()
+
+    def check(self, tp: TopicPartition, topic_id: bytes, batch: RecordBatch, known: Producer | None) -> None:
+        """Raise KafkaError if the log lacks a refused batch before this one. `known`: the producer's state there."""
+        self._forget_old()
+        missing = self._missing_before(tp, topic_id, batch, known)
+        if missing is not None:
+            # Other errors would make the client look for another leader, or doubt whether the batch is stored.
+            is_disk = missing.error is ErrorCode.KAFKA_STORAGE_ERROR
+            raise KafkaError(
+                missing.error if is_disk else ErrorCode.NOT_ENOUGH_REPLICAS,
+                f"sequence {missing.sequence} of producer {batch.producer_id} was refused with "
+                f"{missing.error.name}: retry, with the oldest unacknowledged batch first",
+            )
+        if known is None and batch.base_sequence and self._ending_at(tp, topic_id, batch, _FIRST) is not None:
+            why = f"producer {batch.producer_id} sends sequence {batch.base_sequence}, 0 is next"
+            raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)
+        for end in _ends(batch.base_sequence, _behind(batch)):
+            self.refused.pop((tp.topic, tp.partition, batch.producer_id, batch.producer_epoch, end), None)
+            self.refused.pop((topic_id, tp.partition, batch.producer_id, batch.producer_epoch, end), None)
+
+    def _missing_before(
+        self, tp: TopicPartition, topic_id: bytes, batch: RecordBatch, known: Producer | None
+    ) -> _Refusal | None:
+        """Return the refusal that the log waits for, if refused batches fill all the gap before `batch`."""
+        end = batch.base_sequence
+        if known is None:
+            return self._ending_at(tp, topic_id, batch, end) if end > 0 else None
+        expected = known.next_sequence if batch.producer_epoch == known.epoch else 0
+        if end == expected or batch.producer_epoch < known.epoch:
+            return None
+        for _ in range(IN_FLIGHT_MAX):
+            refusal = self._ending_at(tp, topic_id, batch, end)
+            if refusal is None or (end - expected) % SEQUENCES <= (end - refusal.sequence) % SEQUENCES:
+                return refusal
+            end = refusal.sequence
+        return None
+
+    def _ending_at(
+        self, tp: TopicPartition, topic_id: bytes, batch: RecordBatch, end: int
+    ) -> _Refusal | None:
+        by_name = self.refused.get((tp.topic, tp.partition, batch.producer_id, batch.producer_epoch, end))
+        if by_name is not None:
+            return by_name
+        return self.refused.get((topic_id, tp.partition, batch.producer_id, batch.producer_epoch, end))
+
+    def _forget_old(self) -> None:
+        refused, now = self.refused, self._clock.monotonic()
+        while refused and (len(refused) > KEPT_MAX or next(iter(refused.values())).until <= now):
+            refused.popitem(last=False)
+
+
+def _is_passing(error: ErrorCode) -> bool:
+    """Tell whether a refused batch will come again with the same header, which a corrupt one may not."""
+    return error is not ErrorCode.CORRUPT_MESSAGE and error.retriable
+
+
+def _behind(batch: RecordBatch) -> int:
+    """Return the sequence number that follows a batch."""
+    return (batch.base_sequence + batch.last_offset_delta + 1) % SEQUENCES
+
+
+def _ends(sequence: int, next_sequence: int) -> list[int]:
+    """Return the last parts of a batch's keys."""
+    return [next_sequence] if sequence else [next_sequence, _FIRST]
