@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import AcknowledgeType, KafkaException, ShareConsumer
 
 from tests.faults.clusters import eventually
-from tests.faults.test_rolling import LAST_RELEASE, VersionedCluster
+from tests.faults.test_rolling import VERSION_0_9, VersionedCluster
 from tests.released.against import source_of
 from tests.support.raw_share import TAKES_LETTERS
 
@@ -57,9 +57,9 @@ def commit(consumer):
 def test_every_rejected_record_has_its_letter_after_an_upgrade_and_a_kill_of_each_broker(new_cluster):
     cluster = new_cluster(3, config=OPTIONS, kind=VersionedCluster)
     try:
-        cluster.home = str(source_of(LAST_RELEASE))
+        cluster.home = str(source_of(VERSION_0_9))
     except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and the commit {LAST_RELEASE}: git fetch --unshallow")
+        pytest.skip(f"needs git and the commit {VERSION_0_9}: git fetch --unshallow")
     cluster.start().create_topic("jobs", 3)
     assert 0 == configure(cluster, "share.auto.offset.reset=earliest").returncode
     naming = "errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true"

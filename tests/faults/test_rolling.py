@@ -23,9 +23,11 @@ FIRST_REPLICATED = "062f96f"
 FIRST_RELEASE = "12eea7e"
 LAST_WITHOUT_JOURNAL = "c7b9579"
 VERSION_0_5 = "b8c787d"
-LAST_RELEASE = "955dba7a"
+VERSION_0_9 = "955dba7a"
+LAST_RELEASE = "427a4603"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
     LAST_RELEASE,
+    pytest.param(VERSION_0_9, marks=pytest.mark.long),
     pytest.param(VERSION_0_5, marks=pytest.mark.long),
     pytest.param(FIRST_CLUSTER, marks=pytest.mark.long),
     pytest.param(LAST_WITHOUT_JOURNAL, marks=pytest.mark.long),

@@ -1,4 +1,4 @@
-"""The first promise for brokers and clusters of `b8c787d` and `955dba7a`, with many kinds of state at once."""
+"""The first promise for brokers and clusters of three releases, with many kinds of state at once."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.released.test_three_brokers import Leaders, opened, write_as
 
 pytestmark = pytest.mark.slow
 
-RELEASES = [(6, "b8c787d"), (9, "955dba7a")]
+RELEASES = [(6, "b8c787d"), (9, "955dba7a"), (11, "427a4603")]
 END_TXN = 26
 KAFKAS_NAMES = {"_AUTHENTICATION": "SASL_AUTHENTICATION_FAILED"}  # the expectations have librdkafka's
 # The stored members send no heartbeats, and must outlast a slow start.
