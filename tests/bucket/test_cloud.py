@@ -21,8 +21,9 @@ from kbroker.cli.diagnosis.bucket import probe
 from kbroker.config.bucket_url import parse_bucket_url
 from tests.support.cloud_emulators import listing
 from tests.support.memory_bucket import MemoryBucket
+from tests.support.no_cloud import SECRET
 from tests.support.peers import free_ports
-from tests.support.store_proxy import SECRET, TOKEN, Response, StoreProxy, refusal
+from tests.support.store_proxy import TOKEN, Response, StoreProxy, refusal
 
 pytestmark = pytest.mark.slow
 

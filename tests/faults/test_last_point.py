@@ -76,11 +76,7 @@ def test_a_restore_has_every_record_that_brokers_acknowledged_before_they_stoppe
 @pytest.mark.long
 def test_brokers_stop_cleanly_although_their_bucket_never_answers(new_cluster, monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        variables = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_REGION": "nowhere"}
-        for name, value in variables.items():
-            monkeypatch.setenv(name, value)
-        for name in ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"):
-            monkeypatch.setenv(name, f"http://127.0.0.1:{silent.getsockname()[1]}")
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{silent.getsockname()[1]}")
         cluster = new_cluster(
             3, kbroker_bucket_url="s3://backups/prod", kbroker_bucket_stop_timeout_ms=3000
         ).start()

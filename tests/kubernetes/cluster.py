@@ -9,6 +9,7 @@ from functools import partial
 
 from tests.kubernetes import programs
 from tests.support import waiting
+from tests.support.no_cloud import with_users_credentials
 
 # Allows for a cloud that has to add a node or a load balancer first.
 LIMIT_S = 300
@@ -18,11 +19,22 @@ class CommandFailed(Exception):
     """A program ended with an error. The text has its output."""
 
 
+def environment() -> dict[str, str]:
+    """Return the variables of kubectl and Helm. The login to a cluster that the user has named may need a cloud's keys."""
+    is_named = os.environ.get("KBROKER_KUBERNETES_CONTEXT")
+    return (with_users_credentials() if is_named else os.environ) | {"PATH": programs.PATH}
+
+
 def run(*command, stdin: str = "") -> str:
     words = [str(word) for word in command]
-    environment = {**os.environ, "PATH": programs.PATH}
     done = subprocess.run(
-        words, input=stdin, env=environment, capture_output=True, text=True, timeout=LIMIT_S + 30, check=False
+        words,
+        input=stdin,
+        env=environment(),
+        capture_output=True,
+        text=True,
+        timeout=LIMIT_S + 30,
+        check=False,
     )
     if done.returncode:
         raise CommandFailed(f"{' '.join(words)}\n{done.stdout}{done.stderr}")

@@ -1,7 +1,6 @@
 """The console's objects as `helm template` renders them, and its pages on a running cluster."""
 
 import base64
-import os
 import subprocess
 from contextlib import contextmanager
 
@@ -9,9 +8,8 @@ import pytest
 
 from kbroker.cli.console import console
 from kbroker.console.site import Site, chosen_token
-from tests.kubernetes import programs
 from tests.kubernetes.chart import ONE, pod_specs, render
-from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually, run
+from tests.kubernetes.cluster import LIMIT_S, CommandFailed, environment, eventually, run
 from tests.support.console import visit_command
 from tests.support.peers import line_within
 
@@ -77,9 +75,7 @@ def port_forward(release):
     """Forward the console's port, as the manual says."""
     place = ["--context", release.cluster.context, "--namespace", release.namespace]
     command = release.cluster.outside("kubectl", *place, "port-forward", "service/kbroker-console", "9088")
-    with subprocess.Popen(
-        command, stdout=subprocess.PIPE, env=os.environ | {"PATH": programs.PATH}
-    ) as process:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment()) as process:
         try:
             assert b"Forwarding from" in line_within(process, LIMIT_S)
             yield

@@ -1,7 +1,7 @@
 """Run these tests on a released version, which must pass all of them; or let it make the tables of what it offers.
 
-python -m tests.released.against 955dba7a
-python -m tests.released.against 955dba7a --tables
+python -m tests.released.against 427a4603
+python -m tests.released.against 427a4603 --tables
 """
 
 from __future__ import annotations
@@ -53,6 +53,7 @@ def main(commit: str, *arguments: str) -> int:
             "-m",
             "pytest",
             TESTS,
+            "-ptests.support.no_cloud",
             "-o",
             f"pythonpath={source} .",
             f"--confcutdir={TESTS}",

@@ -17,9 +17,10 @@ from xml.sax.saxutils import escape
 
 from tests.compat.registry import built, require_go
 from tests.support import clients
+from tests.support.no_cloud import ACCOUNT, SECRET
 from tests.support.peers import free_ports
 from tests.support.s3_server import BUCKET, s3_server
-from tests.support.store_proxy import ACCOUNT, SECRET, TOKEN, Request, Response, Store, forward, refusal
+from tests.support.store_proxy import TOKEN, Request, Response, Store, forward, refusal
 from tests.support.waiting import eventually
 
 AZURITE = "azurite@3.37.0"

@@ -15,8 +15,8 @@ from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.store import BucketError
 from kbroker.config.bucket_url import parse_bucket_url
 from tests.support import clients
+from tests.support.no_cloud import SECRET
 from tests.support.peers import free_ports
-from tests.support.store_proxy import SECRET
 from tools import conda
 
 BUCKET = "kbroker"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import os
 import ssl
@@ -17,11 +16,11 @@ from typing import NamedTuple
 
 import pytest
 
-SECRET = base64.b64encode(b"dummy-secret").decode()
-ACCOUNT = "dummy"  # of Azure
+from tests.support.no_cloud import KEYS, PREFIXES, SECRET, endpoints
+
 TOKEN = "dummy-token"
 WAIT_SECONDS = 60
-# The paths of Google's and Azure's metadata servers, of EC2's, and of the variables in `lead_to`.
+# The paths of Google's and Azure's metadata servers, of EC2's, and of the variables in `endpoints`.
 TOKEN_PATHS = ("/computeMetadata/", "/metadata/identity/", "/latest/", "/tokens")
 # One response has the fields of all of them.
 _GRANTED = {
@@ -114,33 +113,9 @@ class StoreProxy(ThreadingHTTPServer):
         Without `keys` it asks for a token.
         """
         for name in list(os.environ):
-            is_of_cloud = name.startswith(
-                ("AWS_", "GOOGLE_", "GCE_", "AZURE_", "IDENTITY_", "SERVICE_ACCOUNT")
-            )
-            if is_of_cloud or name.lower().endswith("_proxy"):
+            if name.startswith(PREFIXES) or name.lower().endswith("_proxy"):
                 monkeypatch.delenv(name)
-        here = f"127.0.0.1:{self.server_port}"
-        variables = {
-            "HOME": str(home),
-            "AWS_ENDPOINT_URL": self.endpoint,
-            "AWS_METADATA_ENDPOINT": self.endpoint,
-            "AWS_ENDPOINT_URL_STS": f"{self.endpoint}/tokens",
-            "GOOGLE_BASE_URL": self.endpoint,
-            "GCE_METADATA_HOST": here,
-            "GCE_METADATA_IP": here,
-            "AZURE_STORAGE_ACCOUNT_NAME": ACCOUNT,
-            "AZURE_STORAGE_ENDPOINT": f"{self.endpoint}/{ACCOUNT}",
-            "AZURE_AUTHORITY_HOST": f"{self.endpoint}/tokens",
-            "IDENTITY_ENDPOINT": f"{self.endpoint}/metadata/identity/oauth2/token",
-        }
-        if keys:
-            account = dict.fromkeys(("client_email", "private_key", "private_key_id"), "")
-            variables |= {
-                "AWS_ACCESS_KEY_ID": "dummy-id",
-                "AWS_SECRET_ACCESS_KEY": SECRET,
-                "AZURE_STORAGE_ACCOUNT_KEY": SECRET,
-                "GOOGLE_SERVICE_ACCOUNT_KEY": json.dumps(account | {"disable_oauth": True}),
-            }
+        variables = {"HOME": str(home)} | endpoints(self.endpoint) | (KEYS if keys else {})
         for name, value in variables.items():
             monkeypatch.setenv(name, value)
 
