@@ -17,17 +17,11 @@ from kbroker.security.certificates import der_of
 from kbroker.security.tls import build_server_context
 from kbroker.testing import Broker
 from tests.support import clients
+from tests.support.shown_commands import PAGES
 
 ROOT = Path(__file__).resolve().parent.parent
 CLIENTS = (ROOT / "docs/clients.md").read_text()
 CERTIFICATES = (ROOT / "docs/certificates.md").read_text()
-TEXTS = [
-    *ROOT.glob("*.md"),
-    *(ROOT / "docs").rglob("*.md"),
-    *ROOT.glob("tests/*.md"),
-    *ROOT.glob("tests/*/*.md"),
-    *ROOT.glob("helm/*/*.md"),
-]
 LIMIT_S = 60
 
 # A handshake in TLS 1.3 takes three turns of each side, and one to read what the client's certificate is answered with.
@@ -174,7 +168,7 @@ def anchors(text):
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-@pytest.mark.parametrize("text", TEXTS, ids=lambda path: path.relative_to(ROOT).as_posix())
+@pytest.mark.parametrize("text", PAGES, ids=lambda path: path.relative_to(ROOT).as_posix())
 def test_links_within_the_project_lead_to_what_is_there(text):
     for link in re.findall(r"\]\(([^)\s]+)\)", text.read_text()):
         if "://" in link:
@@ -190,5 +184,5 @@ def test_no_message_or_page_advises_to_install_kbroker_by_its_name():
     by_name = re.compile(r"(pipx?|uv tool) install( -\S+)* ['\"`]?kbroker\b(?![-/.])")
 
     assert [] == [
-        path for path in (*TEXTS, *ROOT.glob("kbroker/**/*.py")) if by_name.search(path.read_text())
+        path for path in (*PAGES, *ROOT.glob("kbroker/**/*.py")) if by_name.search(path.read_text())
     ]

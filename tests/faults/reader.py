@@ -79,9 +79,9 @@ class Reader:
         )[1]
 
     def sets(self, variable):
-        """Take an assignment of the shell, for the arguments of later starts."""
+        """Take the assignment of an array, for the arguments of later starts."""
         command, _ = self._next(f"{variable}=")
-        self._variables[variable] = self._type(f'{command}; printf %s "${variable}"')[1]
+        self._variables[variable] = re.fullmatch(rf"{variable}=\((.*)\)", command)[1]
 
     def arguments(self, beginning):
         """Return the arguments of a `kbroker start`, for the test to run."""
@@ -118,7 +118,8 @@ class Reader:
 
     def _start(self, beginning):
         command, shown = self._next(beginning)
-        return shlex.split(re.sub(r"\$(\w+)", lambda name: self._variables[name[1]], command))[1:], shown
+        expanded = re.sub(r'"\$\{(\w+)\[@\]\}"', lambda name: self._variables[name[1]], command)
+        return shlex.split(expanded)[1:], shown
 
     def _type(self, command):
         return type_into_terminal(command, self._folder, self._cluster.bootstrap_servers)

@@ -11,9 +11,20 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from tests.support.clients import require
 from tests.support.waiting import LIMIT_S
 
 COLUMNS = 200  # so wide that no table is folded
+PAGES = [
+    page
+    for pattern in ("*.md", "docs/**/*.md", "tests/*.md", "tests/*/*.md", "helm/*/*.md")
+    for page in sorted(Path(__file__).parents[2].glob(pattern))
+]
+
+
+def interactive_zsh():
+    """Return the command of a zsh without configuration, which reads stdin as if it were typed."""
+    return [require("zsh", "apt-get install zsh"), "-f", "-i", "+o", "zle"]
 
 
 def commands_in(text):
