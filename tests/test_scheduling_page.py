@@ -5,19 +5,19 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from tests.support.hosted import HostedReplicas
+from tests.support.in_memory_broker import InMemoryBroker
 
 PAGE = Path(__file__).parent.parent / "docs" / "scheduling.md"
 LINES = 700
 
 
-def importer_of(hosted: HostedReplicas):
+def importer_of(hosted: InMemoryBroker):
     names = {}
     exec(re.search(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)[1], names)
     broker = hosted.broker
     return names["Importer"](
         "/data/lines",
-        hosted.replicas,
+        hosted.partitions,
         queue=broker.scheduler.background,
         clock=broker.clock,
         disk=hosted.disk,
@@ -27,7 +27,7 @@ def importer_of(hosted: HostedReplicas):
 
 def test_the_example_outlasts_a_missing_file_and_then_appends_its_lines_in_steps(caplog):
     caplog.set_level("INFO")
-    hosted = HostedReplicas()
+    hosted = InMemoryBroker(fsync=True)
     hosted.create("lines")
     partition, broker, importer = hosted.get("lines"), hosted.broker, importer_of(hosted)
     importer.start()

@@ -13,7 +13,7 @@ import pytest
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.storage.files.disk import RealDisk
 from tests.support.clients import require
-from tests.support.groups import GroupHouse
+from tests.support.groups import GroupBroker
 from tools import kafka
 
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
@@ -40,8 +40,8 @@ def dumped(folder: Path) -> list[tuple[dict[str, Any], Any]]:
 
 
 def test_groups_and_offsets_are_read_field_by_field(tmp_path: Path) -> None:
-    house = GroupHouse(RealDisk(), str(tmp_path))
-    topic_id = house.create("t", 3)
+    house = GroupBroker({"log.dirs": str(tmp_path)}, disk=RealDisk())
+    topic_id = house.create("t", 3).id.bytes
     now = house.clock.now_ms
     joined = house.stable("group", "t")
     house.commit(

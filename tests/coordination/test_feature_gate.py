@@ -13,7 +13,7 @@ from kbroker.config import Settings
 from kbroker.coordination.feature_gate import WAIT_SECONDS, FeatureGate
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 VOTERS = {"node.id": "1", "kbroker.cluster.voters": "1@127.0.0.1:9092,2@127.0.0.1:9093,3@127.0.0.1:9094"}
 
@@ -23,11 +23,10 @@ def register(house, broker, level):
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
+def house():
+    house = InMemoryBroker()
     register(house, 1, features.LEVEL)
-    yield house
-    house.log.close()
+    return house
 
 
 def require(gate, level):

@@ -21,7 +21,7 @@ from tests.support.consumer_groups import (
     places,
     state_of,
 )
-from tests.support.groups import NODE
+from tests.support.in_memory_broker import NODE
 
 SET = 0
 

@@ -6,6 +6,7 @@ import errno
 
 import pytest
 
+from kbroker.cluster import features
 from kbroker.cluster.commands import CreatePartitions, MorePartitions
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.coordination import shards
@@ -27,7 +28,8 @@ from kbroker.groups.events import (
     SyncResult,
 )
 from kbroker.groups.group_shard import GroupShard
-from tests.support.groups import GroupHouse
+from tests.support.groups import GroupBroker
+from tests.support.in_memory_broker import NODE
 
 T = ("t", 0)
 MINUTE_MS = 60_000
@@ -35,7 +37,7 @@ MINUTE_MS = 60_000
 
 @pytest.fixture
 def house():
-    return GroupHouse()
+    return GroupBroker()
 
 
 # -- where a group is
@@ -74,7 +76,7 @@ def java_hash(ascii_only: str) -> int:
 
 
 def test_a_partition_is_the_hash_modulo_the_topics_partitions():
-    house = GroupHouse(partitions=50)
+    house = GroupBroker(partitions=50)
 
     assert 98629247 % 50 == house.groups.partition_of("group")
 
@@ -82,7 +84,7 @@ def test_a_partition_is_the_hash_modulo_the_topics_partitions():
 def test_a_topic_that_grows_keeps_its_groups(house):
     house.commit("group", {T: 5})
     topic = house.state.topics[GROUPS_TOPIC]
-    house.do(CreatePartitions([MorePartitions(topic.id, 1, [(0,)] * 49)]))
+    house.do(CreatePartitions([MorePartitions(topic.id, 1, [(NODE,)] * 49)]))
 
     assert {T: 5} == house.committed("group")
 
@@ -98,7 +100,7 @@ def test_without_the_offsets_topic_there_is_no_coordinator(house):
 
 
 def test_partitions_are_opened_when_a_group_needs_them():
-    house = GroupHouse(partitions=50)
+    house = GroupBroker(partitions=50)
     assert 0 == len(house.partitions)
 
     house.commit("g", {T: 1})
@@ -130,7 +132,7 @@ def test_commits_of_a_turn_are_one_batch(house):
 
 
 def test_epoch_metadata_and_topic_id_of_an_offset_survive_a_restart(house):
-    offset = house.offset(7, leader_epoch=3, metadata="mine", topic_id=house.create("t"))
+    offset = house.offset(7, leader_epoch=3, metadata="mine", topic_id=house.create("t").id.bytes)
     house.commit("g", {T: offset})
 
     assert {T: offset} == house.groups.fetch("g", [T, ("t", 1), ("u", 0)]).offsets
@@ -204,7 +206,7 @@ def test_the_empty_group_id_may_commit_and_nothing_else(house):
 
 
 def test_offsets_of_a_deleted_topic_are_removed(house):
-    topic_id = house.create("t")
+    topic_id = house.create("t").id.bytes
     house.commit("g", {T: house.offset(5, topic_id=topic_id), ("u", 0): 6})
 
     house.delete_topic("t")
@@ -215,7 +217,7 @@ def test_offsets_of_a_deleted_topic_are_removed(house):
 
 
 def test_a_commit_under_way_is_removed_with_its_topic(house):
-    topic_id = house.create("t")
+    topic_id = house.create("t").id.bytes
     house.commit("g", {T: house.offset(5, topic_id=topic_id)}, settle=False)
 
     house.delete_topic("t")
@@ -226,7 +228,7 @@ def test_a_commit_under_way_is_removed_with_its_topic(house):
 
 
 def test_offsets_of_a_deleted_topic_are_removed_after_a_crash(house):
-    topic_id = house.create("t")
+    topic_id = house.create("t").id.bytes
     house.commit("g", {T: house.offset(5, topic_id=topic_id), ("u", 0): 6})
     house.groups.stop()
     house.delete_topic("t")
@@ -336,7 +338,7 @@ def test_a_refused_join_creates_no_group(house):
 
 def test_a_join_with_too_much_metadata_is_refused():
     """The metadata stays in memory until the member's session ends, with or without its connection."""
-    house = GroupHouse(topic={"max.message.bytes": "1000"})
+    house = GroupBroker(topic={"max.message.bytes": "1000"})
     most = 1000 * MEMBER_BATCHES_MAX
     small = Protocol("range", bytes(500))
 
@@ -503,7 +505,7 @@ def test_a_commit_under_way_outlives_a_deletion_that_fails_though_there_is_a_new
 
 
 def test_expired_offsets_are_removed_with_their_group():
-    house = GroupHouse(settings={"offsets.retention.minutes": "60"})
+    house = GroupBroker(settings={"offsets.retention.minutes": "60"})
     house.commit("old", {T: 5})
     house.clock.advance(59 * MINUTE_MS)
     house.settle()
@@ -516,7 +518,7 @@ def test_expired_offsets_are_removed_with_their_group():
 
 
 def test_an_offset_with_a_commit_under_way_does_not_expire():
-    house = GroupHouse(settings={"offsets.retention.minutes": "60"})
+    house = GroupBroker(settings={"offsets.retention.minutes": "60"})
     house.commit("g", {T: 5})
     house.clock.now_ms += 61 * MINUTE_MS
     house.commit("g", {T: 6}, settle=False)
@@ -528,7 +530,7 @@ def test_an_offset_with_a_commit_under_way_does_not_expire():
 
 
 def test_groups_without_members_and_offsets_are_removed():
-    house = GroupHouse()
+    house = GroupBroker()
     house.stable("g")
     house.clock.advance(10_200)
     house.settle()
@@ -560,7 +562,7 @@ def test_many_kinds_of_damaged_records_make_few_log_lines(house, caplog):
 
 
 def test_while_groups_are_loaded_requests_get_load_in_progress():
-    house = GroupHouse()
+    house = GroupBroker()
     house.commit("g", {T: 5})
     again = house.again(start=False)
     again.groups.start()
@@ -578,7 +580,7 @@ def test_a_new_leader_epoch_loads_the_groups_again(house):
     house.commit("g", {T: 5})
     waiting = house.commit("g", {T: 6}, settle=False)
 
-    house._register()
+    house.register(NODE, level=features.LEVEL)
     house.settle()
 
     assert [ErrorCode.NOT_COORDINATOR] == waiting
@@ -587,7 +589,7 @@ def test_a_new_leader_epoch_loads_the_groups_again(house):
 
 
 def test_one_step_of_expiry_checks_fewer_groups_if_they_have_many_offsets(monkeypatch):
-    house = GroupHouse(settings={"offsets.retention.minutes": "1"})
+    house = GroupBroker(settings={"offsets.retention.minutes": "1"})
     for number in range(5):
         house.commit(f"g{number}", {("t", index): 1 for index in range(10)})
     monkeypatch.setattr(coordinator, "OFFSETS_PER_SLICE", 15)
@@ -616,7 +618,7 @@ def test_a_group_with_thousands_of_commits_under_way_knows_them_all(house):
 
 
 def test_a_disk_that_refuses_writes_is_logged_once_and_no_offset_is_lost(caplog):
-    house = GroupHouse(settings={"offsets.retention.minutes": "1"})
+    house = GroupBroker(settings={"offsets.retention.minutes": "1"})
     for number in range(5):
         house.commit(f"g{number}", {T: number})
     house.disk.fail = lambda what, path: errno.ENOSPC if what == "append" else None

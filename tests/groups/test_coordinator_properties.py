@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import DeleteOffsets, Join, Protocol, Sync
-from tests.support.groups import GroupHouse
+from tests.support.groups import GroupBroker
 from tests.support.long import long_except
 from tests.support.memory_disk import Crashed, MemoryDisk
 
@@ -96,7 +96,7 @@ def do(house, step):
 
 
 def begin(**fields):
-    house = GroupHouse(settings={"offsets.retention.minutes": "60"}, partitions=2, **fields)
+    house = GroupBroker(settings={"offsets.retention.minutes": "60"}, partitions=2, **fields)
     for topic in TOPICS:
         house.create(topic, PARTITIONS)
     return house
@@ -168,7 +168,7 @@ class Chaos:
         small = (
             {"max.message.bytes": "600"} if self.rng.random() < 0.6 else {}
         )  # large commits are many batches
-        self.house = GroupHouse(partitions=2, topic={"segment.bytes": "1048576", **small})
+        self.house = GroupBroker(partitions=2, topic={"segment.bytes": "1048576", **small})
         self.house.create("t", 30)
         self.house.disk.fail = self._fails
         self.asked = []  # what was done to which group, and the answers

@@ -21,7 +21,7 @@ from kbroker.groups.events import (
     Sync,
     SyncResult,
 )
-from tests.support.groups import GroupHouse, subscription
+from tests.support.groups import GroupBroker, subscription
 
 MEMBERS = 45
 SLICE = 10
@@ -29,13 +29,13 @@ T = ("t", 0)
 
 
 @pytest.fixture
-def house(monkeypatch) -> GroupHouse:
+def house(monkeypatch) -> GroupBroker:
     monkeypatch.setattr("kbroker.cooperative.SLICE", SLICE)
     monkeypatch.setattr(group_shard, "REPLY_ITEMS", 1)
-    return GroupHouse(settings={"group.initial.rebalance.delay.ms": "1000"})
+    return GroupBroker(settings={"group.initial.rebalance.delay.ms": "1000"})
 
 
-def gather(house: GroupHouse, answers: list, members: int = MEMBERS) -> None:
+def gather(house: GroupBroker, answers: list, members: int = MEMBERS) -> None:
     """A generation of so many, of which the first slice has been answered."""
     for number in range(members):
         house.groups.handle(
@@ -58,7 +58,7 @@ def gather(house: GroupHouse, answers: list, members: int = MEMBERS) -> None:
         house.clock.advance(1000)
 
 
-def sync(house: GroupHouse, joined: list[JoinResult]) -> list[SyncResult]:
+def sync(house: GroupBroker, joined: list[JoinResult]) -> list[SyncResult]:
     """All ask for their assignments, the leader last."""
     answers: list[SyncResult] = []
     given = tuple((each.member_id, each.member_id.encode()) for each in joined)
@@ -155,8 +155,8 @@ def test_members_that_wait_for_their_slice_are_answered_at_a_stop(house):
 # -- a topic that many groups have read
 
 
-def committed(house: GroupHouse, groups: int) -> None:
-    topic_id = house.create("t")
+def committed(house: GroupBroker, groups: int) -> None:
+    topic_id = house.create("t").id.bytes
     for number in range(groups):
         house.commit(f"g{number}", {T: house.offset(5, topic_id=topic_id)})
 
@@ -183,7 +183,7 @@ def test_offsets_committed_to_a_recreated_topic_stay(house):
     committed(house, 10)
 
     house.delete_topic("t")
-    topic_id = house.create("t")
+    topic_id = house.create("t").id.bytes
     house.commit("g8", {T: house.offset(3, topic_id=topic_id)}, settle=False)
     house.broker.settle()  # committed
     house.commit("g9", {T: house.offset(4, topic_id=topic_id)}, settle=False)  # under way
@@ -196,7 +196,7 @@ def test_offsets_committed_to_a_recreated_topic_stay(house):
 
 
 def test_many_offsets_of_one_group_are_removed_slice_by_slice(house):
-    topic_id = house.create("t", 45)
+    topic_id = house.create("t", 45).id.bytes
     house.commit("g", {("t", index): house.offset(5, topic_id=topic_id) for index in range(45)})
     before = house.partitions.get("__consumer_offsets", 0).log.end
 
@@ -215,7 +215,7 @@ def test_a_load_takes_no_longer_beside_many_long_jobs_of_groups_than_beside_one(
     monkeypatch.setattr("kbroker.cooperative.SLICE", SLICE)
 
     def iterations_beside(jobs: int) -> int:
-        house = GroupHouse()
+        house = GroupBroker()
         committed(house, 10)
         again = house.again(start=False)
         for _ in range(jobs):
@@ -258,14 +258,14 @@ def test_queued_removals_are_all_done_after_a_reload(house, caplog):
 # -- very many offsets that are forgotten on demand
 
 
-def kept(house: GroupHouse) -> list[tuple[str, int]]:
+def kept(house: GroupBroker) -> list[tuple[str, int]]:
     """A group that has committed to two topics, and left."""
     where = [(topic, index) for topic in ("t", "u") for index in range(15)]
     house.commit("g", dict.fromkeys(where, 5))
     return where
 
 
-def forget(house: GroupHouse, where: list[tuple[str, int]]) -> list[DeleteOffsetsResult]:
+def forget(house: GroupBroker, where: list[tuple[str, int]]) -> list[DeleteOffsetsResult]:
     answers: list[DeleteOffsetsResult] = []
     house.groups.delete_offsets("g", DeleteOffsets(answers.append, tuple(where)))
     return answers
@@ -329,7 +329,7 @@ def test_an_offset_delete_ends_when_its_group_is_deleted(house):
 # -- a commit of very many offsets
 
 
-def commit(house: GroupHouse, value: int, count: int = 45) -> list[ErrorCode]:
+def commit(house: GroupBroker, value: int, count: int = 45) -> list[ErrorCode]:
     return house.commit("g", {("t", index): value for index in range(count)}, settle=False)
 
 
@@ -408,7 +408,7 @@ def test_a_large_commit_that_cannot_be_written_is_refused(house):
 
 @pytest.mark.parametrize(("group", "looked_up"), [("new", 3), ("classic", 6)])  # with __consumer_offsets
 def test_the_topics_that_a_join_may_need_are_looked_up_in_slices_and_once(monkeypatch, group, looked_up):
-    house = GroupHouse()
+    house = GroupBroker()
     for name in "abcde":
         house.create(name)
     house.stable("classic", "e")

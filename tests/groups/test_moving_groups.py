@@ -9,31 +9,32 @@ import pytest
 from kbroker.cluster.commands import CreateTopics, FenceBroker, NewTopic, RegisterBroker, UnfenceBroker
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.errors import ErrorCode
-from tests.support.groups import NODE, GroupHouse
+from tests.support.groups import GroupBroker
+from tests.support.in_memory_broker import NODE
 
 T = ("t", 0)
 
 
 @pytest.fixture
 def house():
-    house = GroupHouse()
-    house.commit("g", {T: house.offset(5, topic_id=house.create("t"))})
+    house = GroupBroker()
+    house.commit("g", {T: house.offset(5, topic_id=house.create("t").id.bytes)})
     return house
 
 
-def fence(house: GroupHouse) -> None:
+def fence(house: GroupBroker) -> None:
     house.do(FenceBroker(NODE, house.state.brokers[NODE].epoch))
 
 
-def unfence(house: GroupHouse) -> None:
+def unfence(house: GroupBroker) -> None:
     house.do(UnfenceBroker(NODE, house.state.brokers[NODE].epoch))
     house.settle()
 
 
 def test_a_group_of_another_broker_is_answered_not_coordinator(house):
     house.delete_topic(GROUPS_TOPIC)
-    house.do(RegisterBroker(1, UUID(int=3), UUID(int=4), []))
-    house.do(CreateTopics([NewTopic(GROUPS_TOPIC, UUID(int=9), [(1,)], {})]))
+    house.do(RegisterBroker(2, UUID(int=3), UUID(int=4), []))
+    house.do(CreateTopics([NewTopic(GROUPS_TOPIC, UUID(int=9), [(2,)], {})]))
 
     assert ErrorCode.NOT_COORDINATOR == house.groups.fetch("g", None).error
     assert [ErrorCode.NOT_COORDINATOR] == [each.error for each in house.join("g")]

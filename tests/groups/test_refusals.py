@@ -24,7 +24,7 @@ from kbroker.groups.share.events import LEAVE_EPOCH, ChangePartitions, Member, S
 from kbroker.protocol.messages import consumer_group_records as c
 from kbroker.protocol.messages import share_group_records as s
 from tests.support.consumer_groups import Consumer, consumer_house, converge, state_of
-from tests.support.groups import NODE
+from tests.support.in_memory_broker import NODE
 
 BATCH_BYTES = 2000
 SET = 0
@@ -110,7 +110,7 @@ def test_a_share_consumer_is_refused_when_its_topic_comes_or_grows_later(house, 
 
 
 def test_start_offsets_of_partitions_that_fit_no_list_are_refused(house):
-    wide, answers = house.create("wide", 600), []
+    wide, answers = house.create("wide", 600).id.bytes, []
 
     house.groups.handle(
         "g", ChangePartitions(answers.append, {wide: frozenset(range(600))}, creates=True), SHARE

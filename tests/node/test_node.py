@@ -43,8 +43,8 @@ from kbroker.server.handlers.metadata import handle_metadata
 from kbroker.server.listeners import Listeners
 from kbroker.storage.files.text_files import partition_metadata
 from kbroker.turn import Turn
+from tests.support.in_memory_broker import CALLER
 from tests.support.memory_disk import MemoryDisk
-from tests.support.services import CALLER
 from tests.support.storage import Broker, batch, config, region_bytes
 
 TOPIC_ID = UUID(int=0x77)

@@ -13,8 +13,7 @@ from kbroker.protocol.records import build_batch, decode_records, record, split_
 from kbroker.replication.cleaner import CHECKPOINT_S, Cleaner
 from kbroker.replication.partition import COMMITTED, Partition
 from kbroker.storage.checkpoints.compacted_offsets import CompactedOffsets
-from tests.support.hosted import HostedReplicas
-from tests.support.memory_disk import MemoryDisk
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import region_bytes
 
 BACKOFF_MS = 1000
@@ -23,29 +22,21 @@ COMPACTED = {"cleanup.policy": "compact", "segment.bytes": str(MIB), "min.cleana
 
 
 @pytest.fixture
-def hosted() -> HostedReplicas:
+def hosted() -> InMemoryBroker:
     return new_hosted()
 
 
-def new_hosted(disk: MemoryDisk | None = None, **values: str) -> HostedReplicas:
+def new_hosted(after: InMemoryBroker | None = None, **values: str) -> InMemoryBroker:
     named = {name.replace("_", "."): value for name, value in values.items()}
-    return HostedReplicas(disk, {"log.cleaner.backoff.ms": str(BACKOFF_MS), **named})
+    return InMemoryBroker({"log.cleaner.backoff.ms": str(BACKOFF_MS), **named}, fsync=True, after=after)
 
 
-def cleaner(hosted: HostedReplicas) -> Cleaner:
-    made = Cleaner(
-        hosted.replicas,
-        hosted.broker.directory,
-        settings=hosted.settings,
-        clock=hosted.broker.clock,
-        threads=hosted.broker.threads,
-        in_process=False,
-    )
-    made.start()
-    return made
+def cleaner(hosted: InMemoryBroker) -> Cleaner:
+    hosted.background.cleaner.start()
+    return hosted.background.cleaner
 
 
-def fill(hosted: HostedReplicas, partition: Partition, segments: float, *, keys: int = 3) -> None:
+def fill(hosted: InMemoryBroker, partition: Partition, segments: float, *, keys: int = 3) -> None:
     """So many segments of 1 MiB, a quarter of one a batch, whose keys come again."""
     for number in range(int(segments * 4)):
         one = record(
@@ -55,12 +46,12 @@ def fill(hosted: HostedReplicas, partition: Partition, segments: float, *, keys:
     hosted.broker.settle()
 
 
-def saved(hosted: HostedReplicas) -> None:
+def saved(hosted: InMemoryBroker) -> None:
     hosted.broker.directory.checkpoint()
     hosted.broker.settle()
 
 
-def look(hosted: HostedReplicas, times: int = 1) -> None:
+def look(hosted: InMemoryBroker, times: int = 1) -> None:
     """Let the cleaner look, and do what it finds."""
     for _ in range(times):
         hosted.broker.clock.advance(BACKOFF_MS)
@@ -76,7 +67,7 @@ def offsets(partition: Partition) -> list[int]:
     return found
 
 
-def compacted_to(hosted: HostedReplicas, name: str = "orders") -> int | None:
+def compacted_to(hosted: InMemoryBroker, name: str = "orders") -> int | None:
     return {tp.topic: to for tp, to in hosted.broker.directory.checkpoints.compacted.offsets.items()}.get(
         name
     )
@@ -99,7 +90,7 @@ def test_a_dirty_log_is_compacted_at_the_next_check(hosted):
     assert f"0\n1\norders 0 {end}\n" == raw
 
 
-def dirty_and_not_saved() -> tuple[HostedReplicas, Partition, Cleaner]:
+def dirty_and_not_saved() -> tuple[InMemoryBroker, Partition, Cleaner]:
     """A look has just asked for the checkpoint; the next one is far away."""
     hosted = new_hosted(log_cleaner_backoff_ms="60000")
     hosted.create("orders", configs=COMPACTED)
@@ -326,9 +317,7 @@ def test_a_compaction_stopped_at_any_step_goes_on_after_the_next_start(hosted, s
     look(hosted, 2)
     hosted.broker.directory.close()
 
-    again = new_hosted(hosted.disk)
-    again.ids = hosted.ids - 1
-    again.create("orders", configs=COMPACTED)
+    again = new_hosted(hosted)
     assert {9, 10, 11} <= set(offsets(again.get("orders")))
     assert not [name for name in hosted.disk.list("/data/orders-0") if name.endswith((".cleaned", ".swap"))]
 
@@ -483,8 +472,7 @@ def test_the_active_segment_is_rolled_in_time_after_a_restart_too(hosted):
     hosted.create("orders", configs=rules)
     fill(hosted, hosted.get("orders"), 0.5, keys=1)
     hosted.broker.directory.close()
-    again = new_hosted(hosted.disk)
-    again.create("orders", configs=rules)
+    again = new_hosted(hosted)
     partition = again.get("orders")
     cleaner(again)
     look(again, 2)

@@ -8,7 +8,7 @@ from kbroker.cluster.commands import DeleteTopics
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.replication.log_maintenance import PARTITIONS_PER_SLICE, SLICE_PAUSE_SECONDS, LogMaintenance
 from kbroker.replication.partition import COMMITTED, Partition
-from tests.support.hosted import HostedReplicas
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.partitions import Bell
 from tests.support.storage import batch
 
@@ -18,19 +18,16 @@ MIB = 1 << 20
 
 
 @pytest.fixture
-def hosted() -> HostedReplicas:
-    return HostedReplicas(values={"log.flush.offset.checkpoint.interval.ms": "60000"})
+def hosted() -> InMemoryBroker:
+    return InMemoryBroker({"log.flush.offset.checkpoint.interval.ms": "60000"}, fsync=True)
 
 
-def log_maintenance(hosted: HostedReplicas) -> LogMaintenance:
-    made = LogMaintenance(
-        hosted.replicas, hosted.broker.directory, settings=hosted.settings, clock=hosted.broker.clock
-    )
-    made.start()
-    return made
+def log_maintenance(hosted: InMemoryBroker) -> LogMaintenance:
+    hosted.background.log_maintenance.start()
+    return hosted.background.log_maintenance
 
 
-def fill(hosted: HostedReplicas, partition: Partition, segments: int) -> None:
+def fill(hosted: InMemoryBroker, partition: Partition, segments: int) -> None:
     """So many segments of 1 MiB, a quarter of a segment a batch, and one batch more."""
     for _ in range(segments * 4 + 1):
         raw = batch(b"x" * (MIB // 4 - 200), timestamp=hosted.broker.clock.now_ms)
@@ -38,7 +35,7 @@ def fill(hosted: HostedReplicas, partition: Partition, segments: int) -> None:
     hosted.broker.settle()
 
 
-def looks(hosted: HostedReplicas, monkeypatch) -> list[str]:
+def looks(hosted: InMemoryBroker, monkeypatch) -> list[str]:
     """Return a list that names the partitions of a round as it comes to them."""
     seen: list[str] = []
     monkeypatch.setattr(Partition, "retain", lambda self, now_ms, **_: seen.append(str(self.tp)))

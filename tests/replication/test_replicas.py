@@ -21,21 +21,21 @@ from kbroker.model import TopicPartition
 from kbroker.replication.partition import COMMITTED, Partition
 from kbroker.storage import removal
 from kbroker.storage.partition_folders import DELETIONS_PER_TURN
-from tests.support.hosted import NODE, HostedReplicas
+from tests.support.in_memory_broker import NODE, InMemoryBroker
 from tests.support.partitions import Bell
 from tests.support.storage import batch, region_bytes
 
 
 @pytest.fixture
-def hosted() -> HostedReplicas:
-    return HostedReplicas()
+def hosted() -> InMemoryBroker:
+    return InMemoryBroker(fsync=True)
 
 
 def test_a_partition_is_found_by_name_and_by_its_topics_id(hosted):
     topic = hosted.create("orders", 2)
     by_name = hosted.get("orders", 1)
 
-    assert by_name is hosted.replicas.by_id(topic.id.bytes, 1) is hosted.replicas.get("orders", 1)
+    assert by_name is hosted.partitions.by_id(topic.id.bytes, 1) is hosted.partitions.get("orders", 1)
     assert (TopicPartition("orders", 1), topic.id, True, NODE, 0) == (
         by_name.tp,
         by_name.topic_id,
@@ -48,31 +48,31 @@ def test_a_partition_is_found_by_name_and_by_its_topics_id(hosted):
 def test_a_partition_first_looked_up_by_topic_id_is_the_same_as_by_name(hosted):
     topic = hosted.create("orders")
 
-    assert hosted.replicas.by_id(topic.id.bytes, 0) is hosted.get("orders")
+    assert hosted.partitions.by_id(topic.id.bytes, 0) is hosted.get("orders")
 
 
 @pytest.mark.parametrize("name, index", [("orders", 2), ("orders", -1), ("other", 0), ("elsewhere", 0)])
 def test_unknown_topics_partitions_and_those_of_other_brokers_are_not_found(hosted, name, index):
-    topics = {"orders": hosted.create("orders", 2), "elsewhere": hosted.create("elsewhere", on=(2, 3))}
+    topics = {"orders": hosted.create("orders", 2), "elsewhere": hosted.create("elsewhere", replicas=(2, 3))}
     topic_id = topics[name].id.bytes if name in topics else bytes(16)
 
-    assert hosted.replicas.get(name, index) is None
-    assert hosted.replicas.by_id(topic_id, index) is None
+    assert hosted.partitions.get(name, index) is None
+    assert hosted.partitions.by_id(topic_id, index) is None
 
 
 def test_an_id_is_known_whether_or_not_its_partition_exists(hosted):
     topic = hosted.create("orders")
 
-    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == hosted.replicas.why_not_hosted(topic.id.bytes, 99)
-    assert ErrorCode.UNKNOWN_TOPIC_ID == hosted.replicas.why_not_hosted(bytes(16), 0)
+    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == hosted.partitions.why_not_hosted(topic.id.bytes, 99)
+    assert ErrorCode.UNKNOWN_TOPIC_ID == hosted.partitions.why_not_hosted(bytes(16), 0)
 
 
 def test_partitions_are_opened_when_touched_and_get_a_folder_when_written(hosted):
     hosted.create("orders", 3)
-    assert (0, []) == (len(hosted.replicas), list(hosted.replicas))
+    assert (0, []) == (len(hosted.partitions), list(hosted.partitions))
 
     partition = hosted.get("orders", 1)
-    assert (1, [partition]) == (len(hosted.replicas), list(hosted.replicas))
+    assert (1, [partition]) == (len(hosted.partitions), list(hosted.partitions))
     assert not hosted.disk.exists("/data/orders-1")
 
     hosted.send(partition, "a")
@@ -100,8 +100,8 @@ def test_partitions_of_a_deleted_topic_are_dropped_and_tell_their_waiters(hosted
     hosted.do(DeleteTopics([topic.id]))
 
     assert [("a", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)] == hosted.answers
-    assert (1, 0, None) == (bell.rings, len(hosted.replicas), hosted.replicas.get("orders", 0))
-    assert hosted.replicas.by_id(topic.id.bytes, 0) is None
+    assert (1, 0, None) == (bell.rings, len(hosted.partitions), hosted.partitions.get("orders", 0))
+    assert hosted.partitions.by_id(topic.id.bytes, 0) is None
     hosted.broker.settle()
     hosted.broker.clock.advance(60_000)
     hosted.broker.settle()
@@ -145,7 +145,7 @@ def test_a_failed_rename_of_one_folder_still_drops_the_topics_other_partitions(h
     )
     hosted.do(DeleteTopics([topic.id]))
 
-    assert (0, None, None) == (len(hosted.replicas), *(hosted.replicas.get("orders", n) for n in (0, 1)))
+    assert (0, None, None) == (len(hosted.partitions), *(hosted.partitions.get("orders", n) for n in (0, 1)))
     assert ["orders-0"] == [name for name in hosted.disk.list("/data") if name in ("orders-0", "orders-1")]
     hosted.disk.fail = None
     hosted.create("orders", 2)
@@ -293,14 +293,14 @@ def test_a_partition_whose_deadlines_raise_is_asked_again(hosted, monkeypatch):
 def test_a_stop_answers_waiters_and_ends_the_timer(hosted):
     hosted.create("orders")
     hosted.send(hosted.get("orders"), "a")
-    hosted.replicas.stop()
+    hosted.partitions.stop()
 
     assert [("a", ErrorCode.NOT_LEADER_OR_FOLLOWER)] == hosted.answers
     assert [] == hosted.broker.clock.timers
 
 
 def test_the_validation_of_batches_follows_the_settings():
-    hosted = HostedReplicas(values={"kbroker.produce.validation": "batch"})
+    hosted = InMemoryBroker({"kbroker.produce.validation": "batch"}, fsync=True)
     hosted.create("orders")
 
     assert not hosted.get("orders")._limits.walk
@@ -325,9 +325,9 @@ def folders_of_orders(hosted, *, renamed: bool) -> int:
 def test_the_folders_of_a_large_topic_are_renamed_and_removed_over_several_turns(hosted):
     count = delete_a_large_topic(hosted)
     assert (0, [], None) == (
-        len(hosted.replicas),
-        list(hosted.replicas),
-        hosted.replicas.get("orders", count - 1),
+        len(hosted.partitions),
+        list(hosted.partitions),
+        hosted.partitions.get("orders", count - 1),
     )
     assert count - DELETIONS_PER_TURN - 1 == len(hosted.broker.directory.logs)  # these are closed next
 
@@ -353,8 +353,8 @@ def test_all_partitions_of_a_large_topic_are_dropped_in_the_turn_of_its_deletion
 
     assert {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION} == {each.gone for each in partitions}
     assert [("last", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)] == hosted.answers
-    assert hosted.replicas.if_open("orders", len(partitions) - 1) is None
-    assert hosted.replicas.by_id(topic.id.bytes, len(partitions) - 2) is None
+    assert hosted.partitions.if_open("orders", len(partitions) - 1) is None
+    assert hosted.partitions.by_id(topic.id.bytes, len(partitions) - 2) is None
 
 
 def test_the_watchers_of_a_large_topic_hear_of_its_deletion_over_several_turns(hosted):
@@ -377,7 +377,7 @@ def test_a_new_partition_keeps_its_folder_although_the_deleted_one_of_its_name_w
     count = delete_a_large_topic(hosted)
     topic = hosted.create("orders", count)
     if by_id:
-        hosted.replicas.by_id(topic.id.bytes, count - 1)
+        hosted.partitions.by_id(topic.id.bytes, count - 1)
     partition = hosted.get("orders", count - 1)
     hosted.send(partition, "new")
 

@@ -10,16 +10,15 @@ from kbroker.replication.partition import WRITTEN
 from kbroker.replication.time_search import SEARCHES_MAX
 from kbroker.server.handlers.list_offsets import handle_list_offsets
 from kbroker.storage.segments import lookup
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 PARTITIONS = 10
 LARGE = build_batch([record(bytes(300_000), timestamp=5)])
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
-    house.open_disk()
+def house():
+    house = InMemoryBroker()
     house.create("t", PARTITIONS)
     return house
 

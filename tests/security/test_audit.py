@@ -4,7 +4,7 @@ import json
 from types import SimpleNamespace
 
 from kbroker.security.audit import REFUSALS_PER_SECOND_MAX, TEXT_MAX, AuditLog, writer_of
-from tests.support.services import CALLER
+from tests.support.in_memory_broker import CALLER
 from tests.support.storage import ManualClock
 
 ANNE, BOB = (SimpleNamespace(**CALLER | {"principal": name}) for name in ("User:anne", "User:bob"))

@@ -2,7 +2,7 @@
 
 import os
 import random
-from contextlib import closing, suppress
+from contextlib import suppress
 
 import pytest
 
@@ -135,10 +135,8 @@ def test_a_jks_store_with_its_password_is_read_only_unchanged(chance):
                 jks.parse(data, STORE_PASSWORD)
 
 
-def test_no_sequence_of_frames_is_served_without_the_password_or_leaves_anything_behind(
-    chance, tmp_path, caplog
-):
-    listener = SaslListener(tmp_path, {"sasl.jaas.config": "PlainLoginModule required user_ann=secret;"})
+def test_no_sequence_of_frames_is_served_without_the_password_or_leaves_anything_behind(chance, caplog):
+    listener = SaslListener({"sasl.jaas.config": "PlainLoginModule required user_ann=secret;"})
     messages = [b"\0ann\0guess", b"n,,n=ann,r=a", passwords.CLIENT_FINAL]
     steps = [
         [request_bytes(ApiVersionsRequest(), version) for version in (0, 3)],
@@ -156,24 +154,21 @@ def test_no_sequence_of_frames_is_served_without_the_password_or_leaves_anything
         * 2,
         [request_bytes(DescribeUserScramCredentialsRequest(users=None), 0)],
     ]
-    with closing(listener.house.log):
-        for _ in range(ROUNDS):
-            client = listener.connect()
-            for usual in steps:
-                data = chance.choice(usual if chance.random() < 0.9 else chance.choice(steps))
-                data = chance.choice(
-                    [data, data, data, mutated(chance, data), frame(mutated(chance, data[4:]))]
-                )
-                cut = chance.randrange(len(data) + 1)
-                client.write(*filter(None, (data[:cut], data[cut:])))
-                listener.wait(chance.choice([0, 101]))
-            listener.wait(101)
-            listener.wait(30_001)
+    for _ in range(ROUNDS):
+        client = listener.connect()
+        for usual in steps:
+            data = chance.choice(usual if chance.random() < 0.9 else chance.choice(steps))
+            data = chance.choice([data, data, data, mutated(chance, data), frame(mutated(chance, data[4:]))])
+            cut = chance.randrange(len(data) + 1)
+            client.write(*filter(None, (data[:cut], data[cut:])))
+            listener.wait(chance.choice([0, 101]))
+        listener.wait(101)
+        listener.wait(30_001)
 
-            assert b"\x04bob" not in client.sent
-            assert (True, 0) == (client.closed, len(listener.authenticator.pending))
-            expected = ("authentication failed", "not the Kafka protocol", "users loaded")
-            assert [] == [line for line in caplog.messages if not any(each in line for each in expected)]
-            caplog.clear()
+        assert b"\x04bob" not in client.sent
+        assert (True, 0) == (client.closed, len(listener.authenticator.pending))
+        expected = ("authentication failed", "not the Kafka protocol", "users loaded")
+        assert [] == [line for line in caplog.messages if not any(each in line for each in expected)]
+        caplog.clear()
     assert not listener.authenticator.reports.logins
     assert {"credentials", "mechanism", "protocol", "limit"} == set(listener.failures)

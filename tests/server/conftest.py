@@ -11,7 +11,6 @@ import pytest
 from kbroker import cooperative
 from kbroker.testing import Broker
 from tests.support.raw_client import RawClient, address_of
-from tests.support.services import OPEN
 
 _numbers = itertools.count(1)
 
@@ -81,14 +80,3 @@ def client(connect: Callable[[], RawClient]) -> RawClient:
 def topic() -> str:
     """A name that no other test has."""
     return f"topic-{os.getpid()}-{next(_numbers)}"
-
-
-@pytest.fixture(autouse=True)
-def _houses_are_closed() -> Iterator[None]:
-    """A thousand tests that leave a file open each are more than some clients can count."""
-    yield
-    for house in OPEN:
-        house.log.close()
-        if hasattr(house, "directory"):
-            house.directory.abandon()
-    OPEN.clear()

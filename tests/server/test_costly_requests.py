@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import random
 
 import pytest
 
@@ -14,14 +13,13 @@ from kbroker.model import new_uuid
 from kbroker.protocol.messages import metadata, quotas, security, topics
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import build_batch, record
-from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.handlers.fetch import READ_AT_ONCE, handle_fetch
 from kbroker.server.handlers.produce import STEP_BYTES, WRITE_BYTES
 from kbroker.server.handlers.topics import DELETION_ITEMS
 from kbroker.server.large_requests import Driver
 from tests.server.test_large_requests import fetch, stored, told
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.served import Served
-from tests.support.services import House
 from tests.support.storage import scheduler_on
 
 pytestmark = pytest.mark.slow
@@ -32,7 +30,7 @@ NAMES = [f"x{number}" for number in range(2 * SLICE + 5)]
 class OpeningClock:
     """A clock on which it takes a millisecond to open a partition, or to append its first record."""
 
-    def __init__(self, house: House, *, appending: bool) -> None:
+    def __init__(self, house: InMemoryBroker, *, appending: bool) -> None:
         self._house, self._appending = house, appending
         self.wall_ms = house.broker.clock.wall_ms
 
@@ -48,22 +46,19 @@ class OpeningClock:
 
 
 @pytest.fixture
-def house(tmp_path) -> House:
-    one = House(tmp_path)
-    one.open_disk()
-    sessions = FetchSessions(2, clock=one.broker.clock, random=random.Random(1))
-    one.services = dataclasses.replace(one.services, sessions=sessions)
+def house() -> InMemoryBroker:
+    one = InMemoryBroker()
     return one
 
 
-def timed(house: House, *, appending: bool = False) -> OpeningClock:
+def timed(house: InMemoryBroker, *, appending: bool = False) -> OpeningClock:
     clock = OpeningClock(house, appending=appending)
     house.loop.driver = Driver(scheduler_on(clock).requests, house.loop.turn)
     house.services = dataclasses.replace(house.services, clock=clock, driver=house.loop.driver)
     return clock
 
 
-async def in_turns(house: House, request, version: int, done):
+async def in_turns(house: InMemoryBroker, request, version: int, done):
     """Return the response, and the most by which `done()` has risen in one turn."""
     served, counts = Served(house), [done()]
     served.begin(request, version)

@@ -21,7 +21,7 @@ from kbroker.server.needs import NOTHING
 from kbroker.server.quotas.limits import Quotas, Windows
 from kbroker.server.share_sessions import ShareSessions
 from tests.support.fake_net import Wire, frame
-from tests.support.services import Loop
+from tests.support.in_memory_broker import Loop
 from tests.support.storage import ManualClock
 
 METADATA, VERSIONS_OF_APIS, DESCRIBE_CLUSTER = 3, 18, 60

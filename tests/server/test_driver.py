@@ -17,7 +17,7 @@ from kbroker.server.call import Call
 from kbroker.server.quotas.limits import REQUEST
 from tests.server.quotas.test_throttle import EVERYBODY
 from tests.server.test_dispatch import House
-from tests.support.services import FakeConnection, Loop
+from tests.support.in_memory_broker import FakeConnection, Loop
 
 STEP_MS = round(STEP_SECONDS * 1000)
 LARGE = MetadataResponse(topics=[MetadataResponseTopic(name="t")] * 3 * ELEMENTS_PER_SLICE)

@@ -20,17 +20,16 @@ from kbroker.protocol.messages.produce import (
 )
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.protocol.validation import BIG_RECORDS
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.served import LIMIT, Stand, pieces
-from tests.support.services import House
 from tests.support.storage import region_bytes
 
 RECORDS = BIG_RECORDS + 1
 
 
 @pytest.fixture
-def stand(tmp_path) -> Stand:
-    house = House(tmp_path)
-    house.open_disk()
+def stand() -> Stand:
+    house = InMemoryBroker()
     house.create("t")
     return Stand(house)
 

@@ -3,7 +3,6 @@ served."""
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any
 
 import pytest
@@ -45,8 +44,8 @@ from kbroker.server.handlers.configs import (
 )
 from kbroker.server.handlers.elections import MESSAGES_MAX
 from kbroker.server.handlers.quotas import ENTITIES_MAX
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.served import Served
-from tests.support.services import House
 
 pytestmark = pytest.mark.slow
 
@@ -60,9 +59,8 @@ TOPIC, GROUP = ResourceType.TOPIC, ResourceType.GROUP
 
 
 @pytest.fixture
-def house(tmp_path) -> House:
-    one = House(tmp_path)
-    one.open_disk()
+def house() -> InMemoryBroker:
+    one = InMemoryBroker()
     one.create("t", partitions=3)
     return one
 
@@ -79,16 +77,16 @@ def full(house) -> Served:
     return Served(house)
 
 
-def refusing(house: House, *numbers: int) -> Served:
+def refusing(house: InMemoryBroker, *numbers: int) -> Served:
     """Commands of these numbers, from 0 on, are not decided in time."""
 
     async def propose(command: Any) -> Any:
         if len(house.proposed) in numbers:
             house.proposed.append(command)
             raise KafkaError(TIMED_OUT)
-        return await House.propose(house, command)
+        return await InMemoryBroker.propose(house, command)
 
-    house.services = dataclasses.replace(house.services, propose=house.services_with(propose=propose).propose)
+    house.services = house.services_with(propose=propose)
     return Served(house)
 
 
@@ -173,7 +171,7 @@ async def test_a_topic_that_goes_while_many_are_changed_is_not_known(full):
     full.begin(request, 1)
     for _ in range(2 * SLICES):
         await full.step()
-    full.house.delete(NAMES[-1])
+    full.house.delete_topic(NAMES[-1])
     await full.finish()
 
     assert [*((name, 0) for name in NAMES[:-1]), (NAMES[-1], UNKNOWN)] == errors(full.response(request, 1))

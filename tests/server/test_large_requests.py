@@ -4,7 +4,6 @@ served; what comes behind them on their connection waits."""
 from __future__ import annotations
 
 import dataclasses
-import random
 from typing import Any
 
 import pytest
@@ -43,13 +42,12 @@ from kbroker.protocol.messages.topics import (
 )
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.replication.partition import WRITTEN
-from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.handlers.groups import handle_leave_group
 from kbroker.server.read_step import WAIT_MS_MAX
 from tests.support.fake_groups import FakeGroups
 from tests.support.fake_net import Wire
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.served import Served, pieces
-from tests.support.services import House
 from tests.support.storage import batch, region_bytes
 
 pytestmark = pytest.mark.slow
@@ -61,11 +59,8 @@ UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 @pytest.fixture
-def house(tmp_path) -> House:
-    one = House(tmp_path)
-    one.open_disk()
-    sessions = FetchSessions(2, clock=one.broker.clock, random=random.Random(1))
-    one.services = dataclasses.replace(one.services, sessions=sessions)
+def house() -> InMemoryBroker:
+    one = InMemoryBroker()
     one.create("t", partitions=THERE)
     return one
 
@@ -75,7 +70,7 @@ def served(house) -> Served:
     return Served(house)
 
 
-def with_groups(house: House, groups: FakeGroups) -> Served:
+def with_groups(house: InMemoryBroker, groups: FakeGroups) -> Served:
     house.services = dataclasses.replace(house.services, groups=groups)
     return Served(house)
 
@@ -110,9 +105,8 @@ async def test_topics_without_partitions_are_told_in_slices_too(served):
     assert 2 * SLICES < served.pauses  # looked for and told; then encoded
 
 
-async def test_list_offsets_of_many_partitions_waits_for_their_flush(tmp_path):
-    house = House(tmp_path)
-    house.open_disk(fsync=True)
+async def test_list_offsets_of_many_partitions_waits_for_their_flush():
+    house = InMemoryBroker(fsync=True)
     house.create("t", partitions=THERE)
     partition = house.partitions.get("t", 1)
     partition.append(memoryview(bytearray(batch(b"a").view)), WRITTEN)
@@ -147,10 +141,9 @@ async def test_records_of_many_partitions_are_deleted(served):
 
 @pytest.mark.parametrize("count", [THERE, MANY])
 async def test_a_large_delete_records_that_raises_closes_the_connection_with_one_log_line(
-    tmp_path, monkeypatch, caplog, count
+    monkeypatch, caplog, count
 ):
-    house = House(tmp_path)
-    house.open_disk(fsync=True)
+    house = InMemoryBroker(fsync=True)
     house.create("t", partitions=THERE)
     house.partitions.get("t", 1).append(memoryview(bytearray(batch(b"a").view)), WRITTEN)
     served = Served(house)
@@ -286,7 +279,7 @@ def produce(acks: int, **fields: Any) -> ProduceRequest:
     return ProduceRequest(acks=acks, timeout_ms=5_000, topic_data=data, **fields)
 
 
-def stored(house: House, index: int) -> list[bytes]:
+def stored(house: InMemoryBroker, index: int) -> list[bytes]:
     found = house.partitions.get("t", index).read(0, 1 << 20, at_least_one=True)
     if found is None:
         return []
@@ -296,9 +289,8 @@ def stored(house: House, index: int) -> list[bytes]:
 
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("fsync", [False, True])
-async def test_batches_of_many_partitions_are_appended(tmp_path, acks, fsync):
-    house = House(tmp_path)
-    house.open_disk(fsync=fsync)
+async def test_batches_of_many_partitions_are_appended(acks, fsync):
+    house = InMemoryBroker(fsync=fsync)
     house.create("t", partitions=THERE)
     served = Served(house)
 
@@ -504,9 +496,8 @@ async def test_many_topics_are_created_deleted_and_get_more_partitions(served):
     assert ["t"] == list(served.house.state.topics)
 
 
-async def test_many_deletions_are_refused_where_none_is_allowed(tmp_path):
-    house = House(tmp_path, {"delete.topic.enable": "false"})
-    house.open_disk()
+async def test_many_deletions_are_refused_where_none_is_allowed():
+    house = InMemoryBroker({"delete.topic.enable": "false"})
 
     response = await Served(house).ask(DeleteTopicsRequest(topic_names=["t"] * MANY), 4)
 

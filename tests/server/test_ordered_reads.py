@@ -12,15 +12,14 @@ from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.request_meters import RequestMeters
 from tests.server.handlers.test_waiting_fetches import wires
 from tests.support.fake_net import Wire
-from tests.support.services import CALLER, House
+from tests.support.in_memory_broker import CALLER, InMemoryBroker
 
 METADATA = b"".join(encode_request(MetadataRequest(topics=[]), 12, 1, None))
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
-    house.open_disk()
+def house():
+    house = InMemoryBroker()
     return house
 
 

@@ -28,9 +28,9 @@ from kbroker.server.produce_pass import LAST_VERSION
 from tests.support.acls import deny
 from tests.support.batches import NOW, with_crc, with_fields, with_records
 from tests.support.fake_net import frame
+from tests.support.in_memory_broker import NODE, InMemoryBroker
 from tests.support.long import long_except
 from tests.support.served import LIMIT, Stand, passed
-from tests.support.services import NODE, House
 from tests.support.twins import Twin, Twins
 
 VERSIONS = range(3, 14)
@@ -56,7 +56,7 @@ def batch(size: int = 10, count: int = 1, **options) -> bytes:
 
 
 def request_of(
-    house: House, version: int, topics: list[tuple[str, Batches]], acks: int = -1
+    house: InMemoryBroker, version: int, topics: list[tuple[str, Batches]], acks: int = -1
 ) -> ProduceRequest:
     data = []
     for name, batches in topics:
@@ -239,7 +239,7 @@ class History:
                     lambda twin: twin.house.do(AlterAcls([], [DENIAL])),
                 ),
                 (
-                    lambda twin: twin.house.delete("plain"),
+                    lambda twin: twin.house.delete_topic("plain"),
                     lambda twin: twin.house.create("plain", PARTITIONS),
                 ),
                 (
@@ -330,7 +330,7 @@ def test_a_late_error_of_one_partition_leaves_the_answers_of_the_others(twins):
     topics = [("plain", [(0, batch())]), ("doomed", [(1, batch())]), ("plain", [(1, batch())])]
     twins.send(encoded(request_of(twins.common.house, 12, topics), 12))
 
-    twins.do(lambda twin: twin.house.delete("doomed"))
+    twins.do(lambda twin: twin.house.delete_topic("doomed"))
     twins.settle()
 
     [answer] = twins.passing.wire.answers()
@@ -390,7 +390,7 @@ REST = 2 * IN_A_STEP
     [
         (lambda twin: None, [0] * IN_A_STEP + [0] * REST),
         (lambda twin: twin.house.do(AlterAcls([DENIAL])), [0] * IN_A_STEP + [29] * REST),
-        (lambda twin: twin.house.delete("plain"), [3] * IN_A_STEP + [3] * REST),
+        (lambda twin: twin.house.delete_topic("plain"), [3] * IN_A_STEP + [3] * REST),
         (fence, [6] * IN_A_STEP + [6] * REST),
         (lambda twin: (fence(twin), unfence(twin)), [6] * IN_A_STEP + [0] * REST),
         (lambda twin: twin.house.broker.settle(), [0] * IN_A_STEP + [0] * REST),
@@ -427,10 +427,9 @@ def test_a_large_request_pauses_and_heeds_what_has_happened_meanwhile(twins, mea
 
 
 @pytest.mark.parametrize("acks", [0, 1])
-def test_a_small_request_of_costly_batches_pauses_and_keeps_its_bytes(tmp_path, acks):
+def test_a_small_request_of_costly_batches_pauses_and_keeps_its_bytes(acks):
     """Its frame lies in the buffer of all connections, which the next read overwrites."""
-    house = House(tmp_path)
-    house.open_disk()
+    house = InMemoryBroker()
     house.create("t", 20)
     logs = [house.partitions.get("t", index).log for index in range(20)]
 

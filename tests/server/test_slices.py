@@ -40,7 +40,7 @@ from kbroker.server.handlers.offset_fetch import handle_offset_fetch
 from kbroker.server.handlers.offsets import handle_offset_commit
 from kbroker.server.handlers.topic_partitions import handle_describe_topic_partitions
 from tests.support.fake_groups import FakeGroups
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 MANY = [f"group-{number}" for number in range(3 * SLICE + 5)]
 
@@ -53,8 +53,8 @@ def groups() -> FakeGroups:
 
 
 @pytest.fixture
-def house(tmp_path, groups) -> House:
-    house = House(tmp_path, groups=groups)
+def house(groups) -> InMemoryBroker:
+    house = InMemoryBroker(groups=groups)
     house.create("t", partitions=3 * SLICE + 5)
     return house
 

@@ -9,7 +9,7 @@ from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.server.handlers.consumer_groups import handle_consumer_group_heartbeat
 from kbroker.server.handlers.producers import handle_init_producer_id
 from kbroker.server.unsupported_clients import CLIENTS_TOLD_MAX, TELL_SECONDS
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 TRANSACTIONAL = (
     handle_init_producer_id,
@@ -22,8 +22,8 @@ NEW_GROUPS = (
 
 
 @pytest.fixture
-def house(tmp_path):
-    return House(tmp_path)
+def house():
+    return InMemoryBroker()
 
 
 @pytest.mark.parametrize(
@@ -58,9 +58,8 @@ async def test_log_lines_of_many_unsupported_clients_are_limited(house, caplog):
     assert CLIENTS_TOLD_MAX == len(caplog.records)
 
 
-async def test_each_broker_of_a_process_limits_its_own_log_lines(house, tmp_path, caplog):
-    (tmp_path / "other").mkdir()
-    other = House(tmp_path / "other")
+async def test_each_broker_of_a_process_limits_its_own_log_lines(house, caplog):
+    other = InMemoryBroker()
     for each in (house, other):
         await each.ask(*TRANSACTIONAL, version=1, client_id="app")
 

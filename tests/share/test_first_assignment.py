@@ -1,7 +1,7 @@
 """The first assignment of a share group."""
 
 from tests.share.test_loading import beat
-from tests.support.groups import GroupHouse
+from tests.support.groups import GroupBroker
 
 
 def count_of(answer):
@@ -9,7 +9,7 @@ def count_of(answer):
 
 
 def test_members_that_start_together_share_the_partitions_from_their_first_assignment_on():
-    house = GroupHouse()
+    house = GroupBroker()
     house.create("t", 4)
     beat(house, "first")
     house.clock.advance(30)
@@ -22,7 +22,7 @@ def test_members_that_start_together_share_the_partitions_from_their_first_assig
 
 
 def test_a_member_of_a_group_that_had_partitions_before_does_not_wait_for_others():
-    house = GroupHouse()
+    house = GroupBroker()
     house.create("t", 4)
     for epoch in 0, 0, -1:
         beat(house, "former", epoch)

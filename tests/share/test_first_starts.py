@@ -12,14 +12,15 @@ from kbroker.groups.share.events import LEAVE_EPOCH, ChangePartitions, ShareHear
 from kbroker.groups.share.listing import Listing, ListingBuilder
 from kbroker.protocol.messages.share_group_records import SharePartitionsValue, TopicPartitionsInfo
 from kbroker.share.stored import NO_START
-from tests.support.groups import NODE, GroupHouse
+from tests.support.groups import GroupBroker
+from tests.support.in_memory_broker import NODE
 
 
 class Scene:
     """A coordinator with the topic "t" of two partitions. `moves`: it loads its groups anew after each step."""
 
     def __init__(self, *, moves, interval_ms=0):
-        self.house = GroupHouse(settings={"group.share.assignment.interval.ms": str(interval_ms)})
+        self.house = GroupBroker(settings={"group.share.assignment.interval.ms": str(interval_ms)})
         self.house.create("t", 2)
         self._moves = moves
 
@@ -173,8 +174,8 @@ def test_a_group_forgets_the_oldest_names_without_a_topic(scene, monkeypatch):
 
 @pytest.mark.parametrize(("room", "awaited"), [(0, []), (20, ["ö"]), (1000, ["ö", "x" * 200])])
 def test_a_listing_has_the_bytes_of_the_general_encoder_and_its_stated_size(room, awaited):
-    house, counts = GroupHouse(), {"a": 1, "b" * 126: 126, "c" * 127: 127}
-    ids = {name: house.create(name, count) for name, count in counts.items()}
+    house, counts = GroupBroker(), {"a": 1, "b" * 126: 126, "c" * 127: 127}
+    ids = {name: house.create(name, count).id.bytes for name, count in counts.items()}
     before = Listing(names=dict.fromkeys(["a", "ö", "x" * 200]))
     builder = ListingBuilder("g", before, house.groups.env.topics)
     size_bytes = builder.size_bytes + sum(

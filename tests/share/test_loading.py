@@ -6,11 +6,11 @@ from hypothesis import strategies as st
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.share.events import LEAVE_EPOCH, ShareHeartbeat
 from tests.groups.test_consumer_loading import newest, write
-from tests.support.groups import GroupHouse
+from tests.support.groups import GroupBroker
 
 
 def share_house():
-    house = GroupHouse(settings={"group.share.assignment.interval.ms": "0"})
+    house = GroupBroker(settings={"group.share.assignment.interval.ms": "0"})
     house.create("t", 6)
     return house
 

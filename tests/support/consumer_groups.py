@@ -1,11 +1,11 @@
-"""Members of the consumer protocol for a `GroupHouse`: each heartbeat is sent by hand."""
+"""Members of the consumer protocol for a `GroupBroker`: each heartbeat is sent by hand."""
 
 from __future__ import annotations
 
 from kbroker.errors import ErrorCode
 from kbroker.groups.consumer.events import ConsumerHeartbeat
 from kbroker.groups.kinds import CONSUMER
-from tests.support.groups import GroupHouse
+from tests.support.groups import GroupBroker
 
 AT_ONCE = {"group.consumer.assignment.interval.ms": "0"}
 SESSION_MS, REBALANCE_MS = 45_000, 30_000
@@ -13,7 +13,7 @@ SESSION_MS, REBALANCE_MS = 45_000, 30_000
 
 def consumer_house(partitions=6, settings=None, **more):
     """Return a coordinator that assigns without delay, with the topic "t"."""
-    house = GroupHouse(settings=AT_ONCE | (settings or {}), **more)
+    house = GroupBroker(settings=AT_ONCE | (settings or {}), **more)
     house.create("t", partitions)
     return house
 

@@ -1,26 +1,13 @@
-"""A group coordinator on a disk in memory, driven by hand: commits, restarts, crashes."""
+"""The requests of groups, sent to the coordinator of an `InMemoryBroker`."""
 
 from __future__ import annotations
 
-import random
 from collections.abc import Iterable, Mapping
 from typing import Any
-from uuid import UUID
 
 from kbroker.cluster import features
-from kbroker.cluster.commands import (
-    CreateTopics,
-    DeleteTopics,
-    EpochFloor,
-    FormCluster,
-    NewTopic,
-    RegisterBroker,
-)
 from kbroker.cluster.names import GROUPS_TOPIC
-from kbroker.cluster.state import ClusterState
-from kbroker.config import Settings
 from kbroker.errors import ErrorCode
-from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.groups.events import (
     Commit,
     DeleteOffsets,
@@ -32,116 +19,36 @@ from kbroker.groups.events import (
     Sync,
     SyncResult,
 )
-from kbroker.model import BrokerId
 from kbroker.protocol.records import Record, decode_records, split_batches
-from kbroker.replication.replicas import Replicas
-from kbroker.seams import Disk
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.memory_disk import MemoryDisk
-from tests.support.storage import Broker, ManualClock, region_bytes
+from tests.support.storage import region_bytes
 
-NODE = BrokerId(0)
 NO_ID = bytes(16)
 
 
-class GroupHouse:
-    """One life of a coordinator; `again` is the next on the same disk."""
+class GroupBroker(InMemoryBroker):
+    """A broker with `__consumer_offsets`, of so many `partitions` and with the configs of `topic`."""
 
     def __init__(
         self,
-        disk: Disk | None = None,
-        path: str = "/data",
-        *,
-        state: ClusterState | None = None,
-        clock: ManualClock | None = None,
-        partitions: int = 1,
         settings: Mapping[str, str] | None = None,
+        *,
+        partitions: int = 1,
         topic: Mapping[str, str] | None = None,
         fsync: bool = True,
         start: bool = True,
+        **options: Any,
     ) -> None:
-        self.disk = disk or MemoryDisk()
-        self.given = dict(settings or {})
-        self.settings = Settings.load(
-            {"log.dirs": path, "group.initial.rebalance.delay.ms": "0", **self.given}
-        )
-        self.fsync = fsync
-        self.leased = True
-        self.path = path
-        self.broker = Broker(self.disk, path, fsync=fsync, clock=clock)
-        self.clock = self.broker.clock
-        self.state = state or ClusterState()
-        lives = 0 if not self.state.brokers else self.state.brokers[NODE].epoch
-        self.broker.directory.random.seed(lives)  # no start may make the names of another
-        self.broker.directory.open(NODE, "cluster")
-        self.partitions = Replicas(
-            NODE,
-            self.state,
-            settings=self.settings,
-            directory=self.broker.directory,
-            turn=self.broker.turn,
-            clock=self.clock,
-            scheduler=self.broker.scheduler,
-        )
-        self.groups = GroupCoordinator(
-            settings=self.settings,
-            state=self.state,
-            partitions=self.partitions,
-            turn=self.broker.turn,
-            scheduler=self.broker.scheduler,
-            clock=self.clock,
-            threads=self.broker.threads,
-            random=random.Random(1),
-            leased=lambda: self.leased,
-        )
-        if state is None:
-            self.do(FormCluster("cluster"))
-            self._register()
-            self.create(GROUPS_TOPIC, partitions, **{"cleanup.policy": "compact", **(topic or {})})
-        else:
-            for name, known in self.state.topics.items():
-                for index in range(len(known.partitions)):
-                    self.partitions.get(name, index)
-            self.settle()
-            self._register()
+        self._values, self._fsync = {"group.initial.rebalance.delay.ms": "0", **(settings or {})}, fsync
+        super().__init__(self._values, fsync=fsync, level=features.LEVEL, **options)
+        if "after" not in options:
+            self.create(GROUPS_TOPIC, partitions, configs={"cleanup.policy": "compact", **(topic or {})})
         if start:
             self.groups.start()
             self.settle()
 
-    def _register(self) -> None:
-        floors = [
-            EpochFloor(each.topic_id, each.tp.partition, each.log.epochs.last + 1) for each in self.partitions
-        ]
-        self.do(
-            RegisterBroker(NODE, UUID(int=1), UUID(int=2), [], None, floors, feature_level=features.LEVEL)
-        )
-
-    def do(self, command: Any) -> Any:
-        """Apply a command, and let everybody hear of it."""
-        result, change = self.state.apply(command)
-        self.groups.shards.resign_moved(change)
-        self.partitions.apply(change)
-        self.groups.apply(change)
-        return result
-
-    def create(self, name: str, partitions: int = 1, **configs: str) -> bytes:
-        """A topic; its id."""
-        topic_id = UUID(int=random.Random(f"{name}{len(self.state.deleted)}").getrandbits(128), version=4)
-        self.do(CreateTopics([NewTopic(name, topic_id, [(NODE,)] * partitions, dict(configs))]))
-        return topic_id.bytes
-
-    def delete_topic(self, name: str) -> None:
-        self.do(DeleteTopics([self.state.topics[name].id]))
-
-    def settle(self) -> None:
-        """Everything that can happen at once has happened, timers that are due included."""
-        for _ in range(1000):
-            self.broker.settle()
-            if all(when > self.clock.monotonic() for when, _ in self.clock.timers):
-                return
-            self.clock.advance(0)
-        raise AssertionError("it never settles")
-
-    def again(self, *, crash: str | None = None, start: bool = True, **settings: str) -> GroupHouse:
+    def again(self, *, crash: str | None = None, start: bool = True, **settings: str) -> GroupBroker:
         """The next life: after a clean stop, or after the power went (`crash`: what the disk keeps)."""
         if crash is None:
             self.groups.stop()
@@ -151,15 +58,7 @@ class GroupHouse:
             assert isinstance(self.disk, MemoryDisk)
             self.disk.crash(crash)
         self.clock.timers.clear()
-        return GroupHouse(
-            self.disk,
-            self.path,
-            state=ClusterState.restore(self.state.snapshot()),
-            clock=self.clock,
-            settings={**self.given, **settings},
-            fsync=self.fsync,
-            start=start,
-        )
+        return GroupBroker(self._values | settings, fsync=self._fsync, start=start, after=self)
 
     # -- asking
 

@@ -11,13 +11,10 @@ from kbroker.protocol.messages import RESPONSES
 from kbroker.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from kbroker.security.sasl import scram
 from kbroker.server.apis import APIS
-from kbroker.server.authentication.authenticator import Authenticator
 from kbroker.server.connections import ConnectionLimits, Connections
 from kbroker.server.dispatch import Dispatcher
-from kbroker.turn import Turn
 from tests.support.fake_net import FakeNet, FakeSocket
-from tests.support.services import House
-from tests.support.storage import ManualThreads
+from tests.support.in_memory_broker import InMemoryBroker
 
 salted_password = cache(scram.Mechanism.salted_password)
 
@@ -57,25 +54,24 @@ class SaslListener:
 
     NAME = "SASL_PLAINTEXT"
 
-    def __init__(self, folder, options=None, *, environment=None):
+    def __init__(self, options=None, *, environment=None):
         usual = {
             "listeners": f"{self.NAME}://localhost:0",
             "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
             "kbroker.sasl.users": "ann=secret,bob=secret",
         }
-        self.house = house = House(folder, usual | (options or {}))
+        self.house = house = InMemoryBroker(usual | (options or {}))
         house.settings.environment = environment or {}
-        self.net, self.turn, self.threads = FakeNet(), Turn(), ManualThreads()
-        seams = {"clock": house.clock, "threads": self.threads}
-        self.authenticator = Authenticator(house.settings, house.state, random=house.random, **seams)
-        house.services = house.services_with(authenticator=self.authenticator)
+        self.net, self.turn, self.threads = FakeNet(), house.broker.turn, house.broker.threads
+        self.authenticator = house.services.authenticator
         self.dispatcher = Dispatcher(house.services, APIS)
         self.connections = Connections(
             ConnectionLimits(house.settings),
             net=self.net,
             turn=self.turn,
             buffers=Buffers(Budget(-1)),
-            **seams,
+            clock=house.clock,
+            threads=self.threads,
         )
         self.connections.authenticate_with(self.authenticator)
         asyncio.run(self._start())

@@ -14,7 +14,7 @@ from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.server.apis import APIS, Api
 from kbroker.server.dispatch import Dispatcher, Peer
 from tests.support.fake_net import Wire
-from tests.support.services import CALLER, House
+from tests.support.in_memory_broker import CALLER, InMemoryBroker
 
 LIMIT = BUDGET_STEP
 TURNS_MAX = 10_000  # of a loop, for one request
@@ -23,7 +23,7 @@ TURNS_MAX = 10_000  # of a loop, for one request
 class Stand:
     """Connections that are served in a house, with a budget for all; what its handlers leave to do is done by hand."""
 
-    def __init__(self, house: House, apis: Mapping[int, Api] = APIS, **options: Any) -> None:
+    def __init__(self, house: InMemoryBroker, apis: Mapping[int, Api] = APIS, **options: Any) -> None:
         self.house = house
         self.buffers = Buffers(Budget(LIMIT))
         self._dispatcher = Dispatcher(house.services, apis, **options)
@@ -64,7 +64,7 @@ def pieces(message: Any, version: int) -> list[bytes]:
 class Served:
     """One connection of many requests, and another whose requests are answered meanwhile."""
 
-    def __init__(self, house: House) -> None:
+    def __init__(self, house: InMemoryBroker) -> None:
         self.house = house
         self.stand = Stand(house)
         self.wire = self.stand.wire()

@@ -1,4 +1,4 @@
-"""Members of a streams group for a `GroupHouse`: each heartbeat is sent by hand."""
+"""Members of a streams group for a `GroupBroker`: each heartbeat is sent by hand."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from kbroker.groups.kinds import STREAMS
 from kbroker.groups.streams.events import StreamsHeartbeat
 from kbroker.groups.streams.member import NO_TASKS, Assignment
 from kbroker.groups.streams.topology import checked
-from tests.support.groups import GroupHouse
+from tests.support.groups import GroupBroker
 from tests.support.raw_streams import subtopology
 
 AT_ONCE = {"group.streams.assignment.interval.ms": "0", "group.streams.initial.rebalance.delay.ms": "0"}
@@ -25,7 +25,7 @@ COUNTING = topology_of(subtopology("0", ["t"], changelogs=["log"]))
 def streams_house(partitions=6, standbys=0, settings=None, **more):
     """Return a coordinator that assigns without delay, with the topics of COUNTING."""
     given = AT_ONCE | {"group.streams.num.standby.replicas": str(standbys)} | (settings or {})
-    house = GroupHouse(settings=given, **more)
+    house = GroupBroker(settings=given, **more)
     for name in ("t", "log"):
         house.create(name, partitions)
     return house

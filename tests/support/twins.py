@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from kbroker.model import Endpoint
 from kbroker.server.apis import APIS
-from kbroker.server.authorization.authorizer import Authorizer
 from kbroker.server.request_meters import RequestMeters
 from tests.support.acls import AUTHORIZER
-from tests.support.memory_disk import MemoryDisk
+from tests.support.in_memory_broker import PLAIN, InMemoryBroker
 from tests.support.served import Stand, passed
-from tests.support.services import PLAIN, House
 from tests.support.storage import region_bytes
 
 WITHOUT_PASS = APIS | {0: APIS[0]._replace(pass_of=None)}
@@ -29,13 +26,9 @@ class Twin:
         folder.mkdir()
         self._audit = folder / "audit.log"
         options = {"allow.everyone.if.no.acl.found": "true", "kbroker.audit.log": str(self._audit)}
-        self.house = house = House(folder, AUTHORIZER | options)
-        self.disk = MemoryDisk()
+        self.house = house = InMemoryBroker(AUTHORIZER | options, fsync=fsync)
+        self.disk = house.disk
         house.register(2, Endpoint(PLAIN.listener, "second", 9292, PLAIN.protocol))
-        house.open_disk(fsync=fsync, disk=self.disk)
-        self._authorizer = authorizer = Authorizer(house.settings, house.state, house.clock)
-        house.log.on_change(lambda change: authorizer.follow(change.acls_added, change.acls_removed))
-        house.services = dataclasses.replace(house.services, authorizer=authorizer)
         self._meters = RequestMeters(house.clock)
         self._stand = Stand(house, apis, meters=self._meters)
         self.wire = self._stand.wire()
@@ -60,8 +53,7 @@ class Twin:
         self.run()
 
     def advance(self, ms: int) -> None:
-        for clock in (self.house.clock, self.house.loop.clock, self.house.broker.clock):
-            clock.advance(ms)
+        self.house.clock.advance(ms)
 
     @property
     def passed(self) -> int:
@@ -80,7 +72,7 @@ class Twin:
             "requests": (meter.durations.counts, meter.errors),
             "usage": {whose: rate.value(now) for whose, (_, rate) in house.quotas._meters.items()},
             "throttled": house.quotas.throttle_seconds,
-            "denials": self._authorizer.denials,
+            "denials": house.services.authorizer.denials,
             "audit": self._audit.read_text(),
         }
 

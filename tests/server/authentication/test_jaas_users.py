@@ -25,35 +25,33 @@ def accepted(listener, *logins):
     return [each for each, response in responses.items() if response is not None and not response.error_code]
 
 
-def test_the_password_is_the_placeholders_value_and_never_its_text(tmp_path, jaas):
+def test_the_password_is_the_placeholders_value_and_never_its_text(jaas):
     options = jaas('user_admin="${admin.password}"')
 
-    listener = SaslListener(tmp_path, options, environment={"KAFKA_OPTS": "-Xmx1g -Dadmin.password=real"})
+    listener = SaslListener(options, environment={"KAFKA_OPTS": "-Xmx1g -Dadmin.password=real"})
 
     assert ["admin=real"] == accepted(listener, "admin=real", "admin=${admin.password}")
 
 
 @pytest.mark.parametrize("prefix", ["", "listener.name.sasl_plaintext."])
 @pytest.mark.parametrize(("entry", "users"), [("user_app=x", ["app=x"]), ("", [])])
-def test_the_file_overrides_a_line_without_the_mechanisms_prefix(
-    tmp_path, jaas, caplog, prefix, entry, users
-):
+def test_the_file_overrides_a_line_without_the_mechanisms_prefix(jaas, caplog, prefix, entry, users):
     listener = SaslListener(
-        tmp_path, jaas(entry) | {f"{prefix}sasl.jaas.config": "PlainLoginModule required user_former=x;"}
+        jaas(entry) | {f"{prefix}sasl.jaas.config": "PlainLoginModule required user_former=x;"}
     )
 
     assert users == accepted(listener, "app=x", "former=x", "ann=secret")
     assert "overrides sasl.jaas.config" in caplog.text
 
 
-def test_the_users_of_all_entries_count_and_the_first_password_of_each(tmp_path, jaas):
-    listener = SaslListener(tmp_path, jaas("user_a=1", "user_a=2 user_b=3"))
+def test_the_users_of_all_entries_count_and_the_first_password_of_each(jaas):
+    listener = SaslListener(jaas("user_a=1", "user_a=2 user_b=3"))
 
     assert ["a=1", "b=3"] == accepted(listener, "a=1", "a=2", "b=3")
 
 
-def test_the_file_is_followed_and_an_unusable_one_changes_nothing(tmp_path, jaas, caplog):
-    listener = SaslListener(tmp_path, jaas("user_a=1 user_b=2"))
+def test_the_file_is_followed_and_an_unusable_one_changes_nothing(jaas, caplog):
+    listener = SaslListener(jaas("user_a=1 user_b=2"))
 
     for entry, users in (("user_a=1", ["a=1"]), ('user_b="2', ["a=1"]), ("", []), ("user_b=2", ["b=2"])):
         jaas(entry)
@@ -69,7 +67,7 @@ def test_a_secret_with_username_and_password_is_one_user(tmp_path):
     (secret / "username").write_text("admin\n")
     (secret / "password").write_text("hunter2\n")
 
-    listener = SaslListener(tmp_path, {"kbroker.sasl.users.file": str(secret)})
+    listener = SaslListener({"kbroker.sasl.users.file": str(secret)})
 
     assert ["admin=hunter2"] == accepted(listener, "admin=hunter2", "username=admin", "password=hunter2")
 
@@ -77,7 +75,7 @@ def test_a_secret_with_username_and_password_is_one_user(tmp_path):
 def test_a_comment_behind_a_password_is_logged_once_by_its_line(tmp_path, caplog):
     (tmp_path / "users").write_text("\napp=hunter2  # of the shop\n")
 
-    SaslListener(tmp_path, {"kbroker.sasl.users.file": str(tmp_path / "users")}).wait(5001)
+    SaslListener({"kbroker.sasl.users.file": str(tmp_path / "users")}).wait(5001)
 
     assert 1 == caplog.text.count("users line 2: what looks like a comment")
     assert "hunter2" not in caplog.text

@@ -25,8 +25,8 @@ LISTED = {"sasl.jaas.config": 'PlainLoginModule required user_a="b";'}
 
 
 @pytest.fixture
-def listen(tmp_path):
-    return lambda options=None: SaslListener(tmp_path, options)
+def listen():
+    return SaslListener
 
 
 @pytest.fixture

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import dataclasses
 import errno
-import random
 from typing import Any
 
 import pytest
@@ -21,25 +19,21 @@ from kbroker.protocol.messages.list_offsets import (
 )
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.replication.partition import Partition
-from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.handlers.fetch import handle_fetch
 from kbroker.server.handlers.leader_epochs import handle_offset_for_leader_epoch
 from kbroker.server.handlers.list_offsets import handle_list_offsets
 from kbroker.server.handlers.produce import handle_produce
 from tests.support.fake_net import Wire
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import batch
 
 BROKEN, WHOLE = 0, 1
 
 
 @pytest.fixture
-def house(tmp_path, monkeypatch) -> House:
+def house(monkeypatch) -> InMemoryBroker:
     """A topic of two partitions, the first of which cannot be opened."""
-    house = House(tmp_path)
-    house.open_disk()
-    sessions = FetchSessions(10, clock=house.broker.clock, random=random.Random(1))
-    house.services = dataclasses.replace(house.services, sessions=sessions)
+    house = InMemoryBroker()
     house.create("topic", 2)
     real = house.directory.opening
 

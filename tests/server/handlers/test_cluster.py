@@ -14,13 +14,12 @@ from kbroker.protocol.messages.cluster import (
     DescribeLogDirsRequest,
 )
 from kbroker.server.handlers.cluster import handle_alter_replica_log_dirs, handle_describe_log_dirs
-from tests.support.services import NODE, PLAIN, House
+from tests.support.in_memory_broker import NODE, PLAIN, InMemoryBroker
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
-    house.open_disk()
+def house():
+    house = InMemoryBroker()
     return house
 
 

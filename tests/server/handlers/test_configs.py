@@ -19,7 +19,7 @@ from kbroker.server.handlers.configs import (
     handle_describe_configs,
     handle_incremental_alter_configs,
 )
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 TOPIC, BROKER, LOGGERS, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
@@ -28,8 +28,8 @@ LONG, LIST = 5, 7
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path, {"num.partitions": "3", "ssl.key.password": "secret"})
+def house():
+    house = InMemoryBroker({"num.partitions": "3", "ssl.key.password": "secret"})
     house.create("t", configs={"retention.ms": "5000"})
     return house
 
@@ -354,7 +354,7 @@ async def test_a_failed_proposal_is_the_error_of_its_resource(house):
 
 async def test_a_topic_deleted_during_the_change_is_unknown(house):
     async def overtaken(command):
-        house.delete("t")
+        house.delete_topic("t")
         return house.do(command)
 
     house.services = house.services_with(propose=overtaken)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 from msgspec.structs import replace
 
@@ -15,12 +13,12 @@ from kbroker.protocol.codec import encode_body
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.server.handlers.coordinators import GROUP, SHARE, TRANSACTION, handle_find_coordinator
 from tests.support.fake_groups import FakeGroups
-from tests.support.services import NODE, PLAIN, TLS, House
+from tests.support.in_memory_broker import NODE, PLAIN, TLS, InMemoryBroker
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> House:
-    return House(tmp_path, {"offsets.topic.num.partitions": "4"}, groups=FakeGroups())
+def house() -> InMemoryBroker:
+    return InMemoryBroker({"offsets.topic.num.partitions": "4"}, groups=FakeGroups())
 
 
 def request(version: int, *keys: str, key_type: int = GROUP) -> FindCoordinatorRequest:
@@ -40,6 +38,7 @@ async def test_q47_the_first_find_coordinator_request_gets_a_coordinator(house, 
 
 
 async def test_the_groups_topic_is_made_once_with_kafkas_configs(house):
+    house.log.on_change((changes := []).append)
     for _ in range(2):
         await house.ask(handle_find_coordinator, request(3, "group"), version=3)
 
@@ -50,7 +49,7 @@ async def test_the_groups_topic_is_made_once_with_kafkas_configs(house):
         "compression.type": "producer",
         "segment.bytes": str(100 << 20),
     } == house.state.config(ResourceType.TOPIC, GROUPS_TOPIC)
-    assert 1 == len([change for change in house.changes if change.topics_created])
+    assert 1 == len([change for change in changes if change.topics_created])
 
 
 async def test_two_concurrent_first_requests_are_both_answered(house):
@@ -118,11 +117,10 @@ async def test_other_keys_have_no_coordinator_and_make_no_topic(house, key_type)
     assert GROUPS_TOPIC not in house.state.topics
 
 
-async def test_the_groups_topic_waits_for_the_voters_that_its_replicas_need(tmp_path, monkeypatch):
-    house = House(tmp_path)
+async def test_the_groups_topic_waits_for_the_voters_that_its_replicas_need(monkeypatch):
+    house = InMemoryBroker()
     status = replace(house.log.status, voters=tuple(map(MemberStatus, (1, 2, 3))))
     monkeypatch.setattr(type(house.log), "status", status)
-    house.open_disk()
     house.register(2, PLAIN)
     request = FindCoordinatorRequest(key="g")
 

@@ -10,7 +10,7 @@ from kbroker.protocol.messages.topics import (
 )
 from kbroker.replication.partition import WRITTEN
 from kbroker.server.handlers.delete_records import handle_delete_records
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import batch
 
 TEN = tuple(b"%d" % number for number in range(10))
@@ -18,9 +18,8 @@ REFUSED = -1
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
-    house.open_disk()
+def house():
+    house = InMemoryBroker()
     house.create("t", 2)
     house.produce("t", *TEN)
     return house
@@ -110,7 +109,7 @@ async def test_a_topic_that_goes_while_its_records_are_waited_for_is_not_known(h
     request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name="t", partitions=asked)])
 
     later = house.begin(handle_delete_records, house.call(2), request)
-    house.delete("t")
+    house.delete_topic("t")
 
     [topic] = (await house.finished(later)).topics
     assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == topic.partitions[0].error_code

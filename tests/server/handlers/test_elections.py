@@ -22,14 +22,14 @@ from kbroker.server.handlers.elections import (
 )
 from kbroker.server.handlers.quorum import handle_describe_quorum
 from kbroker.server.handlers.reassignments import handle_list_partition_reassignments
-from tests.support.services import NODE, PLAIN, TLS, House
+from tests.support.in_memory_broker import NODE, PLAIN, TLS, InMemoryBroker
 
 PREFERRED, UNCLEAN = 0, 1
 
 
 @pytest.fixture
-def house(tmp_path):
-    return House(tmp_path, clock=SimpleNamespace(wall_ms=lambda: 1_700_000_000_000))
+def house():
+    return InMemoryBroker(clock=SimpleNamespace(wall_ms=lambda: 1_700_000_000_000))
 
 
 async def elected(house, asked, election_type=PREFERRED, *, version=2):

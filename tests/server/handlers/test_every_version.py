@@ -20,7 +20,7 @@ from kbroker.protocol.messages import streams_groups as sg
 from kbroker.protocol.messages import topics as tp
 from kbroker.server.apis import APIS
 from tests.support import raw_streams
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 TOPIC, BROKER = 2, 4
 
@@ -435,9 +435,8 @@ EVERY = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("key, version", EVERY)
-async def test_requests_and_answers_fit_their_version(tmp_path, key, version):
-    house = House(tmp_path, {"group.initial.rebalance.delay.ms": "0"})
-    house.open_disk()
+async def test_requests_and_answers_fit_their_version(key, version):
+    house = InMemoryBroker({"group.initial.rebalance.delay.ms": "0"})
     house.create("t", 2)
     house.create("__consumer_offsets", 2)
 

@@ -6,15 +6,15 @@ from kbroker.cluster import features
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest
 from kbroker.server.handlers.features import handle_update_features
-from tests.support.services import NODE, House
+from tests.support.in_memory_broker import NODE, InMemoryBroker
 
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 METADATA = "metadata.version"
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
+def house():
+    house = InMemoryBroker()
     house.register(NODE, level=features.LEVEL)
     return house
 

@@ -13,7 +13,7 @@ from kbroker.replication.partition import WRITTEN
 from kbroker.server.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH, FetchSessions
 from kbroker.server.handlers.fetch import READ_COMMITTED, handle_fetch
 from kbroker.storage.segments.segment import RECENT_BATCHES
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import region_bytes
 from tests.support.transactions import Writer
 
@@ -61,9 +61,8 @@ class Consumer:
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
-    house.open_disk()
+def house():
+    house = InMemoryBroker()
     house.services = replace(
         house.services, sessions=FetchSessions(10, clock=house.clock, random=house.random)
     )

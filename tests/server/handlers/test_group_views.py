@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from kbroker.errors import ErrorCode
@@ -16,7 +14,7 @@ from kbroker.server.handlers.group_views import (
     handle_list_groups,
 )
 from tests.support.fake_groups import FakeGroups
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 NOT_ASKED = -(2**31)
 
@@ -36,8 +34,8 @@ def groups() -> FakeGroups:
 
 
 @pytest.fixture
-def house(tmp_path: Path, groups: FakeGroups) -> House:
-    return House(tmp_path, groups=groups)
+def house(groups: FakeGroups) -> InMemoryBroker:
+    return InMemoryBroker(groups=groups)
 
 
 @pytest.mark.parametrize("version", range(6))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import weakref
-from pathlib import Path
 
 import pytest
 
@@ -36,7 +35,7 @@ from kbroker.server.handlers.groups import (
 )
 from tests.support.fake_groups import FakeGroups
 from tests.support.fake_net import Wire
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 REFUSED = JoinResult(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
 
@@ -47,8 +46,8 @@ def groups() -> FakeGroups:
 
 
 @pytest.fixture
-def house(tmp_path: Path, groups: FakeGroups) -> House:
-    return House(tmp_path, groups=groups)
+def house(groups: FakeGroups) -> InMemoryBroker:
+    return InMemoryBroker(groups=groups)
 
 
 def join(**fields) -> JoinGroupRequest:

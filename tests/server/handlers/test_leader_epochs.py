@@ -10,13 +10,12 @@ from kbroker.protocol.messages.list_offsets import (
     OffsetForLeaderTopic,
 )
 from kbroker.server.handlers.leader_epochs import handle_offset_for_leader_epoch
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
-    house.open_disk()
+def house():
+    house = InMemoryBroker()
     return house
 
 

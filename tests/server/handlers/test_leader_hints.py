@@ -14,8 +14,8 @@ from kbroker.server.handlers.fetch import handle_fetch
 from kbroker.server.handlers.leader_epochs import handle_offset_for_leader_epoch
 from kbroker.server.handlers.list_offsets import handle_list_offsets
 from kbroker.server.handlers.produce import handle_produce
+from tests.support.in_memory_broker import NODE, PLAIN, InMemoryBroker
 from tests.support.served import Stand, passed, pieces
-from tests.support.services import NODE, PLAIN, House
 from tests.support.storage import batch
 
 MOVED = ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -23,15 +23,14 @@ SECOND = [(2, "second", 9292, "b")]
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
+def house():
+    house = InMemoryBroker(fsync=True)
     house.register(2, Endpoint(PLAIN.listener, "second", 9292, PLAIN.protocol), rack="b")
-    house.open_disk(fsync=True)
     house.create("t", replicas=[2])
     return house
 
 
-def producing(house: House, name: str, version: int = 12, acks: int = 1) -> produce.ProduceRequest:
+def producing(house: InMemoryBroker, name: str, version: int = 12, acks: int = 1) -> produce.ProduceRequest:
     data = produce.PartitionProduceData(index=0, records=memoryview(bytearray(batch(b"v").view)))
     named = {"topic_id": house.state.topics[name].id.bytes} if version >= 13 else {"name": name}
     topic = produce.TopicProduceData(partition_data=[data], **named)
@@ -42,7 +41,7 @@ def addresses(response) -> list[tuple]:
     return [(each.node_id, each.host, each.port, each.rack) for each in response.node_endpoints]
 
 
-def fence(house: House, broker: int) -> None:
+def fence(house: InMemoryBroker, broker: int) -> None:
     house.do(FenceBroker(broker, house.state.brokers[broker].epoch))
 
 

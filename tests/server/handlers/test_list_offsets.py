@@ -21,8 +21,8 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.list_offsets import handle_list_offsets
 from kbroker.server.handlers.readable_end import WAIT_MS_MAX
 from kbroker.testing import Broker
+from tests.support.in_memory_broker import CALLER, FakeConnection, InMemoryBroker
 from tests.support.raw_client import RawClient, address_of, produce_request
-from tests.support.services import CALLER, FakeConnection, House
 
 HOUR = 3_600_000
 BASE = 1_700_000_000_000
@@ -209,9 +209,8 @@ def test_an_unknown_negative_timestamp_is_unsupported(client, topic, time):
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
-    house.open_disk(fsync=True)
+def house():
+    house = InMemoryBroker(fsync=True)
     house.create("t", 2)
     house.produce("t", b"a")
     return house

@@ -11,21 +11,21 @@ from kbroker.server.handlers.metadata import (
     handle_describe_cluster,
     handle_metadata,
 )
-from tests.support.services import CLUSTER_ID, NODE, PLAIN, TLS, House
+from tests.support.in_memory_broker import CLUSTER_ID, NODE, PLAIN, TLS, InMemoryBroker
 
 UNKNOWN_ID = bytes(range(16))
 NOT_ASKED = -(2**31)
 
 
 @pytest.fixture
-def house(tmp_path):
-    return House(tmp_path)
+def house():
+    return InMemoryBroker()
 
 
 @pytest.fixture
-def fixed(tmp_path):
+def fixed():
     """A broker that creates nothing by itself."""
-    return House(tmp_path, {"auto.create.topics.enable": "false"})
+    return InMemoryBroker({"auto.create.topics.enable": "false"})
 
 
 def named(*names):
@@ -245,7 +245,7 @@ async def test_an_answer_is_built_once_and_again_when_something_moved(house):
 async def test_a_topic_made_again_is_not_answered_from_memory(house):
     house.create("t", partitions=3)
     await metadata(house, named("t"))
-    house.delete("t")
+    house.delete_topic("t")
     again = house.create("t", partitions=2)
 
     [answer] = (await metadata(house, named("t"))).topics
@@ -257,7 +257,7 @@ async def test_answers_of_deleted_topics_are_forgotten(house):
     for number in range(20):
         house.create(f"t{number}")
         await metadata(house, named(f"t{number}"))
-        house.delete(f"t{number}")
+        house.delete_topic(f"t{number}")
 
     assert 1 >= len(house.services.metadata_cache)
 
@@ -275,8 +275,8 @@ async def test_asking_for_one_topic_looks_at_that_topic_alone(house):
 
 
 @pytest.mark.parametrize("version", [0, 1, 3, 4, 13])
-async def test_a_missing_topic_is_created_and_answered_at_once(tmp_path, version):
-    house = House(tmp_path, {"num.partitions": "3"})
+async def test_a_missing_topic_is_created_and_answered_at_once(version):
+    house = InMemoryBroker({"num.partitions": "3"})
 
     answer = await metadata(house, named("new"), version=version)
 
@@ -340,8 +340,8 @@ async def test_a_name_that_collides_is_refused_for_good(house):
     assert {"a_b": ErrorCode.INVALID_TOPIC_EXCEPTION} == codes_of(answer)
 
 
-async def test_a_replication_factor_that_cannot_be_had_is_named(tmp_path):
-    house = House(tmp_path, {"default.replication.factor": "3"})
+async def test_a_replication_factor_that_cannot_be_had_is_named():
+    house = InMemoryBroker({"default.replication.factor": "3"})
 
     assert {"t": ErrorCode.INVALID_REPLICATION_FACTOR} == codes_of(await metadata(house, named("t")))
 

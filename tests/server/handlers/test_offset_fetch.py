@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from kbroker.errors import ErrorCode
@@ -19,7 +17,7 @@ from kbroker.protocol.messages.offsets import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.handlers.offset_fetch import handle_offset_fetch
 from tests.support.fake_groups import FakeGroups
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 NO_SUCH_ID = bytes(range(16))
 
@@ -36,13 +34,13 @@ def groups() -> FakeGroups:
 
 
 @pytest.fixture
-def house(tmp_path: Path, groups: FakeGroups) -> House:
-    house = House(tmp_path, groups=groups)
+def house(groups: FakeGroups) -> InMemoryBroker:
+    house = InMemoryBroker(groups=groups)
     house.create("t", partitions=2)
     return house
 
 
-async def fetch(house: House, request: OffsetFetchRequest, version: int) -> OffsetFetchResponse:
+async def fetch(house: InMemoryBroker, request: OffsetFetchRequest, version: int) -> OffsetFetchResponse:
     answer = await house.ask(handle_offset_fetch, request, version=version)
     return decode(OffsetFetchResponse, version, encode_body(answer, version))
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from kbroker.errors import ErrorCode
@@ -20,7 +18,7 @@ from kbroker.protocol.messages.offsets import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.handlers.offsets import handle_offset_commit, handle_offset_delete
 from tests.support.fake_groups import FakeGroups
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import ManualClock
 
 DONE = CommitResult(ErrorCode.NONE)
@@ -33,8 +31,8 @@ def groups() -> FakeGroups:
 
 
 @pytest.fixture
-def house(tmp_path: Path, groups: FakeGroups) -> House:
-    house = House(tmp_path, groups=groups, clock=ManualClock())
+def house(groups: FakeGroups) -> InMemoryBroker:
+    house = InMemoryBroker(groups=groups, clock=ManualClock())
     house.create("t", partitions=3)
     return house
 

@@ -24,7 +24,7 @@ from kbroker.server.handlers.configs import (
     handle_incremental_alter_configs,
     handle_list_config_resources,
 )
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 TOPIC, BROKER, LOGGERS, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND = range(3)
@@ -32,8 +32,8 @@ OF_FILE, OF_DEFAULT, OF_LOGGER, OF_METRICS, OF_GROUP = range(4, 9)
 
 
 @pytest.fixture
-def house(tmp_path):
-    return House(tmp_path, {"group.consumer.heartbeat.interval.ms": "6000"})
+def house():
+    return InMemoryBroker({"group.consumer.heartbeat.interval.ms": "6000"})
 
 
 @pytest.fixture(autouse=True)
@@ -150,9 +150,9 @@ async def test_a_groups_config_lies_within_what_the_broker_allows(house, key, va
     assert error == await changed(house, GROUP, "g", (key, SET, value))
 
 
-async def test_a_session_is_longer_than_the_time_between_heartbeats(tmp_path):
+async def test_a_session_is_longer_than_the_time_between_heartbeats():
     limits = {"group.consumer.max.heartbeat.interval.ms": "90000"}
-    house = House(tmp_path, limits)
+    house = InMemoryBroker(limits)
 
     error = await changed(house, GROUP, "g", ("consumer.heartbeat.interval.ms", SET, "50000"))
 

@@ -14,7 +14,7 @@ from kbroker.protocol.messages.quotas import (
     OpData,
 )
 from kbroker.server.handlers.quotas import handle_alter_client_quotas, handle_describe_client_quotas
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 
 PRODUCE, FETCH, REQUEST = "producer_byte_rate", "consumer_byte_rate", "request_percentage"
 MUTATION, CONNECTION = "controller_mutation_rate", "connection_creation_rate"
@@ -24,8 +24,8 @@ ANNE, EVERY_CLIENT, HERE = ("user", "anne"), ("client-id", None), ("ip", "127.0.
 
 
 @pytest.fixture
-def house(tmp_path):
-    return House(tmp_path)
+def house():
+    return InMemoryBroker()
 
 
 def entry(entity, *values):

@@ -5,12 +5,12 @@ import pytest
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.metadata import Cursor, DescribeTopicPartitionsRequest, TopicRequest
 from kbroker.server.handlers.topic_partitions import handle_describe_topic_partitions
-from tests.support.services import NODE, House
+from tests.support.in_memory_broker import NODE, InMemoryBroker
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
+def house():
+    house = InMemoryBroker()
     house.create("b", 2)
     house.create("a", 3)
     house.create("c")
@@ -66,8 +66,8 @@ async def test_pages_add_up_to_everything(house, limit):
     assert [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1), ("c", 0)] == seen
 
 
-async def test_the_brokers_own_limit_holds_too(tmp_path):
-    house = House(tmp_path, {"max.request.partition.size.limit": "2"})
+async def test_the_brokers_own_limit_holds_too():
+    house = InMemoryBroker({"max.request.partition.size.limit": "2"})
     house.create("a", 3)
 
     assert ([("a", [0, 1])], ("a", 2)) == await page(house)
@@ -79,7 +79,7 @@ async def test_a_cursor_behind_a_topics_last_partition_goes_on_with_the_next(hou
 
 
 async def test_a_cursor_whose_topic_is_gone_goes_on_behind_it(house):
-    house.delete("b")
+    house.delete_topic("b")
 
     assert ([("c", [0])], None) == await page(house, cursor=("b", 1))
 

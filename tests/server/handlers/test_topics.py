@@ -21,14 +21,14 @@ from kbroker.server.handlers.topics import (
     handle_create_topics,
     handle_delete_topics,
 )
-from tests.support.services import PLAIN, House
+from tests.support.in_memory_broker import PLAIN, InMemoryBroker
 
 UNKNOWN_ID = bytes(range(16))
 
 
 @pytest.fixture
-def house(tmp_path):
-    return House(tmp_path, {"num.partitions": "2"})
+def house():
+    return InMemoryBroker({"num.partitions": "2"})
 
 
 def topic(name="t", partitions=1, factor=1, *, assignments=(), configs=()):
@@ -404,8 +404,8 @@ async def test_what_is_named_twice_is_refused_once(house):
         (3, ErrorCode.TOPIC_DELETION_DISABLED),
     ],
 )
-async def test_deletion_can_be_disabled(tmp_path, version, code):
-    house = House(tmp_path, {"delete.topic.enable": "false"})
+async def test_deletion_can_be_disabled(version, code):
+    house = InMemoryBroker({"delete.topic.enable": "false"})
     house.create("t")
 
     answers = await delete(house, "t", "no", version=version)
@@ -418,7 +418,7 @@ async def test_a_topic_that_goes_meanwhile_is_unknown(house):
     house.create("t")
 
     async def overtaken(command):
-        house.delete("t")
+        house.delete_topic("t")
         house.create("t")
         return house.do(command)
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from kbroker.cooperative import SLICE
@@ -15,10 +13,9 @@ from kbroker.protocol.messages.list_offsets import (
     ListOffsetsTopic,
 )
 from kbroker.protocol.records import split_batches
-from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.handlers.fetch import handle_fetch
 from kbroker.server.handlers.list_offsets import LATEST, MAX_TIMESTAMP, handle_list_offsets
-from tests.support.services import House
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import region_bytes
 from tests.support.transactions import Writer, committed
 
@@ -26,11 +23,8 @@ UNCOMMITTED, COMMITTED = 0, 1
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = House(tmp_path)
-    house.open_disk()
-    sessions = FetchSessions(10, clock=house.clock, random=house.random)
-    house.services = replace(house.services, sessions=sessions)
+def house():
+    house = InMemoryBroker()
     house.create("t")
     return house
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import dataclasses
 import gc
-import random
 from types import SimpleNamespace
 
 import pytest
@@ -19,12 +17,11 @@ from kbroker.server import fetch_sessions
 from kbroker.server.apis import APIS
 from kbroker.server.call import Call
 from kbroker.server.dispatch import Dispatcher, Peer
-from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.handlers.fetch import WAITING_PARTITIONS_MAX, handle_fetch
 from kbroker.server.read_step import WAIT_MS_MAX
 from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
 from tests.support.fake_net import Wire
-from tests.support.services import CALLER, NODE, FakeConnection, House
+from tests.support.in_memory_broker import CALLER, NODE, FakeConnection, InMemoryBroker
 from tests.support.storage import region_bytes
 
 PARTITIONS = WAITING_PARTITIONS_MAX + 1
@@ -32,17 +29,14 @@ WAIT_MS = 500
 
 
 @pytest.fixture
-def house(tmp_path) -> House:
-    one = House(tmp_path)
-    one.open_disk()
-    sessions = FetchSessions(10, clock=one.broker.clock, random=random.Random(1))
-    one.services = dataclasses.replace(one.services, sessions=sessions)
+def house() -> InMemoryBroker:
+    one = InMemoryBroker()
     one.create("topic", partitions=PARTITIONS)
     return one
 
 
 def wait(
-    house: House,
+    house: InMemoryBroker,
     connection: FakeConnection,
     partitions: int,
     times: int = 1,
@@ -115,7 +109,7 @@ def test_waiting_fetches_of_few_partitions_do_not_pause_their_connection(house):
     assert 0 == connection.paused
 
 
-def wires(house: House, count: int) -> list[Wire]:
+def wires(house: InMemoryBroker, count: int) -> list[Wire]:
     """Connections of one loop, whose requests are served in the house."""
     dispatcher = Dispatcher(house.services, APIS)
     buffers = Buffers(Budget(-1))

@@ -13,7 +13,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.produce import ProduceResponse
 from kbroker.server.quotas import limits as q
 from kbroker.server.quotas.limits import FETCH, MUTATION, PRODUCE, REQUEST, Quotas, Windows
-from tests.support.services import FakeConnection
+from tests.support.in_memory_broker import FakeConnection
 from tests.support.storage import ManualClock
 
 ANNE = (("user", "anne"),)
