@@ -117,6 +117,14 @@ class Summary(Struct, frozen=True, array_like=True):
     data_bytes: int
     brokers: int
     kbroker_version: str
+    # Versions before 0.12 have noted neither of these.
+    running_ms: int = -1  # the `RunningTime` when the cut began
+    is_consistent: bool = False  # the marks fit together, even if some rows lack records
+
+    @property
+    def ages_from_ms(self) -> int:
+        """The point's `RunningTime`. That of earlier versions was the wall clock."""
+        return self.time_ms if self.running_ms < 0 else self.running_ms
 
     @property
     def is_whole(self) -> bool:

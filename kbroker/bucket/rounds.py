@@ -12,6 +12,7 @@ from kbroker.bucket.cuts import Cut, Cutter
 from kbroker.bucket.layout import Key, Point, Row, Summary
 from kbroker.bucket.methods import UPLOAD, Upload, Uploaded
 from kbroker.bucket.points import OwnPoints
+from kbroker.bucket.running_time import RunningTime
 from kbroker.bucket.store import Bucket, BucketError, ObjectMissing
 from kbroker.bucket.waits import answers
 from kbroker.cluster.commands import BeginPoint
@@ -40,6 +41,7 @@ class Rounds:
         bucket: Bucket,
         points: OwnPoints,
         cutter: Cutter,
+        running_time: RunningTime,
         *,
         node_id: BrokerId,
         cluster: ReplicatedLog,
@@ -51,6 +53,7 @@ class Rounds:
         self._bucket = bucket
         self._points = points
         self._cutter = cutter
+        self._running_time = running_time
         self._node_id = node_id
         self._cluster = cluster
         self._calls = calls
@@ -172,6 +175,8 @@ class Rounds:
             data_bytes=sum(row.data_bytes for row in found),
             brokers=len(self._cluster.state.brokers),
             kbroker_version=__version__,
+            running_ms=self._running_time.of_cut(cut),
+            is_consistent=not cut.flaw,
         )
         return Point(summary, cut.state, found)
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import islice
+from typing import NamedTuple
 
 from kbroker.bucket import layout
 from kbroker.bucket.layout import Key, Point, Row, Summary
@@ -29,6 +30,17 @@ logger = logs.get_logger("backup")
 OBJECTS_PER_STEP = 1000
 # After so many failed deletions in a row the younger objects are left alone: a retention policy protects them too.
 FAILURES_MAX = 5
+
+
+class Now(NamedTuple):
+    """The time of a sweep by the wall clock, and by `RunningTime`."""
+
+    wall_ms: int
+    running_ms: int
+
+    def age_ms(self, summary: Summary) -> int:
+        """Return the lower of a point's two ages. A controller before 0.12 makes the running time jump ahead."""
+        return min(self.wall_ms - summary.time_ms, self.running_ms - summary.ages_from_ms)
 
 
 class Sweep:
@@ -53,9 +65,9 @@ class Sweep:
         self._objects = self._bytes = 0  # deleted
         self._failure: BucketError | None = None  # of the first deletion that has failed
 
-    def run(self, now_ms: int, keep_ms: int) -> Steps[None]:
+    def run(self, now: Now, keep_ms: int) -> Steps[None]:
         """Keep all points that a restore to the last `keep_ms` needs. Raise BucketError or KafkaError."""
-        command = SweepPoints(self._bucket.url, *(yield from self._old_enough(now_ms, keep_ms)), now_ms)
+        command = SweepPoints(self._bucket.url, *(yield from self._old_enough(now, keep_ms)), now.running_ms)
         if not (yield partial(self._cluster.propose_as_leader, command)):  # rule B8a
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "the cluster has changed its bucket")
         floor, kept = self._cluster.state.backup.floor, self._cluster.state.backup.oldest_kept
@@ -116,13 +128,13 @@ class Sweep:
                             needed.update((yield from self._objects_of(row)))
                 covered = number
 
-    def _old_enough(self, now_ms: int, keep_ms: int) -> Steps[tuple[int, int]]:
+    def _old_enough(self, now: Now, keep_ms: int) -> Steps[tuple[int, int]]:
         """Return the newest point that is old enough, and the newest whole one."""
         floor, spared = self._cluster.state.backup.floor, self._cluster.state.backup.spared
         for number in (each for each in self._numbers if each > floor):
             summary: Summary | None = yield in_thread(self._threads, _summary_of, self._bucket, number)
-            if summary is not None and summary.time_ms <= now_ms:  # else its clock was ahead
-                if summary.time_ms > now_ms - keep_ms:
+            if summary is not None and now.age_ms(summary) >= 0:  # else its clock was ahead
+                if now.age_ms(summary) < keep_ms:
                     break
                 floor, spared = number, number if summary.is_whole else spared
         return floor, spared

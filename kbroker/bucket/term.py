@@ -7,8 +7,9 @@ from typing import NamedTuple
 from kbroker.bucket.cuts import Cut, Cutter
 from kbroker.bucket.points import OwnPoints
 from kbroker.bucket.rounds import Rounds
+from kbroker.bucket.running_time import RunningTime
 from kbroker.bucket.store import Bucket, BucketError, ObjectProtected
-from kbroker.bucket.sweep import Sweep
+from kbroker.bucket.sweep import Now, Sweep
 from kbroker.cluster import features
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
@@ -78,10 +79,12 @@ class Term:
         self._cutter = Cutter(
             bucket.url, settings=settings, cluster=cluster, calls=calls, clock=clock, random=random
         )
+        self._running_time = RunningTime(cluster.state, self._points, clock)
         self._rounds = Rounds(
             bucket,
             self._points,
             self._cutter,
+            self._running_time,
             node_id=settings.node_id,
             cluster=cluster,
             calls=calls,
@@ -249,7 +252,7 @@ class Term:
             return False
         if self._clock.monotonic() < self._sweep_tried_at + every_ms * 0.001 * SWEEP_RETRY_SHARE:
             return False
-        return self._repeats_sweep or abs(self._clock.wall_ms() - swept_ms) >= every_ms
+        return self._repeats_sweep or self._running_time.now_ms() - swept_ms >= every_ms
 
     def _round_and_sweep(self, look: Cut) -> Steps[None]:
         self._sweep_tried_at = self._looked_at
@@ -277,7 +280,8 @@ class Term:
                 threads=self._threads,
                 upload_anew=self._rounds.upload_anew,
             )
-            steps = sweep.run(self._clock.wall_ms(), self._settings.kbroker_bucket_keep_ms)
+            now = Now(self._clock.wall_ms(), self._running_time.now_ms())
+            steps = sweep.run(now, self._settings.kbroker_bucket_keep_ms)
             self._sweep = Job(steps, self.queue, self._sweep_ended, expected=EXPECTED)
             self._sweep.start()
 

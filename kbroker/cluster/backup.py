@@ -22,7 +22,7 @@ class BackupProgress(Struct, frozen=True, array_like=True):
     whole_ms: int = -1  # its time
     floor: int = 0  # no sweep has deleted a point from this one on
     spared: int = 0  # the newest whole point up to `floor`: a restore to that time takes it
-    swept_ms: int = -1  # when the last sweep began; before the first, the time of the first point
+    swept_ms: int = -1  # the `RunningTime` of the last sweep; before the first, that of the first point
 
     @property
     def oldest_kept(self) -> set[int]:

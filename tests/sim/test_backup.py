@@ -835,6 +835,58 @@ def test_a_sweep_keeps_the_points_that_a_restore_to_the_kept_time_needs():
         assert oldest.time_ms <= sim[0].state.backup.swept_ms - 5000 < second.time_ms
 
 
+def write_for(sim, seconds):
+    for _ in range(seconds):
+        sim.wait(sim.client.commit("g", "t", 0, int(sim.now)))
+        sim.run(1)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("days_ahead", [(0, 2, 0), (0, 2, 2), (-2, 0, 0), (0, -2, 0)])
+def test_a_step_of_the_clock_deletes_no_point_and_old_points_still_go(days_ahead, restarts):
+    with SimCluster(1, voters=0, options=OPTIONS | SWEEPING | {"kbroker.bucket.keep.ms": "25000"}) as sim:
+        sim[0].wall_skew_ms = days_ahead[0] * 86_400_000
+        sim.start()
+        sim.wait(sim.client.create_topic("t"))
+        for days in days_ahead:
+            if restarts:
+                sim.stop(sim[0])
+            sim[0].wall_skew_ms = days * 86_400_000
+            if restarts:
+                sim.start(sim[0])
+            write_for(sim, 5)
+
+        young = point_numbers(sim.store.objects)
+        assert point_numbers(sim.store.all_stored) == young
+        write_for(sim, 32)
+        assert young[-1] < point_numbers(sim.store.objects)[0]
+
+
+def test_a_new_controller_whose_clock_is_ahead_deletes_no_point():
+    with backed_up(3, SWEEPING | {"kbroker.bucket.keep.ms": "60000"}) as sim:
+        write_for(sim, 3)
+        former = sim.controller()
+        for broker in (sim[id] for id in range(3) if sim[id] is not former):
+            broker.wall_skew_ms = 2 * 86_400_000
+
+        sim.stop(former)
+        swept(sim)
+
+        assert point_numbers(sim.store.all_stored) == point_numbers(sim.store.objects)
+
+
+def test_points_go_on_ageing_across_restarts_that_are_closer_than_two_sweeps():
+    with backed_up(
+        options={"kbroker.bucket.sweep.interval.ms": "8000", "kbroker.bucket.keep.ms": "8000"}
+    ) as sim:
+        for _ in range(6):
+            write_for(sim, 5)
+            sim.stop(sim[0])
+            sim.start(sim[0])
+
+        assert 1 < point_numbers(sim.store.objects)[0]
+
+
 def test_a_sweep_that_a_later_one_has_overtaken_trusts_no_point_that_it_has_read(monkeypatch):
     with backed_up(
         options={"kbroker.bucket.sweep.interval.ms": "20000", "kbroker.bucket.keep.ms": "5000"}
@@ -863,10 +915,10 @@ def test_a_sweep_deletes_nothing_if_a_later_one_keeps_only_points_that_it_has_no
     ) as sim:
         old_enough, listed, paused = sweep.Sweep._old_enough, [], []
 
-        def pause_after_listing(self, now_ms, keep_ms):
+        def pause_after_listing(self, now, keep_ms):
             listed.extend(self._numbers)
             yield paused.append
-            return (yield from old_enough(self, now_ms, keep_ms))
+            return (yield from old_enough(self, now, keep_ms))
 
         monkeypatch.setattr(sweep.Sweep, "_old_enough", pause_after_listing)
         for _ in range(200):
