@@ -387,23 +387,28 @@ class Membership:
     async def leave(self, services: Services) -> None:
         """Hand the partitions and the lead of the log to other brokers, as far as a majority agrees. Then close."""
         await self._parted()
+        # A controller that has just lost its majority still appends. A recovery would count that fence, and take this
+        # broker for out of sync although nothing was committed without it.
+        has_controller = await self._while_majority(self.log.barrier)
         await waiting.until(self._clock, partial(waiting.all_committed, services.partitions), COMMIT_SECONDS)
         broker = self.registration.entry
-        if broker is not None:
+        if broker is not None and has_controller:
             fence = c.FenceBroker(broker.id, broker.epoch, stopping=True)
             await self._while_majority(partial(self.log.propose, fence))
         await self._while_majority(self.log.hand_over)
         self.close()
 
-    async def _while_majority(self, ask: Callable[[Callable[..., None]], None]) -> None:
-        answers: list[object] = []
+    async def _while_majority(self, ask: Callable[[Callable[..., None]], None]) -> bool:
+        """Wait for an answer while this broker reaches a majority. Return whether one came, and was no error."""
+        errors: list[object] = []
 
-        def done(*answer: object) -> None:
-            answers.append(answer)
+        def done(result: object = None, error: object = None) -> None:
+            errors.append(error)
             self._asking.wake()
 
         ask(done)
-        await self._asking.until(lambda: bool(answers) or not self.has_majority(), LEAVE_SECONDS)
+        await self._asking.until(lambda: bool(errors) or not self.has_majority(), LEAVE_SECONDS)
+        return errors == [None]
 
     def has_majority(self) -> bool:
         """Tell whether this broker and those that it has links to are a majority of the voters."""

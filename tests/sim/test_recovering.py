@@ -2,6 +2,7 @@
 
 import pytest
 
+from kbroker.cluster.commands import ElectUncleanly
 from tests.sim.cluster import SimCluster
 
 # Replicas of the topic `t`: beside the lost brokers 1 and 2, on them and one survivor, and on survivors only.
@@ -101,6 +102,53 @@ def test_survivors_keep_all_records_without_an_unclean_election(five, chosen, en
     assert [[b"a"]] * 5 == values(sim)
     assert [] == [name for broker in sim.brokers for name in broker.files("*-stray/*")]
     sim.until(lambda: len(sim.newest.node.cluster.committed_voters) == 3)
+
+
+def on_the_other_voters_and_broker_3(sim):
+    """Create the topic `u` with one record there. Return the controller, and the two other voters."""
+    controller = sim.controller()
+    lost = [each for each in sim.brokers[:3] if each is not controller]
+    sim.wait(sim.client.create_topic("u", replicas=[[*(each.id for each in lost), 3]]))
+    sim.wait(sim.client.produce("u", 0, b"a"))
+    return controller, lost
+
+
+def recover_without(sim, chosen, lost):
+    sim.stop(*(each for each in sim.brokers if each.running))
+    chosen.recover()
+    for broker in sim.others(chosen):
+        broker.wipe() if broker in lost else broker.remove("cluster")
+    sim.start()
+
+
+@pytest.mark.parametrize("end", ["kill", "power_cut"])
+def test_a_survivor_that_stops_before_the_controller_notices_the_loss_leads_again(five, end):
+    sim = five
+    controller, lost = on_the_other_voters_and_broker_3(sim)
+    for broker in lost:
+        getattr(broker, end)()
+    sim.stop(sim[3])
+
+    recover_without(sim, controller, lost)
+
+    assert [b"a"] == sim.wait(sim.client.values("u"))
+
+
+def test_a_survivor_that_stopped_before_the_loss_leads_only_by_an_unclean_election(five):
+    sim = five
+    controller, lost = on_the_other_voters_and_broker_3(sim)
+    sim.stop(sim[3])
+    sim.wait(sim.client.produce("u", 0, b"b"))
+    for broker in lost:
+        broker.power_cut()
+
+    recover_without(sim, controller, lost)
+    sim.run(10)
+
+    topic = controller.state.topics["u"]
+    assert -1 == topic.partitions[0].leader
+    sim.propose(controller, ElectUncleanly([(topic.id, 0)], False))
+    assert [b"a"] == sim.wait(sim.client.values("u"))
 
 
 def test_survivors_whose_old_log_was_left_end_and_lose_nothing(five):
