@@ -5,11 +5,12 @@ That happens when an open broker loses its disk, and starts before the other mem
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple
 
 from kbroker.cluster.journal import RAFT_JOURNAL
-from kbroker.cluster.lineage import RECOVERY, Lineage
+from kbroker.cluster.lineage import RECOVERY, History, Lineage
 from kbroker.storage.directory import LogDirectory
 
 # An empty file beside the journal: the next start puts that journal aside, and begins as an empty broker.
@@ -25,6 +26,7 @@ class Founder(NamedTuple):
     has_stored: (
         bool | None
     )  # partitions, or anything in the cluster's state; None: it has not read its whole log yet
+    ended_logs: Mapping[int, int]  # by id, the last entry of each log that it has ended to run alone
 
 
 class Verdict(Enum):
@@ -35,8 +37,12 @@ class Verdict(Enum):
     STOPS = "stops"
 
 
-def judge(own: Founder, caller: Lineage) -> Verdict:
-    """Decide on a call from a cluster with this lineage. The caller calls again every second."""
+def judge(own: Founder, history: History, applied_index: int | None) -> Verdict:
+    """Decide on a call from a broker that has applied so much of this history. It calls again every second."""
+    # A removed broker knows nothing new. One with later entries shows that this directory is an old copy.
+    if applied_index is not None and applied_index <= own.ended_logs.get(history.log_id, -1):
+        return Verdict.STAYS
+    caller = history.lineage
     if own.has_stored is None or (
         own.lineage and own.lineage[-1] not in caller
     ):  # the caller may be its source

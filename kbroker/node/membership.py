@@ -117,6 +117,7 @@ class Membership:
             registered=self._endpoints_of,
             members=lambda: self.log.state.brokers.keys(),
             directory_of=self._directory_of,
+            applied_index=lambda: self.log.applied_index,
             listening_since=listeners.bound_at,
             net=net,
             turn=turn,

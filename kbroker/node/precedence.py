@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster import replaced
-from kbroker.cluster.lineage import Lineage
+from kbroker.cluster.lineage import History
+from kbroker.cluster.raft import ended
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.errors import GaveWay, StartError
 from kbroker.node import lone_founder, startup
@@ -31,6 +32,7 @@ class Precedence:
     ) -> None:
         self._directory = directory
         self._folder = f"{directory.path}/{startup.CLUSTER_FOLDER}"
+        self._ended_logs = ended.last_indexes(directory.disk, self._folder)
         self._log = log
         self._links = links
         self._has_partitions = has_partitions
@@ -47,10 +49,10 @@ class Precedence:
             logger.error("not noted that the log was replaced", why=str(error), cure="keep this broker off")
         self._stop(StartError(replaced.sentence(self._folder)))
 
-    def _claimed(self, caller: int, cluster_id: str, lineage: Lineage) -> bool:
+    def _claimed(self, caller: int, history: History, applied_index: int | None) -> bool:
         """Answer another cluster that looks for this broker. Return whether this one gives way."""
         if self._end is None and (own := self._as_lone_founder()) is not None:
-            verdict = lone_founder.judge(own, lineage)
+            verdict, cluster_id = lone_founder.judge(own, history, applied_index), history.cluster_id
             if verdict is Verdict.GIVES_WAY:
                 self._give_way(own, cluster_id)
             elif verdict is Verdict.STOPS:
@@ -65,7 +67,7 @@ class Precedence:
         if not (log.founders == self._links.voters.ids == (node_id,) and state.brokers.keys() <= {node_id}):
             return None
         has_stored = self._has_partitions or state.has_content or (False if log.has_applied_all else None)
-        return Founder(state.cluster_id, state.parts.ids.lineage, has_stored)
+        return Founder(state.cluster_id, state.parts.ids.lineage, has_stored, self._ended_logs)
 
     def _give_way(self, own: Founder, cluster_id: str) -> None:
         try:

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from kbroker.cluster.lineage import History, Lineage, Sighting
+from kbroker.cluster.lineage import History, Sighting
 from kbroker.cluster.peers import (
     PAYLOAD_BYTES_MAX,
     SEARCH_SECONDS_MAX,
@@ -59,8 +59,8 @@ OLDER_VERSION_SECONDS = 2.0
 
 _PING = frame_of(Ping())
 
-# Gets a broker of another cluster or history, its cluster id and its lineage. Returns whether this broker gives way.
-Claim = Callable[[int, str, Lineage], bool]
+# Gets a broker of another cluster or history, that history, and `Hello.applied_index`. Returns whether this one gives way.
+Claim = Callable[[int, History, int | None], bool]
 
 
 class _Link:
@@ -100,6 +100,7 @@ class Links:
         registered: Callable[[BrokerId], Sequence[Endpoint]],
         members: Callable[[], Collection[int]],  # the registered brokers
         directory_of: Callable[[int], UUID | None] = lambda _: None,  # of a registered broker
+        applied_index: Callable[[], int | None] = lambda: None,  # of the cluster's log
         listening_since: float,  # calls of other brokers have been queued from this monotonic time on
         net: Net,
         turn: Turn,
@@ -119,6 +120,7 @@ class Links:
         self._registered = registered
         self._members = members
         self._directory_of = directory_of
+        self._applied_index = applied_index
         self._listening_since = listening_since
         self._leaderless_since = clock.monotonic()
         self._leader = NO_BROKER
@@ -338,7 +340,8 @@ class Links:
         """Return this broker's introduction, for the broker that it looks for."""
         if to is None:
             return self._hello
-        return replace(self._hello, to=to, to_addresses=tuple(self._book.of(BrokerId(to))))
+        addresses = tuple(self._book.of(BrokerId(to)))
+        return replace(self._hello, to=to, to_addresses=addresses, applied_index=self._applied_index())
 
     def admit(self, own: Hello, other: Hello, certificate: dict[str, Any] | None) -> Refusal | None:
         """Return why a peer is refused, or None. A peer without a broker's certificate learns nothing else."""
@@ -428,7 +431,7 @@ class Links:
         refusal = self._histories.meet(other.node_id, history)
         is_foreign = refusal or check_cluster(self._hello, other.node_id, other.cluster_id)
         claimant = other.cluster_id if is_foreign and self._is_meant_by(other) else None
-        if claimant and self._on_claimed(other.node_id, claimant, history.lineage if history else ()):
+        if claimant and self._on_claimed(other.node_id, history or History(claimant, 0), other.applied_index):
             return Refusal(Kind.BUSY, f"broker {self.node_id} gives up the cluster that it has founded")
         return refusal
 

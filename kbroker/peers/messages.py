@@ -65,6 +65,7 @@ class Hello(msgspec.Struct, frozen=True, tag=1):
     history: History | None = None  # None: it has no Raft journal, or is of a version before 0.10.0
     unnamed_directory: UUID | None = None  # its directory, while it joins with the default for its node.id
     to_addresses: tuple[tuple[str, int], ...] = ()  # of broker `to`, as configured or advertised
+    applied_index: int | None = None  # of the opener's log; None without `to`, and before 0.12.0
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=2):

@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from kbroker.cluster.lineage import RECOVERY, RESTORE, Fork
+from kbroker.cluster.lineage import RECOVERY, RESTORE, Fork, History
 from kbroker.node.lone_founder import Founder, Verdict, judge
 from tests.support.broker_process import BrokerProcess
 from tests.support.waiting import eventually
@@ -30,7 +30,15 @@ RECOVERED = Fork(RECOVERY, 3, "own", 9, 0)
     ],
 )
 def test_a_founder_gives_way_unless_a_restore_stands_between_the_two(lineage, has_stored, caller, expected):
-    assert expected is judge(Founder("own", lineage, has_stored), caller)
+    assert expected is judge(Founder("own", lineage, has_stored, {}), History("other", 7, caller), 20)
+
+
+@pytest.mark.parametrize(
+    "log_id, applied_index, expected",
+    [(7, 20, Verdict.STAYS), (7, 21, Verdict.STOPS), (7, None, Verdict.STOPS), (8, 20, Verdict.STOPS)],
+)
+def test_a_founder_stays_if_it_has_all_entries_of_the_caller(log_id, applied_index, expected):
+    assert expected is judge(Founder("own", (), True, {7: 20}), History("own", log_id), applied_index)
 
 
 @pytest.mark.slow

@@ -320,23 +320,49 @@ def test_an_open_broker_that_has_stored_records_meanwhile_stops_and_keeps_them(s
     assert {0: b"astray"} == sim[0].records("t", 0)
 
 
-def test_a_reopened_broker_that_a_removed_one_has_stopped_names_the_way_that_keeps_its_data(single):
-    sim = single
-    open_up(sim)
-    sim.stop(removed := join(sim, sim[0]))
-    sim.propose(sim[0], c.UnregisterBroker(removed.id))
-    sim.stop(sim[0])
+def run_alone_and_open_again(sim):
     del sim[0].options["kbroker.cluster.open"]
     sim.start(sim[0])
     sim.stop(sim[0])
     sim[0].options |= OPEN
     sim.start(sim[0])
 
+
+@pytest.mark.parametrize("times", [1, 2])
+def test_the_disk_of_a_removed_broker_does_not_stop_a_broker_that_ran_alone_since(single, times):
+    sim = single
+    open_up(sim)
+    sim.stop(removed := join(sim, sim[0]))
+    sim.propose(sim[0], c.UnregisterBroker(removed.id))
+    for _ in range(times):
+        sim.stop(sim[0])
+        run_alone_and_open_again(sim)
+
     removed.start()
+    sim.run(5)
+
+    assert (True, False) == (sim[0].serving, removed.serving)
+    assert "on empty data directories" in removed.lines("link between brokers refused")[0]
+    sim.stop(removed)
+    removed.wipe()
+    sim.start(removed)
+    assert [b"alone"] == sim.wait(sim.client.values("t"))
+
+
+def test_an_old_copy_that_ran_alone_stops_when_a_later_member_calls(single):
+    sim = single
+    open_up(sim)
+    copy = sim[0].copy_disk()
+    sim.stop(member := join(sim, sim[0]))
+    sim[0].kill()
+    sim[0].restore(copy)
+    run_alone_and_open_again(sim)
+
+    member.start()
     sim.until(lambda: not sim[0].running, 5)
 
     assert "delete nothing: stop broker 1, and start this one again" in str(sim[0].error)
-    sim.stop(removed)
+    sim.stop(member)
     sim.start(sim[0])
     assert [b"alone"] == sim.wait(sim.client.values("t"))
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from kbroker.cluster import commands, features, journal, lineage, local, replaced
 from kbroker.cluster.condition import SOUND, Condition, Stage
-from kbroker.cluster.raft import format
+from kbroker.cluster.raft import ended, format
 from kbroker.cluster.raft.format import Ballot, Head, Origin, Write
 from kbroker.cluster.raft.machine import StateMachine, first_snapshot
 from kbroker.cluster.raft.mark import SyncMark
@@ -125,6 +125,7 @@ def go_on_alone(disk: Disk, folder: str, node_id: int) -> None:
         if node_id in partition.replicas:  # the others miss all that is written from now on
             partition.isr, partition.condition = (node_id,), None
     remove_local_log(disk, folder)
+    ended.mark(disk, folder, log_id=stored.origin.log_id, last_index=index)
     snapshot = journal.snapshot_file(index, local.TERM, state.snapshot())
     write_whole(disk, f"{folder}/{journal.snapshot_name(index)}", snapshot)
     write_whole(disk, f"{folder}/{journal.journal_name(index + 1)}", journal.JOURNAL_HEADER)
