@@ -11,6 +11,7 @@ from kbroker.bucket import layout
 from kbroker.bucket.layout import Point, Summary
 from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
 from kbroker.cluster import commands as c
+from kbroker.cluster.lineage import is_drill
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cooperative import Steps, in_thread
 from kbroker.errors import ErrorCode, KafkaError
@@ -41,6 +42,11 @@ class OwnPoints:
 
     def catch_up(self) -> Steps[None]:
         """Find the newest point in the bucket, and adopt it if a former controller could not."""
+        # Rule L10. A drill has the original's tokens, and two URLs may name one place.
+        if is_drill(self._state.parts.ids.lineage):
+            raise ForeignPrefix(
+                "this cluster is a drill, which writes no backup: leave kbroker.bucket.url out"
+            )
         yield self._cluster.barrier
         adopted = self._state.backup.newest
         self.numbers = yield in_thread(self._threads, stored_numbers, self._bucket)

@@ -36,6 +36,7 @@ RETRY_PAUSES = 14  # pauses before the retries of share groups, and their call b
 TOPIC_RESTORE = 15  # topics that are restored in a running cluster, and restores from damaged backups
 POINTS_ON_DEMAND = TOPIC_RESTORE  # restore points on request and at a stop, and their calls between brokers
 MIRRORS = 16  # topics that follow a topic of another cluster
+DRILLS = MIRRORS  # recovered copies, which an older version would let write to the bucket of their original
 
 LEVEL = MIRRORS  # the highest that this version knows
 

@@ -17,6 +17,7 @@ from kbroker.seams import Random
 # The kinds of a fork. Any other is a later version's, and replaces nothing.
 RECOVERY = 1
 RESTORE = 2
+DRILL = 3  # a recovery of a copy, beside the living cluster
 # Forks that a lineage keeps, so that it fits a handshake. A history from before them counts as a rival.
 FORKS_MAX = 32
 
@@ -49,6 +50,11 @@ def extended(lineage: Lineage, fork: Fork) -> Lineage:
 def id_of(lineage: Lineage) -> int:
     """Return the id of the last fork; 0 without one."""
     return lineage[-1].id if lineage else 0
+
+
+def is_drill(lineage: Lineage) -> bool:
+    """Tell whether a history is a drill, or comes from one."""
+    return any(fork.kind == DRILL for fork in lineage)
 
 
 class History(msgspec.Struct, frozen=True, array_like=True):

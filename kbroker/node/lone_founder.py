@@ -10,7 +10,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from kbroker.cluster.journal import RAFT_JOURNAL
-from kbroker.cluster.lineage import RECOVERY, History, Lineage
+from kbroker.cluster.lineage import RECOVERY, History, Lineage, is_drill
 from kbroker.storage.directory import LogDirectory
 
 # An empty file beside the journal: the next start puts that journal aside, and begins as an empty broker.
@@ -43,9 +43,8 @@ def judge(own: Founder, history: History, applied_index: int | None) -> Verdict:
     if applied_index is not None and applied_index <= own.ended_logs.get(history.log_id, -1):
         return Verdict.STAYS
     caller = history.lineage
-    if own.has_stored is None or (
-        own.lineage and own.lineage[-1] not in caller
-    ):  # the caller may be its source
+    may_be_source = own.lineage and own.lineage[-1] not in caller
+    if own.has_stored is None or may_be_source or is_drill(caller):
         return Verdict.STAYS
     if not own.has_stored:
         return Verdict.GIVES_WAY

@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from kbroker.cluster.lineage import RECOVERY, RESTORE, Fork, History
+from kbroker.cluster.lineage import DRILL, RECOVERY, RESTORE, Fork, History
 from kbroker.node.lone_founder import Founder, Verdict, judge
 from tests.support.broker_process import BrokerProcess
 from tests.support.waiting import eventually
@@ -24,6 +24,7 @@ RECOVERED = Fork(RECOVERY, 3, "own", 9, 0)
         ((), True, (), Verdict.STOPS),
         ((), True, (RECOVERED,), Verdict.STOPS),
         ((), True, (FROM_OTHER,), Verdict.STOPS),
+        pytest.param((), False, (Fork(DRILL, 4, "own", 9, 0),), Verdict.STAYS, id="called by a drill"),
         pytest.param((), True, (FROM_OWN,), Verdict.STAYS, id="the source of the caller"),
         pytest.param((FROM_OTHER,), True, (), Verdict.STAYS, id="restored from the caller"),
         pytest.param((FROM_OWN,), True, (FROM_OWN,), Verdict.STOPS, id="an old copy of a restored cluster"),

@@ -203,13 +203,13 @@ class SimBroker:
         self.lost_disks.append(self.disk)
         self.disk = self._copy_of(backup)
 
-    def recover(self) -> None:
+    def recover(self, *, is_drill: bool = False) -> None:
         """Run `kbroker recover` on the data directory."""
         assert not self.running
         self._note("kbroker recover")
         folder = f"{DATA_DIR}/cluster"
         found = recovery.plan(self.disk, folder, self.node_id)
-        recovery.carry_out(self.disk, folder, found, self._random)
+        recovery.carry_out(self.disk, folder, found, self._random, is_drill=is_drill)
 
     def move_directory(self) -> None:
         """Replace the data directory by a copy of which nothing is synced, as a move to another volume does."""

@@ -51,6 +51,10 @@ class Brokers:
         self._set_brokers(fenced, Change())
         self.next_epoch += epochs_skipped
 
+    def forget_endpoints(self) -> None:
+        """Leave all brokers without an address until they register again. For a state in no log yet."""
+        self._set_brokers({id: replace(each, endpoints=()) for id, each in self.registered.items()}, Change())
+
     def write_to(self, saved: Snapshot) -> None:
         """Set the brokers of a new snapshot."""
         saved.brokers, saved.next_broker_epoch = list(self.registered.values()), self.next_epoch

@@ -20,6 +20,8 @@ from kbroker.cluster.raft.mark import SyncMark
 from kbroker.cluster.raft.store import remove_local_log, write_whole
 from kbroker.cluster.state import Broker, ClusterState, PartitionState
 from kbroker.cluster.voters import VoterSet
+from kbroker.config.alter import DELETE, ConfigOp
+from kbroker.config.options import ResourceType
 from kbroker.errors import StartError
 from kbroker.model import NO_BROKER, TopicPartition
 from kbroker.seams import Disk, Random
@@ -95,14 +97,18 @@ def _await_logs(partition: PartitionState, node_id: int) -> None:
     partition.condition = Condition(repairs=dict.fromkeys(damaged, Stage.DAMAGED)) if damaged else None
 
 
-def carry_out(disk: Disk, folder: str, recovery: Recovery, random: Random, *, time_ms: int = -1) -> None:
-    """Begin the journal of a new history (rule L1). Until its rename, a crash leaves the broker in the old one."""
+def carry_out(
+    disk: Disk, folder: str, recovery: Recovery, random: Random, *, time_ms: int = -1, is_drill: bool = False
+) -> None:
+    """Begin the journal of a new history (rules L1 and L2). Until its rename, a crash leaves the broker in the old one."""
     path, index = f"{folder}/{journal.RAFT_JOURNAL}", recovery.index
-    former = recovery.origin
-    fork = lineage.Fork(lineage.RECOVERY, lineage.new_id(random), former.cluster_id, former.log_id, time_ms)
+    former, kind = recovery.origin, lineage.DRILL if is_drill else lineage.RECOVERY
+    fork = lineage.Fork(kind, lineage.new_id(random), former.cluster_id, former.log_id, time_ms)
     origin = replace(former, log_id=fork.id, founder=recovery.node_id)
     recovery.state.parts.ids.fork(fork)
     recovery.state.apply(commands.UseLevel(features.VOTER_CHANGES))
+    if is_drill:
+        _detach(recovery.state)
     term = recovery.term + TERMS_SKIPPED
     snapshot = first_snapshot(recovery.state, index, term, VoterSet((recovery.node_id,)))
     head = Head(origin, snapshot, Write(Ballot(term), index, index + 1, []))
@@ -111,6 +117,18 @@ def carry_out(disk: Disk, folder: str, recovery: Recovery, random: Random, *, ti
     disk.sync_dir(folder)
     write_whole(disk, path, format.HEADER + format.frame(head))
     disk.sync_dir(folder)
+
+
+def _detach(state: ClusterState) -> None:
+    """Drop the original brokers' addresses (rule L10), and their own configs, which name files and addresses too."""
+    state.parts.brokers.forget_endpoints()
+    changes = [
+        commands.ConfigChange(kind, broker, [ConfigOp(name, DELETE, None) for name in overrides])
+        for (kind, broker), overrides in state.configs.items()
+        if kind == ResourceType.BROKER and broker
+    ]
+    state.apply(commands.AlterConfigs(changes))
+    state.apply(commands.UseLevel(features.DRILLS))
 
 
 def go_on_alone(disk: Disk, folder: str, node_id: int) -> None:

@@ -15,7 +15,7 @@ from kbroker.cluster.lineage import Fork, History
 
 RULES = {
     "L1": "A recovery replaces the log that it was made from, and all logs that this one has replaced.",
-    "L2": "A founding and a restore replace nothing, and a later recovery does not reach back beyond a restore.",
+    "L2": "A founding, a restore and a drill replace nothing, and a later recovery does not reach back beyond them.",
     "L3": "Two brokers compare their lineages first. Majorities, terms, clocks and the order of starts do not count.",
     "L4": "A broker that learns of a history that replaces its own answers no client from then on, also after a restart.",
     "L5": "That broker tells each peer of the later history before it ends.",
@@ -23,8 +23,9 @@ RULES = {
     "L7": "Brokers of two histories of which neither replaces the other have no link, go on, and report each other.",
     "L8": "Partitions that have followed a fork join no cluster whose lineage lacks it.",
     "L9": "A recovery skips more leader epochs than the replaced history can use by itself.",
+    "L10": "A drill calls no address from the copied log, and changes no bucket.",
 }
-WAYS = ("recovery", "restore", "restore under the same cluster id")
+WAYS = ("recovery", "drill", "restore", "restore under the same cluster id")
 
 
 class Member(NamedTuple):
@@ -47,10 +48,12 @@ def families(size: int) -> Iterator[list[Member]]:
 
 def _following(family: list[Member], parent: int, way: str) -> Member:
     former, id = family[parent].history, 100 + len(family)
-    if way == "recovery":
-        fork = Fork(lineage.RECOVERY, id, former.cluster_id, former.log_id, 0)
+    if way in ("recovery", "drill"):
+        fork = Fork(
+            lineage.DRILL if way == "drill" else lineage.RECOVERY, id, former.cluster_id, former.log_id, 0
+        )
         history = History(former.cluster_id, id, lineage.extended(former.lineage, fork))
-        return Member(history, family[parent].replaced | {parent})
+        return Member(history, frozenset() if way == "drill" else family[parent].replaced | {parent})
     fork = Fork(lineage.RESTORE, id + 100, former.cluster_id, 0, 0)
     cluster_id = f"cluster {id}" if way == "restore" else former.cluster_id
     return Member(History(cluster_id, id, lineage.extended(former.lineage, fork)), frozenset())

@@ -24,7 +24,7 @@ def test_a_history_gives_way_to_its_recoveries_and_to_nothing_else():
 def test_a_fork_of_a_later_version_replaces_nothing():
     first = History("c", 1)
 
-    assert Relation.RIVAL is relation(first, History("c", 2, (Fork(3, 2, "c", 1, 0),)))
+    assert Relation.RIVAL is relation(first, History("c", 2, (Fork(99, 2, "c", 1, 0),)))
 
 
 def test_another_cluster_is_no_rival():
