@@ -61,7 +61,10 @@ async def list_transactions(
     async def ids_of(node: int) -> list[Listed]:
         answer = await (await cluster.broker(node)).ask(request, oldest=oldest)
         if answer.error_code == ErrorCode.INVALID_REGULAR_EXPRESSION:
-            raise ClientError(f"{pattern!r} is not a regular expression: .* stands for any text")
+            raise ClientError(
+                f"broker {node} refuses the pattern {pattern!r} as invalid or too complex: "
+                "use RE2's syntax, in which .* stands for any text, or see the broker's log"
+            )
         raise_error(answer)
         return [
             Listed(each.transactional_id, each.transaction_state, each.producer_id, node)

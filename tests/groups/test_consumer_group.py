@@ -9,9 +9,9 @@ from kbroker.config.alter import ConfigOp
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode as E
 from kbroker.groups.consumer.heartbeats import WAITING_INTERVAL_MS
-from kbroker.groups.consumer.regex import classes
 from kbroker.groups.deadlines import REMOVALS_PER_TICK
 from kbroker.groups.events import Now, Tick
+from kbroker.regex import classes
 from tests.support.consumer_groups import (
     REBALANCE_MS,
     SESSION_MS,

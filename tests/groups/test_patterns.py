@@ -14,13 +14,13 @@ import re2
 from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer import patterns
-from kbroker.groups.consumer.regex import classes
+from kbroker.regex import classes
 from tests.support.steps import pauses_of
 
 ROUNDS = int(os.environ.get("KBROKER_FUZZ_ROUNDS", "1500"))
 SEED = int(os.environ.get("KBROKER_FUZZ_SEED", "1"))
 
-ALPHABET = string.ascii_letters + string.digits + "._-"
+ALPHABET = string.ascii_letters + string.digits + string.punctuation + " "
 ATOMS = r"""
 a a a b b A k S 1 - _ . . \. \- \d \D \w \W \s \S \b \B ^ $ \A \z \C [ab] [^a] [a-] []a] [^]a] [+-a] [\d-b] [^\W1]
 [[:^lower:]] [^[:punct:]] \pL \p{Lu} \P{Ll} \p{^Lu} \P{^Nd} \p{Greek} \x61 \x{41} \141 \0 \n \Qa.\E \Q\E é ſ \x{212a} [ž-ƀ]
@@ -86,7 +86,10 @@ def random_pattern(rng, atoms, counts, depth):
 
 
 def random_names(rng):
-    return [*"abAkKsS1-_.", *("".join(rng.choices("aaabbA1.-", k=rng.randint(2, 7))) for _ in range(40))]
+    return [
+        *"abAkKsS1-_. :/{}]+",
+        *("".join(rng.choices("aaaabbA1.- :", k=rng.randint(2, 7))) for _ in range(40)),
+    ]
 
 
 # -- beside RE2

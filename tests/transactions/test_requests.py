@@ -451,22 +451,12 @@ def test_describe_producers_names_the_open_transaction(scene):
         ({"duration_filter": 1000, "state_filters": ["Ongoing"]}, ["billing-1"]),
         ({"duration_filter": 9000, "state_filters": ["Ongoing"]}, []),
         ({"transactional_id_pattern": r"(billing|orders)-\d+"}, ["billing-1"]),
+        ({"transactional_id_pattern": r"billing(-\d+)+"}, ["billing-1"]),
         ({"transactional_id_pattern": "bill"}, []),
         ({"transactional_id_pattern": "(?i).*L[*+e].*"}, ["idle"]),
         *(
             ({"transactional_id_pattern": pattern}, E.INVALID_REGULAR_EXPRESSION)
-            for pattern in (
-                "(",
-                "(a+)+b",
-                r"(a)\1",
-                "(?=a)a",
-                ".*" * 20 + "x",
-                "a?" * 40,
-                "[[:alpha:]]",
-                "a" * 1001,
-                "(?i)" + "[ -\uffff]" * 199,
-                ".*" * 6 + "a" * 900,
-            )
+            for pattern in ("(", r"(a)\1", "(?=a)a", "a" * 1001)
         ),
     ],
     ids=lambda each: str(each)[:50],

@@ -31,7 +31,7 @@ class Matches(NamedTuple):
 
 def check(pattern: str) -> None:
     """Raise KafkaError if a member may not subscribe to a pattern."""
-    from kbroker.groups.consumer.regex.syntax import InvalidPattern, parse
+    from kbroker.regex.syntax import InvalidPattern, parse
 
     if len(pattern) > LENGTH_MAX:
         raise _invalid(pattern, f"it is longer than {LENGTH_MAX} characters")
@@ -52,8 +52,8 @@ def matching(
 
     A broker has accepted the pattern, so the limits do not apply again. None if its syntax is that of a later version.
     """
-    from kbroker.groups.consumer.regex.matcher import full_matches
-    from kbroker.groups.consumer.regex.syntax import InvalidPattern, parse
+    from kbroker.regex.matcher import full_matches
+    from kbroker.regex.syntax import InvalidPattern, parse
 
     try:
         code = parse(pattern)

@@ -1,7 +1,8 @@
-"""`IdPattern`: a client's regular expression for transactional ids, with a bound on the time of each match.
+"""Match transactional ids with a client's regular expression, with a bound on the time of each match.
 
-Kafka matches by RE2, in linear time. Python's engine backtracks and cannot be stopped, so a pattern is taken only if its
-form bounds the number of steps.
+Kafka matches by RE2, in linear time, and so does `kbroker.regex`. Ids that it does not support, and patterns in Python's
+own syntax, go to Python's engine. That engine backtracks and cannot be stopped, so it gets a pattern only if the
+pattern's form bounds the number of steps.
 """
 
 from __future__ import annotations
@@ -9,10 +10,16 @@ from __future__ import annotations
 import re
 import warnings
 
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.regex import matcher
+from kbroker.regex.program import NAME_LENGTH_MAX, Code
+from kbroker.regex.syntax import InvalidPattern, parse
 
 CHARACTERS_MAX = 1000
-# The bound on the steps of one match: some tens of milliseconds. `.*a.*b.*` passes for ids of 200 characters.
+# Instructions of the linear matcher, with counted repetitions written out. They bound its time and memory.
+INSTRUCTIONS_MAX = 20_000
+# The bound on the steps of one match by Python: some tens of milliseconds. `.*a.*b.*` passes for ids of 200 characters.
 STEPS_MAX = 10_000_000
 # A step may compare the rest of the pattern: so many of its characters count as one more.
 CHARACTERS_PER_STEP = 16
@@ -20,6 +27,8 @@ CHARACTERS_PER_STEP = 16
 WIDE_RANGES_MAX = 4
 STEPS_PER_ITEM = 1000  # of work in slices
 
+# Counts such as {,3} and {03}, which RE2 reads as text. The braces of \x{041} are no count.
+_PYTHON_COUNT = re.compile(r"(?<!\\)(?<!\\x)\{(?:,\d*|0\d+(?:,\d*)?|\d+,0\d+)\}")
 # Escapes and classes, each of which matches one character; then the starts of groups that need no backtracking.
 _ATOM = re.compile(r"\\[^1-9]|\[\^?\]?(?:\\.|[^]\\])*\]|\(\?(?:i\)|i?:)", re.DOTALL)
 _WIDE_RANGE = re.compile(r"-(?:\\?[^\x00-\x7f]|\\[uUN])")
@@ -28,12 +37,55 @@ _REPEAT = re.compile(r"[*+{]")
 _UNBOUNDED = re.compile(r"\)[*+{]|\(\?|\\")
 
 
-class IdPattern:
-    """Matches whole ids. Raises INVALID_REGULAR_EXPRESSION, with a message that names the fix."""
+def matching_ids(pattern: str, names: list[str]) -> Work[list[str]]:
+    """Return the ids that a pattern matches as a whole. INVALID_REGULAR_EXPRESSION, with a message that names the fix."""
+    if len(pattern) > CHARACTERS_MAX:
+        raise _refusal(f"use a pattern of at most {CHARACTERS_MAX} characters")
+    try:
+        code = _linear_code(pattern)
+    except InvalidPattern as error:
+        return (yield from _python_matches(pattern, names, why=str(error)))
+    yield len(pattern)
+    supported: list[str] = []
+    others: list[str] = []
+    for name in names:
+        (supported if matcher.supports(name) else others).append(name)
+        yield 1
+    found = yield from matcher.full_matches(code, supported)
+    if others:
+        why = f"the id {others[0]!r:.60} is not printable ASCII of at most {NAME_LENGTH_MAX} characters"
+        found += yield from _python_matches(pattern, others, why=why)
+    return found
+
+
+def _linear_code(pattern: str) -> Code:
+    """Return a pattern's code for the linear matcher, or raise InvalidPattern."""
+    if count := _PYTHON_COUNT.search(pattern):
+        raise InvalidPattern(f"RE2 has no count {count[0]}")
+    code = parse(pattern)
+    if code.size > INSTRUCTIONS_MAX:
+        raise InvalidPattern("the counts of the repetitions are too large")
+    return code
+
+
+def _python_matches(pattern: str, names: list[str], *, why: str) -> Work[list[str]]:
+    """Match by Python's engine. A refusal also says `why` the linear matcher was not used."""
+    found = []
+    try:
+        compiled = _PythonPattern(pattern)
+        for name in names:
+            if compiled.matches(name):
+                found.append(name)
+            yield compiled.items(name)
+    except KafkaError as error:
+        raise _refusal(f"{error.message} ({why})") from None
+    return found
+
+
+class _PythonPattern:
+    """A pattern for Python's engine, with a bound on the steps of each match."""
 
     def __init__(self, pattern: str) -> None:
-        if len(pattern) > CHARACTERS_MAX:
-            raise _refusal(f"use a pattern of at most {CHARACTERS_MAX} characters")
         if len(_WIDE_RANGE.findall(pattern)) > WIDE_RANGES_MAX:
             raise _refusal(f"use a pattern with at most {WIDE_RANGES_MAX} ranges beyond ASCII")
         form = _ATOM.sub("a", pattern)

@@ -21,7 +21,6 @@ from kbroker.protocol.messages.transactions import (
 )
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.id_patterns import IdPattern
 from kbroker.server.handlers.shared import shown_topics
 from kbroker.server.services import Services
 from kbroker.transactions.machine import Status
@@ -121,7 +120,7 @@ def handle_list_transactions(
     """ListTransactions: v0-2.
 
     Lists the ids of this coordinator that the client may describe.
-    Not done: patterns that could take very long to match (INVALID_REGULAR_EXPRESSION): see `id_patterns`.
+    Not done: complex patterns on ids that are very long or not ASCII (INVALID_REGULAR_EXPRESSION): see `id_patterns`.
     v0 KIP-664 · v1 filter by duration (KIP-994) · v2 filter by pattern (KIP-1152)
     """
     if services.transactions.shards.loading:
@@ -129,29 +128,30 @@ def handle_list_transactions(
     states, producer_ids = set(request.state_filters), set(request.producer_id_filters)
     response = ListTransactionsResponse(unknown_state_filters=sorted(states - _STATE_NAMES))
     now_ms = services.clock.wall_ms()
-    try:
-        pattern = IdPattern(request.transactional_id_pattern) if request.transactional_id_pattern else None
-        for hosted in services.transactions.ids():
-            name, state = hosted.transactional_id, hosted.state
-            if (
-                state is not None
-                and (not states or state.status.text in states)
-                and (not producer_ids or state.producer_id in producer_ids)
-                and (request.duration_filter < 0 or now_ms - state.started_ms > request.duration_filter)
-                and call.shows(Resource.TRANSACTIONAL_ID, name)
-                and (pattern is None or pattern.matches(name))
-            ):
-                response.transaction_states.append(
-                    ListedTransaction(
-                        transactional_id=name,
-                        producer_id=state.producer_id,
-                        transaction_state=state.status.text,
-                    )
-                )
-            yield 1 if pattern is None else pattern.items(name)
-    except KafkaError as error:
-        services.unsupported_clients.tell(
-            call, "pattern of transactional ids refused", cure=str(error.message)
-        )
-        return ListTransactionsResponse(error_code=error.code)
+    listed: dict[str, ListedTransaction] = {}
+    for hosted in services.transactions.ids():
+        name, state = hosted.transactional_id, hosted.state
+        if (
+            state is not None
+            and (not states or state.status.text in states)
+            and (not producer_ids or state.producer_id in producer_ids)
+            and (request.duration_filter < 0 or now_ms - state.started_ms > request.duration_filter)
+            and call.shows(Resource.TRANSACTIONAL_ID, name)
+        ):
+            listed[name] = ListedTransaction(
+                transactional_id=name, producer_id=state.producer_id, transaction_state=state.status.text
+            )
+        yield 1
+    names = list(listed)
+    if request.transactional_id_pattern:
+        from kbroker.server.handlers.id_patterns import matching_ids  # not at the broker's start
+
+        try:
+            names = yield from matching_ids(request.transactional_id_pattern, names)
+        except KafkaError as error:
+            services.unsupported_clients.tell(
+                call, "pattern of transactional ids refused", cure=str(error.message)
+            )
+            return ListTransactionsResponse(error_code=error.code)
+    response.transaction_states = [listed[name] for name in names]
     return response

@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from heapq import heappop, heappush
 
 from kbroker.cooperative import Work
-from kbroker.groups.consumer.regex import classes
-from kbroker.groups.consumer.regex.program import Code, Op, instructions
+from kbroker.regex import classes
+from kbroker.regex.program import NAME_LENGTH_MAX, Code, Op, instructions
 
 # Characters of a batch: an instruction takes some microseconds for them.
 BATCH_LENGTH_MAX = 16 << 10
@@ -25,8 +25,13 @@ POSITIONS_MAX = 16 << 20
 _CHARACTERS_PER_ITEM = 500
 
 
+def supports(name: str) -> bool:
+    """Tell whether `full_matches` takes a name. Every topic name passes."""
+    return len(name) <= NAME_LENGTH_MAX and name.isascii() and name.isprintable()
+
+
 def full_matches(code: Code, names: list[str]) -> Work[list[str]]:
-    """Return the topic names that a code matches from their start to their end."""
+    """Return the names that a code matches from their start to their end."""
     program = yield from instructions(code)
     sets = yield from _sets_kept(program)
     found: list[str] = []

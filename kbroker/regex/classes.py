@@ -1,6 +1,6 @@
 """Character classes as integers: bit N stands for the character with code N.
 
-Topic names have only ASCII letters, digits, ".", "_" and "-", so a class needs to be right for these alone. The tables
+The matcher takes only names of printable ASCII, so a class needs to be right for these characters alone. The tables
 depend on no version of Unicode or Python, and all brokers give the same answer.
 """
 
@@ -28,31 +28,33 @@ def _ranges(*ranges: str) -> int:
     return sum(between(ord(each[0]), ord(each[-1])) for each in ranges)
 
 
-_UPPER, _LOWER, _DIGIT, _PUNCTUATION = _ranges("AZ"), _ranges("az"), _ranges("09"), _ranges(".", "_", "-")
+_UPPER, _LOWER, _DIGIT, _SPACE = _ranges("AZ"), _ranges("az"), _ranges("09"), _ranges(" ")
+_PUNCTUATION = _ranges("!/", ":@", "[`", "{~")  # for POSIX; Unicode calls some of these symbols
+_SYMBOLS = _ranges(*"$+<=>^`|~")
 WORD = _UPPER | _LOWER | _DIGIT | _ranges("_")
 
-PERL = {"d": _DIGIT, "s": 0, "w": WORD}
+PERL = {"d": _DIGIT, "s": _SPACE, "w": WORD}
 
 POSIX = {
     "alnum": _UPPER | _LOWER | _DIGIT,
     "alpha": _UPPER | _LOWER,
     "ascii": ANY,
-    "blank": 0,
+    "blank": _SPACE,
     "cntrl": 0,
     "digit": _DIGIT,
-    "graph": ANY,
+    "graph": ANY ^ _SPACE,
     "lower": _LOWER,
     "print": ANY,
     "punct": _PUNCTUATION,
-    "space": 0,
+    "space": _SPACE,
     "upper": _UPPER,
     "word": WORD,
     "xdigit": _ranges("09", "AF", "af"),
 }
 
-# Categories and scripts that RE2 or RE2/J knows, and that have no character of a topic name.
+# Categories and scripts that RE2 or RE2/J knows, and that have no printable ASCII character.
 _FOREIGN = """
-C Cc Cf Co Cs Lm Lo Lt M Mc Me Mn Nl No Pe Pf Pi Ps S Sc Sk Sm So Z Zl Zp Zs
+C Cc Cf Co Cs Lm Lo Lt M Mc Me Mn Nl No Pf Pi So Zl Zp
 Adlam Ahom Anatolian_Hieroglyphs Arabic Armenian Avestan Balinese Bamum Bassa_Vah Batak Bengali Bhaiksuki
 Bopomofo Brahmi Braille Buginese Buhid Canadian_Aboriginal Carian Caucasian_Albanian Chakma Cham Cherokee
 Chorasmian Coptic Cuneiform Cypriot Cypro_Minoan Cyrillic Deseret Devanagari Dives_Akuru Dogra Duployan
@@ -72,15 +74,23 @@ Tifinagh Tirhuta Toto Ugaritic Unknown Vai Vithkuqi Wancho Warang_Citi Yezidi Yi
 
 UNICODE = dict.fromkeys(_FOREIGN.split(), 0) | {
     "Any": ANY,
-    "Common": _DIGIT | _PUNCTUATION,
+    "Common": _DIGIT | _PUNCTUATION | _SPACE,
     "L": _UPPER | _LOWER,
     "Latin": _UPPER | _LOWER,
     "Ll": _LOWER,
     "Lu": _UPPER,
     "N": _DIGIT,
     "Nd": _DIGIT,
-    "P": _PUNCTUATION,
+    "P": _PUNCTUATION ^ _SYMBOLS,
     "Pc": _ranges("_"),
     "Pd": _ranges("-"),
-    "Po": _ranges("."),
+    "Pe": _ranges(*")]}"),
+    "Po": _ranges(*"!\"#%&'*,./:;?@\\"),
+    "Ps": _ranges(*"([{"),
+    "S": _SYMBOLS,
+    "Sc": _ranges("$"),
+    "Sk": _ranges(*"^`"),
+    "Sm": _ranges(*"+<=>|~"),
+    "Z": _SPACE,
+    "Zs": _SPACE,
 }

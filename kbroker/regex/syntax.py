@@ -1,7 +1,7 @@
 """The reader of patterns, in one pass and without recursion.
 
 It takes what RE2/J takes, which Kafka uses, and what RE2 takes, which kbroker used up to 0.5.0. Groups capture nothing,
-and of the flags only `i` matters: a topic name has one line, and a match of all of it knows no greed.
+and of the flags only `i` matters: a name has one line, and a match of all of it knows no greed.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-from kbroker.groups.consumer.regex import classes
-from kbroker.groups.consumer.regex.program import Code, Op, either, repeated, sequence
+from kbroker.regex import classes
+from kbroker.regex.program import Code, Op, either, repeated, sequence
 
 COUNT_MAX = 1000  # of x{n,m}, as in RE2
 CODE_POINT_MAX = 0x10FFFF

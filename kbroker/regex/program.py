@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from kbroker.cooperative import Work
 
-# Kafka's limit for a topic name. Larger counts of a repetition all mean the same.
+# The longest name that is matched: Kafka's limit for a topic. Larger counts of a repetition all mean the same.
 NAME_LENGTH_MAX = 249
 
 
