@@ -131,13 +131,14 @@ class MutationRun:
     def __init__(self, mutants: list[Mutant], seconds_max: float) -> None:
         self._mutants = mutants
         self._seconds_max = seconds_max
-        self._functions = {path: _functions_of(path) for path in {mutant.path for mutant in mutants}}
+        self._functions: dict[Path, list[FunctionType]] = {}
         self.survivors = 0
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         """Take the place of pytest's own loop."""
         if session.testsfailed or not session.items:
             pytest.exit("the tests could not be collected", 2)
+        self._functions = {path: _functions_of(path) for path in {mutant.path for mutant in self._mutants}}
         probes: dict[Path, dict[int, Edit]] = {path: {} for path in self._functions}
         for number, mutant in enumerate(self._mutants):
             probes[mutant.path][mutant.line] = partial(_probe, number)
