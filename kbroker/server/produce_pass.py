@@ -462,7 +462,7 @@ class PassedProduce:
             if partition is None or not partition.is_leader or partition.internal:
                 return False
             records = buffer[batch.start : batch.end]
-            if partition.is_slow(records) or partition.log.is_congested(size):
+            if partition.is_slow(records) or partition.log.writer.is_congested(size):
                 return False
             try:
                 batch.appended = partition.append(records, self.acks, None, now_ms)

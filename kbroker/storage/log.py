@@ -23,16 +23,15 @@ from kbroker.seams import NotOpened
 from kbroker.storage import retention
 from kbroker.storage.derived.state import DerivedState
 from kbroker.storage.flushing.file_sync import sync_and_close
-from kbroker.storage.flushing.unsynced import FlushedLog, Unsynced
-from kbroker.storage.flushing.unwritten import UnwrittenBatches
+from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.log_folder import LogFolder
 from kbroker.storage.log_start import LogStart
+from kbroker.storage.log_writer import LogWriter, WrittenLog
 from kbroker.storage.recovery.verdict import Action, Verdict
 from kbroker.storage.segment_list import Segments, has_room
 from kbroker.storage.segments import lookup, scan
 from kbroker.storage.segments.region import Region, base_offset_at, find_region, offset_after
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment, count_below
-from kbroker.turn import Borrower, Writer
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -44,7 +43,6 @@ if TYPE_CHECKING:
     from kbroker.storage.derived.epochs import EpochCache
     from kbroker.storage.derived.producers import ProducerStates
     from kbroker.storage.derived.transactions import Transactions
-    from kbroker.storage.flushing.write_threads import Write
     from kbroker.storage.recovery.listing import FoundLog
 
 logger = logs.get_logger("storage")
@@ -75,11 +73,11 @@ class _NoObserver(Observer):
 NOBODY = _NoObserver()
 
 
-class PartitionLog(Writer, Borrower, FlushedLog):
+class PartitionLog(WrittenLog):
     """The log of one partition. One owner calls it; threads flush and do large writes, with files only.
 
-    Owns the offsets up to which records are appended and flushed. Batches that are not written yet have an owner of their
-    own, and so has what lies in the folder: the segments, the state that is `derived` from them, the log's start.
+    Owns the offsets up to which records are appended and flushed. Its `writer` takes batches to the disk. What
+    lies in the folder has owners too: the segments, the state that is `derived` from them, the log's start.
 
     Reads of record bytes are left to whoever sends a Region. Finding one may read batch headers, and the index files
     of a segment that was not read lately.
@@ -90,7 +88,6 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         "_folder",
         "_segments",
         "_start",
-        "_unwritten",
         "broken",
         "config",
         "context",
@@ -105,10 +102,13 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         "tp",
         "truncations",
         "unsynced",
+        "writer",
     )
 
     tp: TopicPartition
+    config: TopicConfig
     flushed: int
+    broken: BaseException | None
 
     def __init__(
         self,
@@ -128,17 +128,17 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         self.end = 0
         self.flushed = 0
         self.truncations = 0  # how often written bytes were taken out
-        self.broken: BaseException | None = None  # we broke a promise here: no more writes
+        self.broken = None  # we broke a promise here: no more writes
         self.lost = False  # it ends, or has a hole, below what was once flushed: the disk lost something
         # its recovery point on the disk, at least: what lies below needs no batch to be known
         self.saved_to = 0
         self.installation: Installation | None = None  # of a compacted segment
         self._active: Segment | None = None  # the last segment, when it is loaded and takes batches
-        self._unwritten = UnwrittenBatches(context)
         self.unsynced = Unsynced(context, self)
         self._segments = Segments(context, self.unsynced)
         self._start = LogStart(self._folder, self.unsynced)
         self.derived = DerivedState(self._folder, self._segments, self)
+        self.writer = LogWriter(context, self, self.derived, self.unsynced)
 
     @property
     def topic_id(self) -> UUID:
@@ -168,12 +168,12 @@ class PartitionLog(Writer, Borrower, FlushedLog):
     @property
     def written(self) -> int:
         """Offset below which all batches survive the process: they are in the files, or flushed (rule J13)."""
-        return max(self._unwritten.written, self.flushed)
+        return max(self.writer.in_file, self.flushed)
 
     @property
     def readable(self) -> int:
         """Offset below which all batches can be read. Only a failed fsync takes one of these back (rule J14)."""
-        return self._unwritten.readable
+        return self.writer.readable
 
     @property
     def segments(self) -> list[Segment]:
@@ -227,7 +227,7 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         restarts = verdict.action is Action.RESTART
         self._segments.open(found.segments)
         self.end = self.flushed = found.end if restarts else verdict.end
-        self._unwritten.go_on_at(self.end)
+        self.writer.continue_at(self.end)
         self._start.open_at(verdict.start)
         self.lost = bool(verdict.losses)
         self.saved_to = found.trusted
@@ -305,12 +305,11 @@ class PartitionLog(Writer, Borrower, FlushedLog):
             self.end = last + 1
             if batch.producer_id >= 0:
                 self.derived.note_batch(batch, base)
-            if not self._unwritten.add(batch, self, journalled=self.unsynced.is_copying):
-                self._write(segment)
+            self.writer.append(batch, segment, self.end)
         except OSError as error:
-            raise self._take_back(error) from error
+            raise self.take_back(error) from error
         except MemoryError as error:  # it passes, as where the system has none
-            raise self._take_back(OSError(errno.ENOMEM, "out of memory")) from error
+            raise self.take_back(OSError(errno.ENOMEM, "out of memory")) from error
         # What was counted may not be among the unwritten batches: the next one would lie elsewhere.
         except BaseException as error:
             self.failed(error)
@@ -329,7 +328,7 @@ class PartitionLog(Writer, Borrower, FlushedLog):
             # a copy of a compacted log may have a gap before the batch
             return self._roll_at(self.end if base - self.end <= GAP_IN_SEGMENT_MAX else base)
         except (OSError, scan.Damaged) as error:
-            raise self._take_back(error) from error
+            raise self.take_back(error) from error
 
     def activate(self) -> Segment | None:
         """Load the last segment and what else appending needs. None when there is no segment yet."""
@@ -361,19 +360,19 @@ class PartitionLog(Writer, Borrower, FlushedLog):
             if segment is None or not segment.size:
                 return
             if to_delete:
-                self._write(segment)
+                self.writer.write_now()
                 # the other half is for the checkpoint that follows, however many logs roll
                 self.health.reserve.spend(partial(self._roll_at, self.end, to_delete=True), keep=0.5)
             else:
                 self._roll_at(self.end)
         except (OSError, scan.Damaged) as error:
-            raise self._take_back(error) from error
+            raise self.take_back(error) from error
 
     def _roll_at(self, base: int, *, to_delete: bool = False) -> Segment:
         """Close the last segment and make one that begins at `base`."""
         old, is_first = self._active, self._folder.absent
         if old is not None:
-            self._write(old)
+            self.writer.write_now()
             if old.size:
                 self._save_closed(old, base, to_delete=to_delete)
         elif not self.segments:
@@ -393,119 +392,20 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         self._save_transactions()
         self.unsynced.add_files(self.derived.save_producers(end, flushed=self.flushed))
 
-    # -- writing
+    # -- the outcome of writes and flushes
 
-    def write_through(self) -> None:
-        """Write the waiting batches into the file, not into its tail: a producer waits for `written`, and for no fsync."""
-        self._unwritten.write_through()
-
-    def write_out(self) -> None:
-        """Write the waiting batches into the file or its tail at the turn's end, and ask for the next flush."""
-        self._unwritten.turn_ends()
-        if not (self.unsynced.is_copying and self._hold()):
-            self._write_or_take_back()
-        readable = self._unwritten.readable
+    def readable_moved(self) -> None:
+        """Take note of the writes of a turn. Without fsync they count as flushed."""
         if not self.unsynced.fsync:
-            self.flushed = readable
-        elif not self.unsynced.queued and self.flushed < readable:
-            self.context.flusher.add(self.unsynced)
+            self.flushed = self.writer.readable
         self.observer.log_moved()
-
-    def _hold(self) -> bool:
-        """Put the queued batches into the tail of the last segment, if that may have them."""
-        segment, size = self._active, self._unwritten.size
-        if segment is None or not size or (batches := self._unwritten.for_tail()) is None:
-            return False
-        self.context.tails.hold(self, segment.file, batches)
-        self.unsynced.add_held(segment, batches, size)
-        self._unwritten.held(self.end)
-        self.derived.mark_written()
-        return True
-
-    def return_views(self) -> None:
-        """Write the waiting batches into the file: the buffer that holds them is about to be reused."""
-        if self._unwritten.buffer_ends():
-            self._write_or_take_back()
-
-    def _write_or_take_back(self) -> None:
-        """Write the queued batches, or hand them to a thread. A write in flight comes back for them."""
-        segment, unwritten = self._active, self._unwritten
-        if segment is None or not unwritten.queued:
-            return
-        try:
-            if not unwritten.threaded and segment.file.is_being_written:
-                unwritten.leave_to_thread()
-            if not unwritten.threaded:
-                self._write(segment)
-            elif unwritten.in_flight is None:
-                unwritten.begin_write(segment.file, self.end, self)
-                self.derived.write_begins()
-        except OSError as error:
-            self._take_back(error)
-
-    def _write(self, segment: Segment) -> None:
-        """Write all batches into the file of the last segment now, also its tail and those of a thread. OSError."""
-        unwritten = self._unwritten
-        write = unwritten.in_flight
-        if write is not None:
-            write.run()
-            self._end_write(write)
-            if write.error is not None:
-                raise _as_os_error(write.error)
-        if unwritten.queued:
-            batches = unwritten.batches
-            self.unsynced.add_written(segment, batches, unwritten.write(segment.file, self.end))
-            self.derived.mark_written()
-        elif unwritten.written < unwritten.readable:
-            segment.file.write_tail()
-            unwritten.tail_written()
-
-    def thread_wrote(self, write: Write, result: None, error: BaseException | None) -> None:
-        """Take note that a thread is done with `write`, unless the loop has ended it before."""
-        if write is self._unwritten.in_flight:
-            self._end_write(write)
-            if not write.succeeded and not self.deleted:  # the file of a deleted log may be gone
-                self._take_back(_as_os_error(write.error or error))
-
-    def _end_write(self, write: Write) -> None:
-        self._unwritten.end_write(write)
-        if write.succeeded:
-            self.unsynced.add_written(self.segments[-1], write.batches, write.size)
-            self.derived.write_ended()
-            self._unwritten.ask_for_write(self)
-
-    def _drop_unwritten(self) -> int:
-        """Forget the batches that are not readable. No thread writes them afterwards. Returns `readable`."""
-        write = self._unwritten.in_flight
-        if write is not None:
-            write.cancel()
-            self._end_write(write)
-        self._unwritten.drop_queue()
-        return self.readable
-
-    def is_congested(self, size: int) -> bool:
-        """Return whether a producer should wait before it appends `size` bytes. `append` takes them all the same."""
-        if not self._unwritten.needs_thread(size) or self.broken is not None:
-            return False
-        segment = self._active
-        # a roll would make the loop wait for the writes before it
-        rolls = (
-            segment is not None
-            and self.readable < self.end
-            and (segment.full or segment.size + size > self.config.segment_bytes)
-        )
-        return rolls or self._unwritten.is_full(size)
-
-    def drain(self) -> None:
-        """Stay congested for all producers until the batches so far are written."""
-        self._unwritten.drain()
 
     def failed(self, error: BaseException) -> None:
         """Stop the partition, which takes no more writes: appending, writing or flushing raised an error that is a bug."""
         logger.error("partition stopped", partition=str(self.tp), error=repr(error))
         self.broken = error
         # views are of a buffer that is used again, and nobody waits for what they were
-        self.observer.log_cut(self._drop_unwritten(), error)
+        self.observer.log_cut(self.writer.drop_unwritten(), error)
 
     def write_failed(self, error: OSError | scan.Damaged) -> KafkaError:
         """Take note of a write that failed. Returns the error for the client."""
@@ -514,9 +414,9 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         self.broken = error  # what lies there already cannot be read: the other logs go on
         return self.damaged(error)
 
-    def _take_back(self, error: OSError | scan.Damaged) -> KafkaError:
+    def take_back(self, error: OSError | scan.Damaged) -> KafkaError:
         """Take back the batches that are not readable, after a failed write. Returns the error for the client."""
-        end = self._drop_unwritten()
+        end = self.writer.drop_unwritten()
         self.unsynced.skip_journal()  # a part of the failed write may be on the disk until the segment is synced
         segment = self._active
         if segment is not None and segment.size != segment.file.size:
@@ -538,26 +438,17 @@ class PartitionLog(Writer, Borrower, FlushedLog):
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} is stopped: {self.broken!r}")
         self.health.check_writable()
 
-    # -- flushing
-
-    def follower_is_ahead(self, offset: int) -> None:
-        """Take note that a follower has flushed up to `offset`, so that a commit waits for this log's flushes."""
-        unsynced = self.unsynced
-        unsynced.follower_reached(offset)
-        if unsynced.awaits_group:
-            self.context.flusher.hurry()
-
     def flushed_to(self, end: int, cut_synced: bool) -> bool:
         """Take note of a flush that went well. Return whether more is readable."""
         if end > self.flushed or cut_synced:
             self.flushed = max(self.flushed, end)
             self.observer.log_moved()
-        return self.flushed < self._unwritten.readable
+        return self.flushed < self.writer.readable
 
     def flush_failed(self, error: BaseException) -> None:
         """Take out the records that are not flushed: after a failed fsync they may not be on the disk."""
         if self.flushed < self.end:
-            self._drop_unwritten()
+            self.writer.drop_unwritten()
             self._active = None
             try:
                 self._segments.hide_from(self.flushed)
@@ -572,7 +463,7 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         self.truncations += 1
         self.unsynced.end_at(end)
         self.end = end
-        self._unwritten.go_on_at(end)
+        self.writer.continue_at(end)
         self.flushed = min(self.flushed, end)
         self.saved_to = min(self.saved_to, end)
 
@@ -590,11 +481,11 @@ class PartitionLog(Writer, Borrower, FlushedLog):
             self.restart_at(offset)
             return self.end
         try:
-            active = self._active or self.activate()
-            assert active is not None
-            self._write(active)
+            if self._active is None:
+                self.activate()
+            self.writer.write_now()
         except (OSError, scan.Damaged) as error:  # nothing is cut yet: it can be tried again
-            raise self._take_back(error) from error
+            raise self.take_back(error) from error
         self._end_installation_for_cut()
         try:
             last = next(each for each in reversed(self.segments) if each.base <= offset)
@@ -615,7 +506,7 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         if self.context.fsync and self.segments and self.readable == self.end:
             self.unsynced.add_cut(self.segments[-1])
             self._active = None  # the next append passes `activate`
-            if not self.unsynced.queued:
+            if self.unsynced.is_idle:
                 self.context.flusher.add(self.unsynced)
 
     def _cut(
@@ -691,7 +582,7 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         with closing(self.context.disk.hold(self.folder)) as folder:
             if next_base > self.end:
                 self._segments.create_ahead(self.folder, next_base, self.config)
-            self._drop_unwritten()
+            self.writer.drop_unwritten()
             try:
                 snapshots.remove_all(folder)
                 self._segments.remove_from(folder, 0)
@@ -871,7 +762,7 @@ class PartitionLog(Writer, Borrower, FlushedLog):
             return []
         self.end_installation()
         if self._active is not None:
-            self._write(self._active)
+            self.writer.write_now()
         self._save_transactions()
         files = unsynced.take()
         if self._active is not None:
@@ -905,8 +796,7 @@ class PartitionLog(Writer, Borrower, FlushedLog):
 
     def release(self) -> None:
         """Close descriptors and drop memory maps. No thread writes afterwards, and a deleted log writes nothing."""
-        if self._unwritten.threaded or self.deleted:
-            self._drop_unwritten()
+        self.writer.release()
         if self.deleted and self.segments:
             self.segments[-1].give_up()
         self._segments.release()
@@ -929,7 +819,7 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         With `min_one` the first batch is included even if it is larger than `max_bytes`. None: there is nothing to
         read. Without `wait`, raises NotCached where batch headers would have to come from the disk.
         """
-        readable = self._unwritten.readable
+        readable = self.writer.readable
         if up_to > readable:
             up_to = readable
         if offset >= up_to:
@@ -999,10 +889,3 @@ class PartitionLog(Writer, Borrower, FlushedLog):
         """Report damage in the middle of the log, which is never cut out. Returns the error for the client."""
         self.health.damage_found(self.tp, error.position, error.why)
         return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} is damaged: {error.why}")
-
-
-def _as_os_error(error: BaseException | None) -> OSError:
-    """Return the error of a thread's write as one of the disk. Lack of memory passes; any other fails the directory."""
-    if isinstance(error, OSError):
-        return error
-    return OSError(errno.ENOMEM if isinstance(error, MemoryError) else errno.EIO, repr(error))

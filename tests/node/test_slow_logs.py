@@ -26,7 +26,7 @@ from kbroker.protocol.messages.produce import (
 )
 from kbroker.protocol.records import build_batch, record
 from kbroker.storage.flushing import write_threads
-from kbroker.storage.flushing.unwritten import QUEUED_BYTES_MAX, SLOW_WRITE_SECONDS
+from kbroker.storage.log_writer import QUEUED_BYTES_MAX, SLOW_WRITE_SECONDS
 from kbroker.turn import Turn
 from tests.support.long import long_except
 from tests.support.memory_disk import MemoryDisk

@@ -9,11 +9,11 @@ import pytest
 
 from kbroker.model import TopicPartition
 from kbroker.protocol.records import split_batches
+from kbroker.storage import log_writer as module
 from kbroker.storage.derived.producers import ProducerStates
 from kbroker.storage.derived.snapshots import took_batch
-from kbroker.storage.flushing import unwritten as module
-from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
 from tests.support.long import long_except
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config, region_bytes

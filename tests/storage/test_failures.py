@@ -519,7 +519,7 @@ def test_an_fsync_does_not_cover_records_appended_after_a_truncation_during_it(
     assert 6 == log.truncate_to(6)
     log.append(next_one(log, b"other", b"one"), 2)
     log.append(next_one(log, b"and", b"more"), 2)
-    log.write_out()
+    log.writer.write_out()
     broker.threads.step()
 
     assert 6 == log.flushed

@@ -8,8 +8,8 @@ import pytest
 
 from kbroker.protocol.records import RecordBatch, split_batches
 from kbroker.seams import Buffer
-from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
 from tests.support.memory_disk import MemoryDisk, MemoryFile
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config, region_bytes
 

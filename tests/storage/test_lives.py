@@ -501,7 +501,7 @@ class LivesWithTails(LivesWithKills):
 
     def turn(self) -> None:
         if self.chance.random() < 0.1:
-            self.log.write_through()
+            self.log.writer.write_through()
         super().turn()
 
     def _between_lives(self) -> None:

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from kbroker.storage.flushing.tails import TAIL_SECONDS_MAX
-from kbroker.storage.flushing.unwritten import SLOW_WRITE_SECONDS
 from kbroker.storage.journal import segment_syncs
+from kbroker.storage.log_writer import SLOW_WRITE_SECONDS
 from tests.support.journalled import LARGE, Logs
 from tests.support.storage import batch
 
@@ -95,7 +95,7 @@ def route(broker: str, batches: str, acks: str, buffer: str, disk: str) -> str:
         sent.append(batch(value))
         log.append(sent[-1], 0)
         if acks == "1":
-            log.write_through()
+            log.writer.write_through()
     recorder.note("append")
     turn.take_back()
     for each in sent:

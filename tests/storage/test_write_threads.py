@@ -9,7 +9,7 @@ import pytest
 
 from kbroker.protocol.records import RecordBatch
 from kbroker.storage.flushing import write_threads
-from kbroker.storage.flushing.unwritten import QUICK_WRITES_MIN, THREAD_BATCH_BYTES_MIN
+from kbroker.storage.log_writer import QUICK_WRITES_MIN, THREAD_BATCH_BYTES_MIN
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config, region_bytes
 
@@ -74,7 +74,7 @@ def test_a_small_batch_that_waits_does_not_keep_a_large_frame_in_memory(log):
 def test_a_small_batch_does_not_wait_for_the_backlog_of_all_logs(broker, log):
     broker.directory.context.write_threads.count(write_threads.BACKLOG_BYTES_MAX)
 
-    assert (False, True) == (log.is_congested(100), log.is_congested(100_000))
+    assert (False, True) == (log.writer.is_congested(100), log.writer.is_congested(100_000))
 
 
 def test_a_failed_write_takes_back_its_batches_those_behind_them_and_their_sequence_numbers(broker, log):

@@ -30,8 +30,8 @@ from kbroker.replication.frames import (
     unpack_part,
 )
 from kbroker.replication.throttle import PORTION_SECONDS
-from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
 from kbroker.turn import Settler
 
 # Ticks of the link between two tries of a partition whose records could not be appended.
@@ -174,7 +174,7 @@ class Fetcher(Fetching, LinkUser, Settler):
                 following.take(
                     frame[at - size : at] if size else _NO_RECORDS, epoch, offset, watermark, start
                 )
-                if following.partition.log.is_congested(0):
+                if following.partition.log.writer.is_congested(0):
                     self._congested.append(following.partition.log)
         if total:
             self._count(total, throttled)
@@ -244,7 +244,7 @@ class Fetcher(Fetching, LinkUser, Settler):
         if connection is None:
             return
         if self._congested:
-            self._congested = [log for log in self._congested if log.is_congested(0)]
+            self._congested = [log for log in self._congested if log.writer.is_congested(0)]
             self._request_due = not self._congested
         while self._request_due or self._ping_due or self._to_report or self._to_fetch or self._to_forget:
             connection.responses.put(self._request())

@@ -104,7 +104,7 @@ class Following(FollowerRole):
         """Return the FETCH entry for the log as it is now; None while a truncation is not on the disk."""
         partition = self.partition
         log = partition.log
-        if log.unsynced.has_cut:
+        if log.writer.is_syncing_truncation:
             self._waits_for_sync = True
             return None
         if log.truncations and not log.size and log.saved_start < log.start:
@@ -308,7 +308,7 @@ class Following(FollowerRole):
             if log.flushed > self._reported:
                 self._failing = False
                 self._report()
-        elif self._waits_for_sync and not log.unsynced.has_cut:
+        elif self._waits_for_sync and not log.writer.is_syncing_truncation:
             self._waits_for_sync = False
             self.fetch_again()
         if fetcher is not None:

@@ -30,7 +30,8 @@ ROUND_BYTES: Final = 2 << 20
 class TailLog(Protocol):
     """The part of a `PartitionLog` that a failed write of its tail needs."""
 
-    tp: TopicPartition
+    @property
+    def tp(self) -> TopicPartition: ...
 
     @property
     def deleted(self) -> bool: ...

@@ -1,6 +1,6 @@
 """The flush state of one log: the files and names that are written and not yet on the disk for good.
 
-The next flush syncs them, or gives copies of a few small batches to the journal.
+The next flush syncs them, or gives the journal the copies that the `LogWriter` has chosen for it.
 Threads get the returned calls; everything else runs on the event loop.
 """
 
@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.flushing.new_names import NamesFlush, enter_folders
-from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from kbroker.storage.segments.segment import DELETED
 
 if TYPE_CHECKING:
@@ -28,11 +27,13 @@ if TYPE_CHECKING:
 # Without fsync the write-back learns of written bytes in steps of this size, so that a small write costs no call.
 WRITE_BACK_STEP_BYTES: Final = 64 << 10
 
-# A larger batch is written once: its flush syncs the segment, not the journal.
-JOURNALLED_BATCH_BYTES_MAX: Final = 32 << 10
-
 # The files in flight while the journal does a flush. The list is never changed.
 _NO_FILES: Final[list[File]] = []
+
+# States of the log in the flusher.
+_IDLE: Final = 0
+_AWAITS_GROUP: Final = 1  # until the journal's next group begins
+_BUSY: Final = 2  # it waits for a thread, or is being synced
 
 # States of a truncation that a flush is to sync.
 _NO_CUT: Final = 0
@@ -84,37 +85,32 @@ class Unsynced:
 
     __slots__ = (
         "_copies",
-        "_copying",
         "_cut",
         "_end",
         "_folder_new",
         "_follower_end",
         "_in_flight",
-        "_journal",
         "_others",
         "_position",
         "_segments",
-        "awaits_group",
+        "_state",
         "context",
         "files_removed",
         "fsync",
         "has_followers",
         "log",
         "names_new",
-        "queued",
         "size",
+        "uses_journal",
     )
 
     def __init__(self, context: FlushContext, log: FlushedLog) -> None:
         self.context = context
-        # for each write, since the context is not compiled
-        self._journal = context.journal
-        self.fsync = context.fsync
+        self.fsync = context.fsync  # for each write, since the context is not compiled
         self.log = log
         self.has_followers = False  # a commit waits for other replicas too
         self._follower_end = 0  # one of them has flushed up to here
-        self.queued = False  # the flusher has it, or is syncing it
-        self.awaits_group = False  # the flusher keeps it until the journal's next group begins
+        self._state = _IDLE
         self._end = 0  # the offset that the flush in progress will vouch for
         # None where there are none, as mostly: an empty list costs 56 bytes
         self._segments: list[Segment] | None = None  # their `.log`s were written since the last flush began
@@ -126,7 +122,7 @@ class Unsynced:
         self.files_removed = False  # since the flush in progress began, by the log itself
         self._cut = _NO_CUT
         self._copies: list[bytes] | None = None  # of the batches that were written since the last flush began
-        self._copying = context.fsync  # the copies are all of these batches
+        self.uses_journal = context.fsync  # the next flush has nothing to sync but these copies
         self._position = 0  # of the first copy in its segment
 
     @property
@@ -140,62 +136,45 @@ class Unsynced:
         return self._in_flight is not None
 
     @property
-    def is_copying(self) -> bool:
-        """Whether the journal is likely to sync the next small batch."""
-        return self._copying and not self.names_new
+    def is_idle(self) -> bool:
+        """Whether the log neither waits for a flush nor is in one."""
+        return self._state == _IDLE
+
+    @property
+    def awaits_group(self) -> bool:
+        """Whether the log waits for the journal's next group."""
+        return self._state == _AWAITS_GROUP
 
     @property
     def journal_bytes(self) -> int:
         """Bytes of the batches, if the journal can do the next flush; else 0."""
-        if self._copies is None or self.names_new or self._others or self._cut:
-            return 0
-        return self.size
+        return 0 if self._copies is None else self.size
 
     # -- what was written
 
-    def add_written(self, segment: Segment, batches: Sequence[bytes | memoryview], size: int) -> None:
-        """Take note that `batches`, of `size` bytes together, were added to the end of the segment's `.log`."""
-        self.add_segment(segment)
+    def add_copies(self, segment: Segment, copies: list[bytes], size: int) -> None:
+        """Have the journal sync the last `size` bytes of a segment. The list of their copies belongs to this object now."""
+        self._add_segment(segment)
         self.size += size
-        if self._copying:
-            self._copy(segment, batches, size)
-        elif self.size >= WRITE_BACK_STEP_BYTES and not self.fsync:
+        if self._copies is None:
+            self._copies, self._position = copies, segment.file.size - size
+        else:
+            self._copies += copies
+
+    def add_written(self, segment: Segment, size: int) -> None:
+        """Sync the last `size` bytes of a segment in its own file."""
+        self.skip_journal()
+        self._add_segment(segment)
+        self.size += size
+        if self.size >= WRITE_BACK_STEP_BYTES and not self.fsync:
             self.context.write_back.add(segment.file.path, self.size)
             self.size = 0
 
-    def add_held(self, segment: Segment, batches: list[bytes], size: int) -> None:
-        """Take note of batches that were added to the segment's tail. The list belongs to this object now."""
-        if (
-            self._segments is not None
-            or size > JOURNALLED_BATCH_BYTES_MAX
-            or not self._journal.takes_copies(size)
-        ):
-            return self.add_written(segment, batches, size)
-        self._segments, self._copies, self.size = [segment], batches, size
-        self._position = segment.file.size - size
-
-    def _copy(self, segment: Segment, batches: Sequence[bytes | memoryview], size: int) -> None:
-        if (
-            not batches  # a thread's large write has let go of them
-            or (self.size >= LARGE_BYTES_MIN and not self._journal.is_shared)
-            or self.names_new
-            or (size > JOURNALLED_BATCH_BYTES_MAX and max(map(len, batches)) > JOURNALLED_BATCH_BYTES_MAX)
-            or not self._journal.takes_copies(size)
-        ):
-            self.skip_journal()
-            return
-        copies = self._copies
-        if copies is None:
-            copies = self._copies = []
-            self._position = segment.file.size - size
-        for batch in batches:
-            copies.append(batch if isinstance(batch, bytes) else bytes(batch))
-
     def skip_journal(self) -> None:
         """Have the next flush sync the segments themselves."""
-        self._copying, self._copies = False, None
+        self.uses_journal, self._copies = False, None
 
-    def add_segment(self, segment: Segment) -> None:
+    def _add_segment(self, segment: Segment) -> None:
         """Sync the segment's `.log` with the next flush."""
         segments = self._segments
         if segments is None:
@@ -205,8 +184,9 @@ class Unsynced:
 
     def add_cut(self, segment: Segment) -> None:
         """Sync a truncated segment with the next flush."""
-        self.add_segment(segment)
+        self._add_segment(segment)
         self._cut = _CUT_WAITS
+        self.skip_journal()
 
     def cut_synced(self) -> None:
         """Take note that the last segment was synced just now."""
@@ -223,11 +203,13 @@ class Unsynced:
         if self._others is None:
             self._others = []
         self._others += files
+        self.skip_journal()
 
     def add_names(self, *, folder: bool = False) -> None:
         """Sync the names in the folder with the next flush, and the folder's own name if `folder`."""
         self.names_new = True
         self._folder_new |= folder
+        self.skip_journal()
 
     def forget(self, segments: Sequence[Segment]) -> None:
         """Sync these segments no more: they were removed."""
@@ -258,12 +240,11 @@ class Unsynced:
 
     def enqueued(self) -> None:
         """Take note that the flusher has it, until `end` or `fail`."""
-        self.queued = True
-        self.awaits_group = self.journal_bytes > 0
+        self._state = _BUSY if self._copies is None else _AWAITS_GROUP
 
     def leave_group(self) -> None:
         """Take note that the flusher has it for a sync of its own files."""
-        self.awaits_group = False
+        self._state = _BUSY
         self.skip_journal()
 
     def begin(self) -> list[Callable[[], object]]:
@@ -278,7 +259,7 @@ class Unsynced:
     def _begin_own(self) -> list[File]:
         files = self.take()
         self._begin(files)
-        self._copying = True
+        self.uses_journal = True
         if self._cut:
             self._cut = _CUT_IN_FLIGHT
         return files
@@ -290,7 +271,7 @@ class Unsynced:
         assert copies is not None
         (segment,) = segments  # a roll makes a new name, which the journal cannot sync
         self._segments = self._copies = None
-        self.awaits_group = False
+        self._state = _BUSY
         self._begin(_NO_FILES)
         group.add(self.log, segment, self._position, self._end, copies, size)
 
@@ -305,8 +286,8 @@ class Unsynced:
         cut_synced = self._cut == _CUT_IN_FLIGHT
         if cut_synced:
             self._cut = _NO_CUT
-        self.queued = self.log.flushed_to(self._end, cut_synced) or self.names_new or self.has_cut
-        return self.queued
+        self._state = _IDLE
+        return self.log.flushed_to(self._end, cut_synced) or self.names_new or self.has_cut
 
     def begin_again(self) -> None:
         """End a flush that has missed a file, or could not open one: all that it had to sync waits again.
@@ -317,14 +298,14 @@ class Unsynced:
         ends = [*(each.base for each in log.segments[1:]), log.readable]
         for segment, end in zip(log.segments, ends, strict=False):
             if end > log.flushed or (self.has_cut and segment is log.segments[-1]):
-                self.add_segment(segment)
+                self._add_segment(segment)
         self.add_files(file for file in self._in_flight or () if not file.path.endswith((".log", DELETED)))
         self._in_flight = None
         self.add_names(folder=True)  # perhaps they are new
 
     def fail(self, error: BaseException) -> None:
         """End a flush whose fsync has failed, or refuse the one that waits. No segment is synced again."""
-        self.queued, self._in_flight, self._end = False, None, self.log.flushed
+        self._state, self._in_flight, self._end = _IDLE, None, self.log.flushed
         self.log.flush_failed(error)
         self.skip_journal()
         self._segments = None

@@ -19,7 +19,7 @@ from kbroker.server.call import Call
 from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.handlers.fetch import WAITING_PARTITIONS_MAX, handle_fetch
 from kbroker.server.read_step import WAIT_MS_MAX
-from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
+from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
 from tests.support.fake_net import Wire
 from tests.support.in_memory_broker import CALLER, NODE, FakeConnection, InMemoryBroker
 from tests.support.storage import region_bytes

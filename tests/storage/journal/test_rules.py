@@ -9,8 +9,8 @@ import pytest
 
 from kbroker.errors import StartError
 from kbroker.protocol.records import RecordBatch, build_batch, record
+from kbroker.storage import log_writer
 from kbroker.storage.files.text_files import read_properties
-from kbroker.storage.flushing import unwritten
 from kbroker.storage.journal import files, format
 from tests.support.compacting import compact, records
 from tests.support.journalled import JOURNAL_BYTES, JOURNAL_FILES, LARGE, Logs, segment, tp
@@ -73,7 +73,7 @@ def test_batches_that_a_thread_has_written_go_through_the_journal_too(logs, monk
     append = MemoryFile.append
 
     def append_slowly(file, parts):
-        logs.broker.clock.now_ms += round(2000 * unwritten.SLOW_WRITE_SECONDS)
+        logs.broker.clock.now_ms += round(2000 * log_writer.SLOW_WRITE_SECONDS)
         append(file, parts)
 
     monkeypatch.setattr(MemoryFile, "append", append_slowly)

@@ -93,7 +93,7 @@ def test_the_loop_leaves_a_write_to_a_thread_while_another_one_writes_the_tail(l
     before = logs.disk.operations
     with logs.logs[0].segments[-1].file._lock:
         logs.append(0)
-        logs.logs[0].write_through()
+        logs.logs[0].writer.write_through()
         logs.broker.turn.run()
         assert [] == appends(logs, before)
 
@@ -117,7 +117,7 @@ def test_a_tail_gets_no_view_of_a_pooled_buffer_that_has_waited_for_a_thread(log
     log = logs.logs[0]
     with log.segments[-1].file._lock:  # the tail's thread writes
         logs.append(0)
-        log.write_through()
+        log.writer.write_through()
         logs.broker.turn.run()
     raw, pooled = batch(bytes(LARGE)).view, mmap.mmap(-1, 256 << 10)
     pooled[: len(raw)] = raw
@@ -199,7 +199,7 @@ def what_is_written_survives_a_kill() -> None:
     logs = holding()
     logs.append(0)
     logs.append(1)
-    logs.logs[1].write_through()
+    logs.logs[1].writer.write_through()
     logs.broker.turn.run()
     written = [log.written for log in logs.logs]
     assert 4 == written[1]
@@ -266,7 +266,7 @@ def a_new_segment_gets_no_tail_of_a_removed_one() -> None:
     logs.journal.retire(lambda error: None)
     wait(logs)
     logs.append(0)
-    logs.logs[0].write_out()  # held, and in no group yet
+    logs.logs[0].writer.write_out()  # held, and in no group yet
 
     logs.logs[0].restart_at(0)
     wait(logs)
@@ -277,7 +277,7 @@ def a_new_segment_gets_no_tail_of_a_removed_one() -> None:
 def a_late_thread_leaves_the_segments_of_the_next_broker_alone() -> None:
     logs = holding()
     logs.append(0, 500)
-    logs.logs[0].write_out()
+    logs.logs[0].writer.write_out()
     logs.broker.clock.advance(round(TAIL_SECONDS_MAX * 1000))
     late = logs.broker.threads
     logs.directory.abandon()
@@ -299,7 +299,7 @@ def take_a_refused_tail_for_a_failed_fsync(health, flush, error):
 
 
 def close_without_the_tail(log, *arguments, roll_at=PartitionLog._roll_at, **named):
-    log._unwritten.tail_written()
+    log.writer.in_file = log.readable
     return roll_at(log, *arguments, **named)
 
 
