@@ -219,6 +219,10 @@ class ProtocolError(Exception):
     """The peer's bytes are not the Kafka protocol. One log line, and the connection closes."""
 
 
+class TooManyElements(ProtocolError):
+    """A message may be well formed, but has more elements than are decoded."""
+
+
 class DiskFailed(Exception):
     """A write or an fsync of the broker's files failed: it is not tried again, and the broker ends.
 

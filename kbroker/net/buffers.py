@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from mmap import mmap
-from typing import Protocol
+from typing import Final, Protocol
 
 from kbroker.net.buffer_pool import BufferPool
 from kbroker.seams import Threads
@@ -16,6 +17,9 @@ SHARED_SIZE = 256 << 10
 # From this size on a buffer is anonymous memory, which the system provides page by page as bytes arrive. Python fills a
 # bytearray with zeros: a peer could take 100 MB with the four bytes of a frame's size.
 LAZY_SIZE_MIN = 64 << 10
+# From this size on, the objects decoded from a frame count in the budget, and the frame may have to wait before it is
+# decoded. Those of a smaller frame take no more than a connection's unsent responses may.
+DECODED_SIZE_MIN: Final = 64 << 10
 # The default budget is a quarter of the machine's memory. The lower bound is enough for the largest request, the upper one
 # is more than all producers together have in flight.
 OWN_LIMIT_SHARE = 4
@@ -38,17 +42,21 @@ class Budget:
     """The memory that large frames may take together (`queued.max.request.bytes`), reserved in steps as bytes arrive.
 
     One frame at a time may exceed the limit: the first that finds too little left. When it has returned its memory, this
-    right passes to the frame that has waited longest. So frames that have arrived in part never wait for one another, and
-    memory in use is at most the limit, one frame, and what was decoded from large requests (`charge`).
+    right passes to the frame that has waited longest. So frames that have arrived in part never wait for one another.
+
+    The objects decoded from large frames count too (`charge`), and no further one is decoded while they exceed the limit.
+    So memory in use is at most the limit, one frame, and the objects of one request.
     """
 
-    __slots__ = ("_unlimited", "_waiting", "left", "limit")
+    __slots__ = ("_decoded", "_undecoded", "_unlimited", "_waiting", "left", "limit")
 
     def __init__(self, limit: int) -> None:
         self.limit = limit  # below 0: no limit
         self.left = limit
         self._unlimited: Taker | None = None  # the frame that may exceed the limit
         self._waiting: dict[Taker, int] = {}  # bytes wanted, by frame, in order of arrival
+        self._decoded = 0  # bytes of all charges
+        self._undecoded: dict[Taker, Callable[[], None]] = {}  # whole frames that wait, in order of arrival
 
     def reserve(self, taker: Taker, size: int) -> bool:
         """Reserve `size` more bytes. False: too few are left, and `taker.grant(size)` is called once they are reserved."""
@@ -65,19 +73,43 @@ class Budget:
         self.left -= size
         return True
 
+    def may_decode(self) -> bool:
+        """Tell whether a large frame may be decoded. Frames alone never forbid it: they would wait for one another."""
+        return self.left > 0 or not self._decoded
+
+    def when_decodable(self, taker: Taker, ask_again: Callable[[], None]) -> None:
+        """Call `ask_again` once `may_decode` holds, unless the frame is released first. Another may be quicker."""
+        self._undecoded[taker] = ask_again
+
     def charge(self, size: int) -> None:
-        """Count `size` bytes that are in use already, even above the limit: frames wait until they are released."""
+        """Count `size` bytes of decoded objects, even above the limit: frames wait until `discharge`."""
         if self.limit >= 0:
             self.left -= size
+            self._decoded += size
+
+    def discharge(self, size: int) -> None:
+        """Take a `charge` back, and serve the waiting frames in order."""
+        if self.limit >= 0:
+            self.left += size
+            self._decoded -= size
+            self._serve_waiting()
 
     def release(self, taker: Taker, size: int) -> None:
-        """Take back all that a frame has reserved or charged, and serve the waiting frames in order."""
+        """Take back all that a frame has reserved, and serve the waiting frames in order."""
         if self.limit < 0:
             return
         self.left += size
         self._waiting.pop(taker, None)
+        self._undecoded.pop(taker, None)
         if self._unlimited is taker:
             self._unlimited = None
+        self._serve_waiting()
+
+    def _serve_waiting(self) -> None:
+        if self._undecoded and self.may_decode():
+            undecoded, self._undecoded = self._undecoded, {}
+            for ask_again in undecoded.values():
+                ask_again()
         while self._waiting:
             waiting, wanted = next(iter(self._waiting.items()))
             if not self._try_reserve(waiting, wanted):

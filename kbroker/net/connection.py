@@ -10,7 +10,7 @@ from typing import Any
 from kbroker.net.buffers import Buffers
 from kbroker.net.receiver import Receiver
 from kbroker.net.responses import ResponseQueue
-from kbroker.net.split_frame import SplitFrame
+from kbroker.net.split_frame import HeldRequest
 from kbroker.net.streams import Plain, Stream
 from kbroker.seams import Net, Threads
 from kbroker.turn import Turn
@@ -130,9 +130,17 @@ class Connection:
         """Read what the socket does not announce, unless reading is stopped."""
         self._receiver.read_on()
 
-    def hold_frame(self, times: int = 1) -> SplitFrame | None:
+    def hold_frame(self, times: int = 1) -> HeldRequest | None:
         """Keep the frame that is being handled valid until its `release`; see `Receiver.hold_frame`."""
         return self._receiver.hold_frame(times)
+
+    def may_decode(self) -> bool:
+        """Return whether the frame that is being handled is small, or the budget has room for its objects."""
+        return self._receiver.may_decode()
+
+    def defer_frame(self, buffer: memoryview, start: int, end: int) -> None:
+        """Give the frame that is being handled to `on_frame` again later; see `Receiver.defer_frame`."""
+        self._receiver.defer_frame(buffer, start, end)
 
     def is_too_slow(self) -> bool:
         """Return whether a frame arrives below the minimum rate. Called every FRAME_CHECK_SECONDS."""

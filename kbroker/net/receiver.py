@@ -11,9 +11,9 @@ from struct import Struct
 from typing import Any, Final
 
 from kbroker.errors import ProtocolError
-from kbroker.net.buffers import SHARED_SIZE, Buffers
+from kbroker.net.buffers import DECODED_SIZE_MIN, SHARED_SIZE, Buffers
 from kbroker.net.responses import UNANSWERED_MAX, ResponseQueue
-from kbroker.net.split_frame import SplitFrame
+from kbroker.net.split_frame import HeldRequest, SplitFrame
 from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, SHARE_BYTES, Stream, closed
 from kbroker.protocol.frames import FRAME_SIZE_MIN, SIZE_BYTES
 from kbroker.turn import Turn
@@ -45,6 +45,7 @@ class Receiver:
         "_buffers",
         "_frame_size_max",
         "_handled_frame",
+        "_handled_size",
         "_loud",
         "_on_frame",
         "_owner",
@@ -83,9 +84,10 @@ class Receiver:
         self._recv_into: Callable[[memoryview], int] = stream.recv_into
         self._active = True  # bytes were received since the last `was_active`
         self._pauses = 0  # calls of `pause` without their `resume`
-        # the frame that is arriving, if it was not whole in one read
+        # the frame that is arriving, if it was not whole in one read; or a whole one, after `defer_frame`
         self._split_frame: SplitFrame | None = None
         self._handled_frame: SplitFrame | None = None  # the same frame while `on_frame` handles it
+        self._handled_size = 0  # of the last frame that `on_frame` has got, in whichever buffer
         self._after_large = False  # the last frame was larger than the shared buffer
         self._unhandled: bytes | None = None  # received, but reading stopped before its frames were handled
         self._loud = False  # the last read was large or took long: the next one waits for a share
@@ -107,7 +109,12 @@ class Receiver:
 
     def is_over(self) -> bool:
         """Return whether the peer has ended and left no request: it takes no responses any more."""
-        return self._unhandled is None and self._stream.is_over()
+        return not self._has_frames() and self._stream.is_over()
+
+    def _has_frames(self) -> bool:
+        """Return whether requests have arrived that are not handled yet."""
+        frame = self._split_frame
+        return self._unhandled is not None or (frame is not None and frame.is_whole())
 
     def was_active(self) -> bool:
         """Return whether bytes were received since the last call."""
@@ -146,7 +153,7 @@ class Receiver:
     def _resume_reading(self) -> None:
         """Watch the socket again, and read at this turn's end what no socket will announce."""
         self._watch()
-        if self._unhandled is not None or self._stream.pending():
+        if self._has_frames() or self._stream.pending():
             self._read_later()
 
     def _read_later(self) -> None:
@@ -170,7 +177,7 @@ class Receiver:
 
     def read_on(self) -> None:
         """Read what the socket does not announce, unless reading is stopped."""
-        if not self.is_stopped() and (self._unhandled is not None or self._stream.pending()):
+        if not self.is_stopped() and (self._has_frames() or self._stream.pending()):
             self.on_readable()
 
     def on_readable(self) -> None:
@@ -192,6 +199,7 @@ class Receiver:
                 size: int = _size_at(view)[0]
                 if got >= WHOLE_FRAME_MIN and size + _SIZE_BYTES == got <= self._frame_size_max:
                     self._loud = got >= LOUD_BYTES_MIN
+                    self._handled_size = got
                     self._on_frame(self._owner, view, 4, got)
                 else:
                     self._handle_received(got)
@@ -265,12 +273,13 @@ class Receiver:
                 break
             if end - at < FRAME_SIZE_MIN + 4 or end - at - 4 > self._frame_size_max:
                 self._check_size(end - at - 4)
-            if self._pauses or responses.are_many():
+            if self._pauses or self._split_frame is not None or responses.are_many():
                 break
             if responses.unsent_bytes > turn_share or (at and monotonic() > until):
                 self._loud = True
                 self._read_later()
                 break
+            self._handled_size = end - at
             self._on_frame(self._owner, view, at + 4, end)
             if not responses.open:
                 return size
@@ -289,7 +298,7 @@ class Receiver:
 
     def _store_rest(self, rest: memoryview) -> None:
         """Copy bytes out of the shared buffer: the beginning of a frame, or frames that must wait."""
-        if self._pauses:
+        if self._pauses or self._split_frame is not None:
             self._unhandled = bytes(rest)
         elif len(rest) < SIZE_BYTES:
             self._split_frame = SplitFrame(self._buffers, SIZE_BYTES, rest, self._resume_reading)
@@ -304,6 +313,8 @@ class Receiver:
     def _receive_split_frame(self, frame: SplitFrame) -> None:
         """Read one share of the frame, and handle it if it is whole."""
         self._loud = frame.size >= LOUD_BYTES_MIN
+        if frame.waits_for_budget:
+            return self._watch()
         share_ends = frame.received + SHARE_BYTES
         while not frame.is_whole():
             if frame.received >= share_ends:
@@ -317,11 +328,14 @@ class Receiver:
             return self._store_rest(frame.view)
         # smaller ones come several to a read of the shared buffer
         self._after_large = frame.size > SHARED_SIZE
-        self._handled_frame = frame
+        self._handled_frame, self._handled_size = frame, frame.size
         try:
             self._on_frame(self._owner, frame.view, SIZE_BYTES, frame.size)
         finally:
             self._release_handled_frame()
+        if self._unhandled is not None:  # it came with a frame that was deferred
+            self._loud = True
+            self._read_later()
 
     def _release_handled_frame(self) -> None:
         # A method of its own: beside the assignment mypy takes the field for set, and compiled code would insist on it.
@@ -329,21 +343,37 @@ class Receiver:
         if frame is not None:  # nobody holds it
             frame.release()
 
-    def hold_frame(self, times: int = 1) -> SplitFrame | None:
+    def hold_frame(self, times: int = 1) -> HeldRequest | None:
         """Keep the frame that is being handled valid until its `release`; until then it counts in the memory budget,
-        `times` over for the objects that were decoded from it.
+        a large one `times` over for the objects that were decoded from it.
 
-        None: the frame lies in the shared buffer, which is used again at once. The caller has paused the connection.
+        A frame in the shared buffer is not kept. None: nothing is kept or counted. The caller has paused the connection.
         """
         frame, self._handled_frame = self._handled_frame, None
-        if frame is not None:
-            frame.charge(times)
-        return frame
+        size = self._handled_size
+        decoded_bytes = size * (times - 1) if size >= DECODED_SIZE_MIN else 0
+        if frame is None and not decoded_bytes:
+            return None
+        return HeldRequest(self._buffers.budget, frame, decoded_bytes)
+
+    def may_decode(self) -> bool:
+        """Return whether the frame that is being handled is small, or the budget has room for its objects."""
+        return self._handled_size < DECODED_SIZE_MIN or self._buffers.budget.may_decode()
+
+    def defer_frame(self, buffer: memoryview, start: int, end: int) -> None:
+        """Give the frame that is being handled to `on_frame` again when the budget has room, and no other before it."""
+        frame, self._handled_frame = self._handled_frame, None
+        if frame is None:
+            whole = buffer[start - SIZE_BYTES : end]
+            frame = SplitFrame(self._buffers, len(whole), whole, self._resume_reading)
+        self._split_frame = frame
+        frame.wait_until_decodable()
+        self._watch()
 
     def is_too_slow(self) -> bool:
         """Return whether a frame arrives below the minimum rate. Called every FRAME_CHECK_SECONDS."""
         frame = self._split_frame
-        if frame is None or self._pauses or frame.waits_for_budget:
+        if frame is None or self._pauses or frame.waits_for_budget or frame.is_whole():
             return False
         # reading is stopped because responses are not ready; a peer that does not take them has no such excuse
         if len(self._responses.waiting) >= UNANSWERED_MAX and not self._responses.socket_full:

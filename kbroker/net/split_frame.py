@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from mmap import mmap
 
-from kbroker.net.buffers import SHARED_SIZE, Buffers
+from kbroker.net.buffers import SHARED_SIZE, Budget, Buffers
 from kbroker.net.streams import SHARE_BYTES
 
 # A frame takes nothing from the memory budget for its first SHARED_SIZE bytes, so that small requests never wait for
@@ -89,12 +90,10 @@ class SplitFrame:
         self._checks += 1
         return seconds >= FRAME_SECONDS_MAX and self.received < seconds * FRAME_BYTES_PER_SECOND_MIN
 
-    def charge(self, times: int) -> None:
-        """Count the frame `times` over in the budget, for the objects that were decoded from it."""
-        more = self._charged * (times - 1)
-        if more > 0:
-            self._buffers.budget.charge(more)
-            self._charged += more
+    def wait_until_decodable(self) -> None:
+        """Let a whole frame wait until the budget has room for its objects."""
+        self.waits_for_budget = True
+        self._buffers.budget.when_decodable(self, partial(self.grant, 0))
 
     def release(self) -> None:
         """Return the buffer, and what was taken from the budget: views of the frame are void. Idempotent."""
@@ -105,3 +104,24 @@ class SplitFrame:
         self._buffers.release(buffer)
         if self._charged or self.waits_for_budget:
             self._buffers.budget.release(self, self._charged)
+
+
+class HeldRequest:
+    """The memory of a request whose handler has paused: its frame, and a charge for the objects decoded from it."""
+
+    __slots__ = ("_budget", "_decoded_bytes", "_frame", "keeps_frame")
+
+    def __init__(self, budget: Budget, frame: SplitFrame | None, decoded_bytes: int) -> None:
+        self._budget = budget
+        self._frame = frame
+        self._decoded_bytes = decoded_bytes
+        self.keeps_frame = frame is not None  # else it lies in the shared buffer, which is used again at once
+        budget.charge(decoded_bytes)
+
+    def release(self) -> None:
+        """Return both to the budget. Idempotent."""
+        if self._frame is not None:
+            self._frame.release()
+        decoded_bytes, self._decoded_bytes = self._decoded_bytes, 0
+        if decoded_bytes:
+            self._budget.discharge(decoded_bytes)

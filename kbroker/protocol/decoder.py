@@ -10,7 +10,7 @@ from struct import error as struct_error
 from struct import unpack_from
 from typing import Any
 
-from kbroker.errors import ProtocolError
+from kbroker.errors import ProtocolError, TooManyElements
 from kbroker.protocol.layout import (
     Source,
     default_source,
@@ -74,6 +74,9 @@ def too_short(name: str, size: int, left: int) -> ProtocolError:
 
 
 def too_many(name: str, count: int, left: int) -> ProtocolError:
+    # The count includes the elements before this array, which were within the limit.
+    if 0 < count - ARRAY_ELEMENTS_MAX <= left:
+        return TooManyElements(f"{name} of {count} elements, where a message may have {ARRAY_ELEMENTS_MAX}")
     return ProtocolError(f"{name} of {count} elements, {left} bytes left")
 
 

@@ -11,11 +11,14 @@ if TYPE_CHECKING:
     from kbroker.replication.partition import Appended, Partition
 
 # Bytes of memory that a request of many elements and its response take for each byte of the request's frame.
-DECODED_TIMES = 32
+# Measured with elements of 8 bytes: 50 in DescribeConfigs, 60 in Produce.
+DECODED_TIMES = 64
 
 
 class HeldFrame(Protocol):
-    """A request's frame that is kept in memory until `release`, so that views of it stay valid."""
+    """A request's memory, which counts in the budget until `release`."""
+
+    keeps_frame: bool  # views of the frame stay valid until then
 
     def release(self) -> None: ...
 
@@ -54,7 +57,7 @@ class Pause:
     @property
     def keeps_frame(self) -> bool:
         """Whether views of the frame stay valid until `end`. The buffer of a small frame is reused at once."""
-        return self._frame is not None
+        return self._frame is not None and self._frame.keeps_frame
 
     def drop_frame(self) -> None:
         """Release the frame's memory; the connection stays paused."""

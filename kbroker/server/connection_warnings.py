@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 
-from kbroker.errors import ProtocolError
+from kbroker.errors import ProtocolError, TooManyElements
 from kbroker.observe import logs
 from kbroker.seams import Clock
 
@@ -46,6 +46,10 @@ class ConnectionWarnings:
             from kbroker.security.tls_failures import explain_accept
 
             return self.log("connection closed: TLS", peer, *explain_accept(error))
+        if isinstance(error, TooManyElements):
+            return self.log(
+                "connection closed: request too large", peer, str(error), "send several smaller ones"
+            )
         if isinstance(error, ProtocolError):
             return self.log("connection closed: not the Kafka protocol", peer, str(error))
         self.log("connection closed", peer, f"{type(error).__name__}: {error}")

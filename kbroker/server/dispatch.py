@@ -166,9 +166,17 @@ class Dispatcher:
                 self._handle(connection, call, row, correlation_id, buffer, passed)
                 return
         body = _read_header(peer, buffer, start, end, client_size, row.flexible)
+        if not connection.may_decode() and self._must_wait(connection, row, buffer[body:end]):
+            connection.defer_frame(buffer, start, end)
+            return
         passed = self._handle(connection, call, row, correlation_id, buffer[body:end], None)
         if passed is not None:
             peer.prefix = passed.prefix(buffer, start, body)
+
+    def _must_wait(self, connection: Connection, row: _ServedApi, body: memoryview) -> bool:
+        """Tell whether a large request needs the budget. The pass makes few objects, and logins have their own limit."""
+        is_passed = row.produce_pass is not None and row.produce_pass.read(body) is not None
+        return not is_passed and not self._is_logging_in(connection, row)
 
     def _handle(
         self,

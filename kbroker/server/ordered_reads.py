@@ -17,7 +17,7 @@ from kbroker.seams import Clock
 from kbroker.server.call import NO_RESPONSE
 from kbroker.server.large_requests import is_work
 
-# A larger request begins at once: while it waited, it would keep the memory budget from other connections.
+# A larger request begins at once: while it waited, it would keep much of the memory budget from other connections.
 REQUEST_BYTES_MAX = SHARED_SIZE
 # The longest wait, which is that of a Fetch. A connection that is not read from may not see its peer's end.
 WAIT_SECONDS_MAX = 60.0

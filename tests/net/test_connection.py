@@ -16,7 +16,7 @@ from kbroker.net import regions
 from kbroker.net.buffers import READ_SIZE, SHARED_SIZE, Budget, Buffers
 from kbroker.net.receiver import TURN_RESPONSE_BYTES_MAX
 from kbroker.net.responses import UNANSWERED_MAX, UNSENT_BYTES_MAX, Slot
-from kbroker.net.split_frame import BUDGET_STEP, SplitFrame
+from kbroker.net.split_frame import BUDGET_STEP, HeldRequest
 from kbroker.protocol.messages.api_versions import ApiVersionsResponse
 from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.segments.region import Region
@@ -631,7 +631,7 @@ def test_a_frame_whose_handler_fails_releases_its_share_of_the_budget():
 
 
 def test_a_held_frame_stays_valid_and_counts_in_the_budget_until_its_release():
-    kept: list[SplitFrame | None] = []
+    kept: list[HeldRequest | None] = []
     frames: list[memoryview] = []
 
     def keep(connection, view, start, end) -> None:
@@ -659,7 +659,7 @@ def test_a_held_frame_stays_valid_and_counts_in_the_budget_until_its_release():
 
 
 def test_a_held_frame_counts_several_times_for_what_was_decoded_from_it():
-    kept: list[SplitFrame | None] = []
+    kept: list[HeldRequest | None] = []
 
     def keep(connection, view, start, end) -> None:
         connection.pause()
@@ -669,7 +669,7 @@ def test_a_held_frame_counts_several_times_for_what_was_decoded_from_it():
     first, second, third = (Wire(buffers=buffers, frame_size_max=10 << 20, on_frame=keep) for _ in range(3))
     taken = LARGE + 4 - SHARED_SIZE
     first.arrive(*pieces_of(1))
-    assert 2 * LARGE - 10 * taken == buffers.budget.left
+    assert 2 * LARGE - taken - 9 * (LARGE + 4) == buffers.budget.left
 
     second.arrive(*pieces_of(2))  # one that the limit does not stop
     third.arrive(*pieces_of(3))
@@ -684,7 +684,7 @@ def test_a_held_frame_counts_several_times_for_what_was_decoded_from_it():
 
 
 def test_a_frame_in_the_shared_buffer_cannot_be_held():
-    kept: list[SplitFrame | None] = []
+    kept: list[HeldRequest | None] = []
     wire = Wire(lambda wire, body: kept.append(wire.connection.hold_frame()))
 
     wire.arrive(frame(ONE), frame(ONE) + frame(TWO))

@@ -143,7 +143,8 @@ def _produce_slowly(call: Call, request: ProduceRequest, produce: _Produce, *, m
     if produce.permits is not None:
         yield from _until_permitted(request, produce, produce.permits)
     yield from _append_rest(request, produce)
-    pause.drop_frame()
+    if not is_large(produce.refusals):  # else their answers take the memory that is counted with the frame
+        pause.drop_frame()
     return (yield from produce.answer_in_steps())
 
 
@@ -200,6 +201,7 @@ class _Produce:
         "_waiting",
         "_with_ids",
         "permits",
+        "refusals",
         "refused",
     )
 
@@ -218,6 +220,7 @@ class _Produce:
         self._topics: list[TopicProduceResponse] = []
         self._waiting: list[_Wait] = []
         self._failed: PartitionProduceResponse | None = None  # the first that was refused
+        self.refusals = 0  # batches
         self.refused: KafkaError | None = None  # why nothing more of the request is appended
         self.permits: ProducePermits | None = None  # None: the request names no transactional id
 
@@ -396,6 +399,7 @@ class _Produce:
         self._partitions.refused_batches.note(
             topic.name or topic.topic_id, data.index, _view(data), error.code
         )
+        self.refusals += 1
         answer = PartitionProduceResponse(index=data.index)
         if self._failed is None:
             self._failed = answer
