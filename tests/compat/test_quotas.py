@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 
@@ -123,30 +124,49 @@ def test_quotas_are_found_by_their_entity_and_removed(client: CountedCall, topic
     eventually(lambda: client.quotas(("user", 0, topic)), equals={})
 
 
-# The rate is that of the last 10 to 11 seconds, by the time since a window began: limits are passed by more than that
-# second, so that it is the same whenever a request comes.
+# A rate is an average over ten seconds at first, so a client may begin with a burst of so many bytes.
+BURST_BYTES = 10 * LIMIT
+# Far beyond the burst: the wait outlasts any stall of the broker's disk.
+LARGE_BYTES = 100_000
+# Besides its records, a request or a response of these tests has at most so many bytes.
+FRAME_BYTES_MAX = 300
+
+
+def ms_since(began: float) -> float:
+    """Return the time that may have passed on the broker's clock, which counts whole milliseconds."""
+    return (time.monotonic() - began) * 1000 + 2
+
+
+def assert_throttled_for(batches: list[bytes], answer: Any, began: float) -> None:
+    """The wait is the time that the bytes beyond the burst take at LIMIT. What has passed since `began` may count."""
+    owed_ms = (sum(map(len, batches)) - BURST_BYTES) / LIMIT * 1000
+    frames_ms = len(batches) * FRAME_BYTES_MAX / LIMIT * 1000
+    assert owed_ms - ms_since(began) <= answer.throttle_time_ms <= owed_ms + frames_ms
 
 
 def test_a_producer_beyond_its_limit_is_served_and_told_to_wait(
     client: CountedCall, connect: Callable[[], CountedCall], topic: str, peer: Peer
 ) -> None:
     client.create_led_here(topic, 1, peer.plain.replicas)
+    batches, began = [batch(LARGE_BYTES)] * 2, time.monotonic()
     client.limit(producer_byte_rate=LIMIT)
 
-    answer = client.ask(produce_request(topic, batch(10_400)), 9)
-    again = connect().ask(produce_request(topic, batch(1_500)), 9)
+    answer = client.ask(produce_request(topic, batches[0]), 9)
+    again = connect().ask(produce_request(topic, batches[1]), 9)
 
     assert 0 == answer.responses[0].partition_responses[0].error_code
-    assert 200 <= answer.throttle_time_ms <= 1_000
-    assert answer.throttle_time_ms < again.throttle_time_ms <= 3_000
+    assert_throttled_for(batches[:1], answer, began)
+    assert_throttled_for(batches, again, began)
 
 
 def test_a_reader_beyond_its_limit_gets_nothing_and_is_told_to_wait(
     client: CountedCall, connect: Callable[[], CountedCall], topic: str, peer: Peer
 ) -> None:
     client.create_led_here(topic, 1, peer.plain.replicas)
-    for size in (9_000, 3_500):
-        client.ask(produce_request(topic, batch(size)), 9)
+    batches = [batch(9_000), batch(LARGE_BYTES)]
+    for each in batches:
+        client.ask(produce_request(topic, each), 9)
+    began = time.monotonic()
     client.limit(consumer_byte_rate=LIMIT)
 
     first = client.ask(fetch_request(topic, partition_max_bytes=1000, session_epoch=0), 12)
@@ -156,13 +176,14 @@ def test_a_reader_beyond_its_limit_gets_nothing_and_is_told_to_wait(
     assert 0 == first.throttle_time_ms
     assert first.responses[0].partitions[0].records
     assert (first.session_id, []) == (second.session_id, second.responses)
-    assert 500 <= second.throttle_time_ms <= 3_000
+    assert_throttled_for(batches, second, began)
     assert (0, []) == (other.session_id, other.responses)
-    assert 500 <= other.throttle_time_ms <= 3_000
+    assert_throttled_for(batches, other, began)
 
 
 def test_changes_of_partitions_beyond_the_limit_are_refused(client: CountedCall, topic: str) -> None:
-    client.limit(controller_mutation_rate=1.0)
+    rate, began = 0.125, time.monotonic()
+    client.limit(controller_mutation_rate=rate)
     wanted = [
         CreatableTopic(name=f"{topic}-{number}", num_partitions=count, replication_factor=1)
         for number, count in enumerate((16, 1))
@@ -172,4 +193,5 @@ def test_changes_of_partitions_beyond_the_limit_are_refused(client: CountedCall,
 
     codes = {each.name: each.error_code for each in answer.topics}
     assert {f"{topic}-0": 0, f"{topic}-1": THROTTLING_QUOTA_EXCEEDED} == codes
-    assert 500 <= answer.throttle_time_ms <= 5_000
+    owed_ms = (16 / rate - 11) * 1000  # the bucket begins with the tokens of eleven seconds
+    assert owed_ms - ms_since(began) <= answer.throttle_time_ms <= owed_ms

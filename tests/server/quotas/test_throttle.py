@@ -6,13 +6,13 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator
-from types import SimpleNamespace
 
 import pytest
 
 from kbroker.errors import ErrorCode
 from kbroker.net.responses import Slot
 from kbroker.protocol.frames import decode_response, encode_request
+from kbroker.protocol.messages import RESPONSES
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from kbroker.protocol.messages.quotas import (
     AlterClientQuotasEntryData,
@@ -25,12 +25,12 @@ from kbroker.protocol.records import build_batch, record
 from kbroker.server.apis import Api
 from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.needs import NOTHING
-from kbroker.server.quotas.limits import PRODUCE, REQUEST, Quotas, Windows
-from kbroker.server.share_sessions import ShareSessions
+from kbroker.server.quotas.limits import PRODUCE, REQUEST
 from tests.support.fake_net import Wire
+from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.inside import Broker
 from tests.support.raw_client import LIMIT_S, RawClient, address_of, fetch_request, produce_request
-from tests.support.storage import ManualClock
+from tests.support.served import Stand
 
 METADATA = 3
 EVERYBODY = (("user", None),)
@@ -40,16 +40,11 @@ class Served:
     """A dispatcher whose only API is done by the test, on one fake connection."""
 
     def __init__(self, limits, serve):
-        self.clock = ManualClock()
-        self.quotas = Quotas(self.clock, windows=Windows(11, 1), mutation_windows=Windows(11, 1))
+        broker = InMemoryBroker()
+        self.clock, self.quotas = broker.clock, broker.quotas
         self.quotas.load({EVERYBODY: limits})
         apis = {METADATA: Api(lambda services, call, request: serve(self, call), (0, 13), (0, 13), NOTHING)}
-        dispatcher = Dispatcher(
-            SimpleNamespace(
-                authorizer=None, share_sessions=ShareSessions(0, None), quotas=self.quotas, driver=None
-            ),
-            apis,
-        )
+        dispatcher = Dispatcher(broker.services, apis)
         self.wire = Wire(on_frame=dispatcher.on_frame, on_close=dispatcher.on_close)
         self.wire.connection.context = Peer("PLAINTEXT", "User:ANONYMOUS")
 
@@ -145,6 +140,134 @@ def test_a_throttle_ends_when_its_connection_closes():
     assert [] == house.clock.timers
 
 
+# -- with the broker's handlers
+
+
+class Client:
+    """A connection to a broker in memory. Time passes only while the client waits as it was told."""
+
+    def __init__(self, broker, client_id="raw"):
+        self.broker, self.create = broker, broker.create
+        self._wire, self._id, self._throttle_ms = Stand(broker).wire(), client_id, 0
+
+    def ask(self, request, version):
+        if self._throttle_ms:
+            self.broker.clock.advance(self._throttle_ms + 1)  # the response has a rounded time
+        self._wire.arrive(b"".join(encode_request(request, version, 1, self._id)))
+        self.broker.settle()
+        [frame] = self._wire.answers()
+        self._wire.sock.sent.clear()
+        _, answer = decode_response(RESPONSES[request.API_KEY], version, memoryview(frame))
+        self._throttle_ms = answer.throttle_time_ms
+        return answer
+
+
+@pytest.fixture
+def client():
+    return Client(InMemoryBroker())
+
+
+def limit(client, entity, **values):
+    entry = AlterClientQuotasEntryData(
+        entity=[EntityData(entity_type=entity[0], entity_name=entity[1])],
+        ops=[OpData(key=key, value=value or 0.0, remove=value is None) for key, value in values.items()],
+    )
+    [answer] = client.ask(AlterClientQuotasRequest(entries=[entry]), 1).entries
+    assert 0 == answer.error_code, answer.error_message
+
+
+def batch(size):
+    return build_batch([record(b"x" * (size - 100))])
+
+
+CLIENT = ("client-id", "raw")
+
+
+def test_a_producer_is_told_to_wait_and_served_afterwards(client):
+    client.create("produced")
+    limit(client, CLIENT, producer_byte_rate=1000)
+
+    first = client.ask(produce_request("produced", batch(10_200)), 9)
+    second = client.ask(produce_request("produced", batch(200)), 9)
+
+    assert [True, True] == [0 < answer.throttle_time_ms < 2_000 for answer in (first, second)]
+    assert [0, 1] == [answer.responses[0].partition_responses[0].base_offset for answer in (first, second)]
+
+
+def test_another_client_is_not_told_to_wait(client):
+    other = Client(client.broker, "other")
+    client.create("others")
+    limit(client, CLIENT, producer_byte_rate=1000)
+    client.ask(produce_request("others", batch(100_000)), 9)
+
+    answer = other.ask(produce_request("others", batch(100_000)), 9)
+
+    assert 0 == answer.throttle_time_ms
+
+
+@pytest.mark.parametrize("session", [True, False])
+def test_a_reader_beyond_its_limit_gets_nothing_and_goes_on_where_it_was(client, session):
+    name = f"fetched-{session}"
+    client.create(name)
+    client.ask(produce_request(name, batch(9_900)), 9)
+    client.ask(produce_request(name, batch(300)), 9)
+    limit(client, CLIENT, consumer_byte_rate=1000)
+
+    first = client.ask(fetch_request(name, partition_max_bytes=1000, session_epoch=0 if session else -1), 12)
+    asked = fetch_request(
+        name, 1, session_id=first.session_id, session_epoch=1 if session else -1, max_wait_ms=5_000
+    )
+    second = client.ask(asked, 12)
+    limit(client, CLIENT, consumer_byte_rate=None)
+    asked.session_epoch += session
+    third = client.ask(asked, 12)
+
+    assert session == bool(first.session_id)
+    assert [first.session_id] * 2 == [second.session_id, third.session_id]
+    assert ([], True) == (second.responses, 0 < second.throttle_time_ms < 2_000)
+    assert [True, True] == [bool(answer.responses[0].partitions[0].records) for answer in (first, third)]
+
+
+def test_a_throttled_fetch_opens_no_session(client):
+    client.create("cut")
+    client.ask(produce_request("cut", batch(9_900)), 9)
+    limit(client, CLIENT, consumer_byte_rate=1000)
+    client.ask(fetch_request("cut", session_epoch=-1), 12)
+    client.ask(produce_request("cut", batch(300)), 9)
+
+    answer = client.ask(fetch_request("cut", 1, session_epoch=0), 12)
+
+    assert (0, [], True) == (answer.session_id, answer.responses, answer.throttle_time_ms > 0)
+
+
+def new_topics(*partitions, prefix):
+    return CreateTopicsRequest(
+        topics=[
+            CreatableTopic(name=f"{prefix}-{number}", num_partitions=count, replication_factor=1)
+            for number, count in enumerate(partitions)
+        ]
+    )
+
+
+def test_changes_of_partitions_beyond_the_limit_are_refused_in_strict_versions(client):
+    limit(client, CLIENT, controller_mutation_rate=10)
+
+    answer = client.ask(new_topics(112, 1, prefix="strict"), 7)
+
+    assert [0, ErrorCode.THROTTLING_QUOTA_EXCEEDED] == [topic.error_code for topic in answer.topics]
+    assert 200 == answer.throttle_time_ms
+
+
+def test_changes_of_partitions_beyond_the_limit_are_done_in_older_versions(client):
+    limit(client, CLIENT, controller_mutation_rate=10)
+
+    created = client.ask(new_topics(111, 1, prefix="older"), 5)
+    deleted = client.ask(DeleteTopicsRequest(topic_names=["older-1"]), 4)
+
+    assert [0, 0, 0] == [topic.error_code for topic in [*created.topics, *deleted.responses]]
+    assert (200, 99) == (created.throttle_time_ms, deleted.throttle_time_ms)
+
+
 # -- over sockets
 
 
@@ -178,113 +301,6 @@ def connect(broker):
             limit(
                 last, (type, name), **dict.fromkeys(keys if type != "ip" else ("connection_creation_rate",))
             )
-
-
-def limit(client, entity, **values):
-    entry = AlterClientQuotasEntryData(
-        entity=[EntityData(entity_type=entity[0], entity_name=entity[1])],
-        ops=[OpData(key=key, value=value or 0.0, remove=value is None) for key, value in values.items()],
-    )
-    [answer] = client.ask(AlterClientQuotasRequest(entries=[entry]), 1).entries
-    assert 0 == answer.error_code, answer.error_message
-
-
-def batch(size):
-    return build_batch([record(b"x" * (size - 100), timestamp=int(time.time() * 1000))])
-
-
-CLIENT = ("client-id", "raw")
-
-
-def test_a_producer_is_told_to_wait_and_served_afterwards(connect):
-    client = connect()
-    client.create("produced")
-    limit(client, CLIENT, producer_byte_rate=1000)
-
-    first = client.ask(produce_request("produced", batch(10_200)), 9)
-    second = client.ask(produce_request("produced", batch(200)), 9)
-
-    assert [True, True] == [0 < answer.throttle_time_ms < 2_000 for answer in (first, second)]
-    assert [0, 1] == [answer.responses[0].partition_responses[0].base_offset for answer in (first, second)]
-
-
-def test_another_client_is_not_told_to_wait(connect):
-    client, other = connect(), connect(client_id="other")
-    client.create("others")
-    limit(client, CLIENT, producer_byte_rate=1000)
-    client.ask(produce_request("others", batch(100_000)), 9)
-
-    answer = other.ask(produce_request("others", batch(100_000)), 9)
-
-    assert 0 == answer.throttle_time_ms
-
-
-@pytest.mark.parametrize("session", [True, False])
-def test_a_reader_beyond_its_limit_gets_nothing_and_goes_on_where_it_was(connect, session):
-    name = f"fetched-{session}"
-    client = connect()
-    client.create(name)
-    client.ask(produce_request(name, batch(9_900)), 9)
-    client.ask(produce_request(name, batch(300)), 9)
-    limit(client, CLIENT, consumer_byte_rate=1000)
-
-    first = client.ask(fetch_request(name, partition_max_bytes=1000, session_epoch=0 if session else -1), 12)
-    asked = fetch_request(
-        name, 1, session_id=first.session_id, session_epoch=1 if session else -1, max_wait_ms=5_000
-    )
-    second = client.ask(asked, 12)
-    limit(client, CLIENT, consumer_byte_rate=None)
-    asked.session_epoch += session
-    third = client.ask(asked, 12)
-
-    assert session == bool(first.session_id)
-    assert [first.session_id] * 2 == [second.session_id, third.session_id]
-    assert ([], True) == (second.responses, 0 < second.throttle_time_ms < 2_000)
-    assert [True, True] == [bool(answer.responses[0].partitions[0].records) for answer in (first, third)]
-
-
-def test_a_throttled_fetch_opens_no_session(broker, connect):
-    client = connect()
-    client.create("cut")
-    client.ask(produce_request("cut", batch(9_900)), 9)
-    limit(client, CLIENT, consumer_byte_rate=1000)
-    client.ask(fetch_request("cut", session_epoch=-1), 12)
-    client.ask(produce_request("cut", batch(300)), 9)
-
-    answer = client.ask(fetch_request("cut", 1, session_epoch=0), 12)
-
-    assert (0, [], True) == (answer.session_id, answer.responses, answer.throttle_time_ms > 0)
-
-
-def new_topics(*partitions, prefix):
-    return CreateTopicsRequest(
-        topics=[
-            CreatableTopic(name=f"{prefix}-{number}", num_partitions=count, replication_factor=1)
-            for number, count in enumerate(partitions)
-        ]
-    )
-
-
-def test_changes_of_partitions_beyond_the_limit_are_refused_in_strict_versions(connect):
-    client = connect()
-    limit(client, CLIENT, controller_mutation_rate=10)
-
-    answer = client.ask(new_topics(112, 1, prefix="strict"), 7)
-
-    assert [0, ErrorCode.THROTTLING_QUOTA_EXCEEDED] == [topic.error_code for topic in answer.topics]
-    assert 0 < answer.throttle_time_ms <= 200
-
-
-def test_changes_of_partitions_beyond_the_limit_are_done_in_older_versions(connect):
-    client = connect()
-    limit(client, CLIENT, controller_mutation_rate=10)
-
-    created = client.ask(new_topics(111, 1, prefix="older"), 5)
-    deleted = client.ask(DeleteTopicsRequest(topic_names=["older-1"]), 4)
-
-    assert [0, 0, 0] == [topic.error_code for topic in [*created.topics, *deleted.responses]]
-    assert 0 < created.throttle_time_ms <= 300
-    assert 0 < deleted.throttle_time_ms <= 300
 
 
 @pytest.mark.slow
