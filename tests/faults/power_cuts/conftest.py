@@ -1,25 +1,48 @@
-"""The summary of `make power-cuts`."""
+"""The summary of `make power-cuts`, and the one assertion that needs the counts of all histories."""
 
 from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
+from tests.faults.power_cuts import tails
+
+SET_UPS, ENDINGS, WITH_TAILS, ACKNOWLEDGED = Counter(), Counter(), Counter(), Counter()
+
+
+def pytest_runtest_logreport(report):
+    told = dict(report.user_properties)
+    if report.when == "call" and "cuts" in told:
+        SET_UPS[told["set-up"]] += sum(told["cuts"].values())
+        WITH_TAILS[told["set-up"]] += told["with tails"]
+        ENDINGS.update(told["cuts"])
+        ACKNOWLEDGED.update(told["acknowledged"])
+
+
+def pytest_sessionfinish(session):
+    is_worker = hasattr(session.config, "workerinput")  # it knows only its own histories
+    if not is_worker and tails.are_too_rare(ENDINGS.total(), WITH_TAILS.total()):
+        session.exitstatus = session.exitstatus or pytest.ExitCode.TESTS_FAILED
+
 
 def pytest_terminal_summary(terminalreporter):
     """Print the cuts by set-up and by the ending before them, and what the brokers have acknowledged."""
-    set_ups, endings, with_tails, acknowledged = Counter(), Counter(), Counter(), Counter()
-    for report in terminalreporter.getreports("passed") + terminalreporter.getreports("failed"):
-        told = dict(report.user_properties)
-        if "cuts" in told:
-            set_ups[told["set-up"]] += sum(told["cuts"].values())
-            endings.update(told["cuts"])
-            with_tails.update(told["with tails"])
-            acknowledged.update(told["acknowledged"])
-    if not set_ups:
+    if not SET_UPS:
         return
-    terminalreporter.section(f"{endings.total()} power cuts")
-    parts = {"on": set_ups, "after": endings, "with tails at": with_tails, "acknowledged": acknowledged}
+    terminalreporter.section(f"{ENDINGS.total()} power cuts, {WITH_TAILS.total()} with unwritten tails")
+    parts = {
+        "on": SET_UPS,
+        "after": ENDINGS,
+        "with unwritten tails on": WITH_TAILS,
+        "acknowledged": ACKNOWLEDGED,
+    }
     for title, counts in parts.items():
         terminalreporter.line(title)
         for name, count in sorted(counts.items()):
             terminalreporter.line(f"{count:>10,}  {name}")
+    if tails.are_too_rare(ENDINGS.total(), WITH_TAILS.total()):
+        terminalreporter.line(
+            "FAILED: less than a quarter of the cuts met unwritten tails: adapt the load in sequences.py",
+            red=True,
+        )

@@ -69,7 +69,7 @@ def test_power_cuts_lose_nothing_that_was_acknowledged(
         finally:
             record_property("set-up", f"{file_system}, {brokers} broker{'s' * (brokers > 1)}")
             record_property("cuts", dict(history.cuts))
-            record_property("with tails", dict(history.with_tails))
+            record_property("with tails", history.with_tails)
             record_property("acknowledged", history.load.acknowledged())
         assert [] == [
             log[log.index("Traceback") :][:3000] for log in history.machines.logs() if "Traceback" in log

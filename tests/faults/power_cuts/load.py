@@ -76,10 +76,10 @@ class Load:
         self._partitions[name] = partitions
         return name
 
-    def send_to_each_partition(self, topic: str) -> None:
-        """Send small records, without waiting for the answers."""
+    def send_to_each_partition(self, topic: str, size: int = SMALL_BYTES) -> None:
+        """Send one record to each partition, without waiting for the answers."""
         for partition in range(self._partitions[topic]):
-            self._send(topic, SMALL_BYTES, partition=partition)
+            self._send(topic, size, partition=partition)
 
     def write(self) -> None:
         """Write until something of each kind is acknowledged, and return while further writes are under way.

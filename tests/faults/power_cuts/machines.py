@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from kbroker.testing import Cluster, ExternalBroker
+from tests.faults.power_cuts.tails import has_unwritten_tail
 from tests.support.mounts import run
 from tests.support.small_disk import SmallDisk, mounted
 
@@ -56,9 +57,9 @@ class Machines:
         for disk in self.disks:
             disk.reboot()
 
-    def may_hold_tails(self) -> bool:
-        """Tell whether a broker has the reserve for tails, and so holds its small batches in them."""
-        return any((disk.path / "data/tails.reserve").exists() for disk in self.disks)
+    def have_unwritten_tails(self) -> bool:
+        """Tell whether a broker has batches only in its journal and in its memory."""
+        return any(has_unwritten_tail(disk.path / "data") for disk in self.disks)
 
     def kill_on_full_disks(self, meanwhile: Callable[[], None]) -> None:
         """Fill all disks below the brokers, and kill these before their tails are due. The disks have room again then."""

@@ -8,7 +8,7 @@ from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.faults.power_cuts.load import Load
+from tests.faults.power_cuts.load import KEYED, MIDDLE_BYTES, Load
 from tests.faults.power_cuts.machines import Machines
 
 KILL = "a kill"
@@ -20,10 +20,12 @@ RESTORE = "a restore from tar"
 FULL = "a kill on a full disk"
 FAILED_WRITE = "a write that has failed"
 
-# Each history draws these. The short interval puts checkpoints, and the small journal its reuse, between the cuts.
-# With a small journal the first writes have tails.
-JOURNAL_BYTES = (256 << 20, 512 << 10, 256 << 10, 512 << 10, 0)
+# Histories take these in turn. A small journal is reused between the cuts, and its first writes have tails.
+JOURNAL_BYTES = (0, 512 << 10, 256 << 20, 256 << 10, 512 << 10)
+# Each history draws one. The short interval puts checkpoints between the cuts.
 CHECKPOINT_MS = (60_000, 60_000, 300)
+# Every second cut waits for tails, for so many further writes. The default journal allows them after five, or 1 MiB.
+WRITES_FOR_TAILS_MAX = 10
 
 NEW_PARTITIONS = 16
 # The brokers run in steps of this length until a folder is half made. If that is missed, a further topic is tried.
@@ -38,11 +40,11 @@ class Sequences:
     def __init__(self, stack: ExitStack, folder: Path, file_system: str, brokers: int, seed: int) -> None:
         self._chance = random.Random(seed)
         self.cuts: Counter[str] = Counter()  # by the ending before them
-        self.with_tails: Counter[str] = Counter()  # endings that met a broker which may hold tails
+        self.with_tails = 0  # the cuts that met unwritten tails
         self.machines = Machines(stack, folder, file_system, brokers)
         stack.callback(self._print_logs)
         self.machines.cluster.config |= {
-            "kbroker.journal.bytes": self._chance.choice(JOURNAL_BYTES),
+            "kbroker.journal.bytes": JOURNAL_BYTES[seed % len(JOURNAL_BYTES)],
             "log.flush.offset.checkpoint.interval.ms": self._chance.choice(CHECKPOINT_MS),
         }
         self.machines.start()
@@ -52,11 +54,10 @@ class Sequences:
     def play(self, ending: str) -> list[str]:
         """Play one sequence, and return the promises that it has broken."""
         self.load.write()
-        self.with_tails[ending] += self.machines.may_hold_tails()
         ending = self._end(ending)
         self.start()
         self.load.write()
-        self.with_tails["the last writes"] += self.machines.may_hold_tails()
+        self.with_tails += self._pause_with_tails(WRITES_FOR_TAILS_MAX if self.cuts.total() % 2 else 0)
         self.machines.cut_power()
         self.cuts[ending] += 1
         self.start()
@@ -90,6 +91,20 @@ class Sequences:
                 ending
             ]()
         return ending
+
+    def _pause_with_tails(self, writes_max: int) -> bool:
+        """Pause the brokers, after further writes if they have no unwritten tails. Return whether they have some."""
+        cluster = self.machines.cluster
+        cluster.pause()
+        for _ in range(writes_max):
+            if self.machines.have_unwritten_tails():
+                return True
+            cluster.resume()
+            self.load.send_to_each_partition(KEYED, MIDDLE_BYTES)
+            self.load.flush()
+            self.load.send_burst()
+            cluster.pause()
+        return self.machines.have_unwritten_tails()
 
     def _pause_in_new_folders(self) -> bool:
         """Write to a new topic, and pause the brokers while it has an empty segment. Return whether that was met."""

@@ -2,10 +2,13 @@
 
 import pytest
 
+from kbroker.storage.files.disk import RealDisk
+from kbroker.storage.flushing.tails import TAIL_SECONDS_MAX
 from tests.faults.history import Event
-from tests.faults.power_cuts import cuts
+from tests.faults.power_cuts import cuts, tails
 from tests.faults.power_cuts.load import offset_violations, transaction_violations
 from tests.faults.power_cuts.sequences import KILL, KILL_IN_FOLDERS
+from tests.support.in_memory_broker import InMemoryBroker
 
 
 def kinds(lines):
@@ -44,3 +47,26 @@ def test_a_hundred_cuts_play_each_ending_on_each_set_up():
     played = {(each.values[:2], ending) for each in cuts.histories(100) for ending in each.values[2]}
 
     assert {(set_up, ending) for set_up in cuts.SET_UPS for ending in cuts.ENDINGS} == played
+
+
+@pytest.mark.parametrize(("expected", "count", "with_tails"), [(True, 30, 7), (False, 32, 8), (False, 8, 0)])
+def test_a_long_run_needs_unwritten_tails_in_a_quarter_of_its_cuts(expected, count, with_tails):
+    assert expected == tails.are_too_rare(count, with_tails)
+
+
+def test_the_files_show_a_tail_until_it_is_written(tmp_path):
+    broker = InMemoryBroker({"log.dirs": str(tmp_path)}, disk=RealDisk(), fsync=True)
+    broker.create("t", 8)
+    seen = [tails.has_unwritten_tail(tmp_path)]
+    for _ in range(25):  # tails begin after 1 MiB
+        for index in range(8):
+            broker.send(broker.get("t", index), "x" * 8000)
+        broker.settle()
+    seen.append(tails.has_unwritten_tail(tmp_path))
+
+    broker.clock.advance(round(TAIL_SECONDS_MAX * 1000))
+    broker.settle()
+    seen.append(tails.has_unwritten_tail(tmp_path))
+    broker.directory.abandon()
+
+    assert [False, True, False] == seen

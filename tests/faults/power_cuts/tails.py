@@ -1,0 +1,50 @@
+"""Tells from a broker's files whether it has unwritten tails, and from a run's counts whether enough cuts met them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from uuid import UUID
+
+from kbroker.storage.files.disk import RealDisk
+from kbroker.storage.files.text_files import read_partition_metadata
+from kbroker.storage.journal import format
+from kbroker.storage.segments.segment import segment_name
+
+# A shorter run has too few histories: most of them may have options that allow no tails.
+LONG_RUN_CUTS_MIN = 24
+
+
+def are_too_rare(cuts: int, with_tails: int) -> bool:
+    """Tell whether a long run has met unwritten tails in less than a quarter of its cuts."""
+    return cuts >= LONG_RUN_CUTS_MIN and 4 * with_tails < cuts
+
+
+def has_unwritten_tail(data: Path) -> bool:
+    """Tell whether the journal in a data directory has a batch that its segment lacks even in the page cache.
+
+    The segments are looked at last, so a broker that writes meanwhile cannot make this true by mistake.
+    """
+    ends = {
+        (UUID(bytes=topic_id), partition, base): position + len(batches)
+        for topic_id, partition, base, position, _, batches in _live_entries(data)
+    }
+    disk = RealDisk()
+    for (topic_id, partition, base), end in ends.items():
+        for segment in data.glob(f"*-{partition}/{segment_name(base)}.log"):
+            with suppress(FileNotFoundError):
+                if segment.stat().st_size < end and topic_id == read_partition_metadata(
+                    disk, str(segment.parent)
+                ):
+                    return True
+    return False
+
+
+def _live_entries(data: Path) -> Iterator[format.Entry]:
+    """Yield the journal's entries, oldest first."""
+    files = {name: (data / name).read_bytes() for name in format.FILES if (data / name).exists()}
+    if header := next(filter(None, map(format.decode_header, files.values())), None):
+        by_file = format.decode(files, header.journal_id).groups
+        for group in sorted(group for groups in by_file.values() for group in groups):
+            yield from format.entries_in(group)
