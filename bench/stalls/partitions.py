@@ -16,7 +16,7 @@ from bench.stalls.stage import (
     scenes,
     search,
 )
-from kbroker.config.topics import RESTORE_SOURCE
+from kbroker.config.topic_state import RESTORE_SOURCE
 from kbroker.cooperative import SLICE
 from kbroker.protocol import compression
 from kbroker.protocol.messages import cluster, fetch, list_offsets, own, topics, transactions

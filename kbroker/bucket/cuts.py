@@ -15,6 +15,7 @@ from kbroker.bucket.waits import answers
 from kbroker.cluster import restored_state, snapshot
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
+from kbroker.config.topic_state import state_of
 from kbroker.cooperative import Steps, sleep
 from kbroker.coordination.calls import Calls
 from kbroker.model import NO_BROKER, BrokerId
@@ -131,7 +132,7 @@ class Cutter:
         views = [
             (topic, [(each.leader, each.leader_epoch) for each in topic.partitions])
             for topic in state.topics.values()
-            if not restored_state.is_being_restored(state.topic_config(topic.name))
+            if state_of(state.topic_config(topic.name)).is_backed_up
         ]
         left_out = {topic.id for topic, _ in views if is_left_out(topic, state, self._settings)}
         for topic, leaders in views:

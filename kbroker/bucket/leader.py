@@ -252,10 +252,10 @@ class Leader:
             return Mark(topic.id, index, epoch, 0, 0, left_out)
         try:
             partition = partitions.hosted(topic.name, index)
-            partition.check_epoch(epoch)
         except KafkaError:
             return None
-        if not partition.is_watermark_current:
+        leads = partition.is_leader and partition.leader_epoch == epoch
+        if not (leads and partition.is_watermark_current and partition.config.state.is_backed_up):
             return None
         mark = Mark(topic.id, index, epoch, partition.log.start, partition.high_watermark, left_out)
         if cut is not None:

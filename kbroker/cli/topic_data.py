@@ -121,7 +121,10 @@ async def delete_records(
     else:
         table([">partition", ">first offset was", ">is"], [tuple(row.values()) for row in rows])
     if errors and errors[0].code == ErrorCode.POLICY_VIOLATION:
-        raise Failure(f"{topic} is only compacted: its cleanup.policy must include delete (POLICY_VIOLATION)")
+        raise Failure(
+            f"{topic} is only compacted: its cleanup.policy must include delete. Or a mirror or a restore "
+            "still fills it (POLICY_VIOLATION)"
+        )
     if errors:
         raise Failure(say(errors[0]))
     if missing := [str(index) for index in indexes if index not in wanted]:

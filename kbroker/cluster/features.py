@@ -13,7 +13,8 @@ from kbroker.cluster.entities import Broker
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config.alter import DELETE
 from kbroker.config.options import DEAD_LETTER_TOPIC, RETRY_BACKOFF, RETRY_BACKOFF_MAX, ResourceType
-from kbroker.config.topics import RESTORE_SOURCE, RETENTION_SUSPENDED
+from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE
+from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
 
 CLUSTER = 1  # several brokers; each partition has one replica
@@ -85,7 +86,11 @@ _GROUP_CONFIG_LEVELS = {
     RETRY_BACKOFF_MAX: RETRY_PAUSES,
 }
 # Configs of topics that an older broker would ignore: it would serve a half-restored topic, or delete records.
-_TOPIC_CONFIG_LEVELS = {RESTORE_SOURCE: TOPIC_RESTORE, RETENTION_SUSPENDED: TOPIC_RESTORE}
+_TOPIC_CONFIG_LEVELS = {
+    RESTORE_SOURCE: TOPIC_RESTORE,
+    RETENTION_SUSPENDED: TOPIC_RESTORE,
+    MIRROR_SOURCE: MIRRORS,
+}
 _CONFIG_LEVELS: dict[int, dict[str, int]] = {
     ResourceType.GROUP: _GROUP_CONFIG_LEVELS,
     ResourceType.TOPIC: _TOPIC_CONFIG_LEVELS,

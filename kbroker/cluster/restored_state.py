@@ -15,7 +15,8 @@ from kbroker.cluster.snapshot import Row, Snapshot
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.config import Settings
 from kbroker.config.options import ResourceType
-from kbroker.config.topics import RESTORE_SOURCE, TOPIC_OPTIONS
+from kbroker.config.topic_state import MARKS, after_cluster_restore, state_of
+from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.model import NO_BROKER
 
 # The lost cluster has given out producer ids after the point, which clients may still hold.
@@ -48,19 +49,13 @@ def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
     The configs of single brokers hold private keys, and no restore takes them. Only the fact that there were some stays.
     A topic that is being restored is left out: a half of it would hide the last point that has all.
     """
-    if unfinished := {name for _, name, values in saved.configs if is_being_restored(values)}:
+    if unfinished := {name for _, name, values in saved.configs if not state_of(values).is_backed_up}:
         saved = _without_topics(saved, unfinished)
     configs = [
         (kind, name, _public(name, values, settings) if kind == ResourceType.BROKER else values)
         for kind, name, values in saved.configs
     ]
     return replace(saved, configs=configs, backup=BackupProgress(), topic_defaults=topic_defaults(settings))
-
-
-def is_being_restored(configs: Mapping[str, str]) -> bool:
-    """Tell whether a topic's mark names a point. A topic with another mark has records of its own, which points need."""
-    number, separator, _ = configs.get(RESTORE_SOURCE, "").partition("/")
-    return bool(separator) and number.isdigit()
 
 
 def _without_topics(saved: Snapshot, names: set[str]) -> Snapshot:
@@ -95,9 +90,9 @@ def configs_of(saved: Snapshot, kind: ResourceType, name: str) -> dict[str, str]
 
 
 def configs_for_copy(saved: Snapshot, topic: str, replicas: int) -> dict[str, str]:
-    """Return the configs of a topic for a copy of it with so many replicas, on any brokers."""
+    """Return the configs of a topic for an ordinary copy of it with so many replicas, on any brokers."""
     own = configs_of(saved, ResourceType.TOPIC, topic)
-    kept = {name: value for name, value in own.items() if name not in _THROTTLED}
+    kept = {name: value for name, value in own.items() if name not in (*_THROTTLED, *MARKS)}
     return kept | ({_MIN_INSYNC: str(replicas)} if int(kept.get(_MIN_INSYNC) or 1) > replicas else {})
 
 
@@ -153,7 +148,7 @@ def fit(saved: Snapshot, brokers: Mapping[int, Broker]) -> Fitted:
         if kind == ResourceType.BROKER and name:
             dropped.append(name)
             continue
-        kept = {key: value for key, value in values.items() if key not in _THROTTLED}
+        kept = {key: value for key, value in after_cluster_restore(values).items() if key not in _THROTTLED}
         if int(kept.get(_MIN_INSYNC) or 1) > len(brokers) and len(brokers) < len(saved.brokers):
             kept[_MIN_INSYNC] = str(len(brokers))
             lower.append(name)

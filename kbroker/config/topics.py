@@ -8,12 +8,12 @@ from __future__ import annotations
 from typing import Any
 
 from kbroker.config.options import BOOLEAN, DOUBLE, INT, LIST, LONG, LONG_MAX, STRING, option, options_of
+from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE, TopicState, check_mirror_mark, state_of
 
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
 TIMESTAMP_TYPES = ("CreateTime", "LogAppendTime")
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 RECORD_BYTES_MAX = (1 << 31) - 9  # Java's longest array
-RESTORE_SOURCE = "kbroker.restore.source"
 RETENTION_SUSPENDED = "kbroker.retention.suspended"
 
 
@@ -213,6 +213,10 @@ class TopicConfig:
         RESTORE_SOURCE, STRING, "", internal=True,
         doc="Set while `kbroker backup restore` fills the topic. Clients, retention and compaction wait meanwhile.",
     )  # fmt: skip
+    kbroker_mirror_source: str = option(
+        MIRROR_SOURCE, STRING, "", internal=True, check=check_mirror_mark,
+        doc="Set by `kbroker mirror`: the topic's state and its source. Producers and retention wait for the promotion.",
+    )  # fmt: skip
     kbroker_retention_suspended: bool = option(
         RETENTION_SUSPENDED, BOOLEAN, False, internal=True, falls_back_to=[(RETENTION_SUSPENDED, 1)],
         doc="Whether retention.ms and retention.bytes delete nothing, as after a restore with --suspend-retention.",
@@ -241,6 +245,16 @@ class TopicConfig:
     def compacted(self) -> bool:
         """Whether the last record of each key is kept."""
         return "compact" in self.cleanup_policy
+
+    @property
+    def marks(self) -> dict[str, str]:
+        """The configs that store the topic's state."""
+        return {RESTORE_SOURCE: self.kbroker_restore_source, MIRROR_SOURCE: self.kbroker_mirror_source}
+
+    @property
+    def state(self) -> TopicState:
+        """The topic's state of restore or mirroring."""
+        return state_of(self.marks)
 
     def __repr__(self) -> str:
         changed = {name: value for name, value in vars(self).items() if value != _COMPARED[name]}

@@ -208,7 +208,7 @@ class Cleaner:
         is_candidate = (
             partition.config.compacted
             and partition.gone is None
-            and not partition.is_restoring
+            and partition.is_readable
             # by name: the round of a deleted topic still works in the folder of a new topic of the same name
             and all(each.tp != partition.tp for each in self._rounds)
             and partition not in self._skipped_until_next_check

@@ -131,7 +131,8 @@ class Partition(Observer, Settler):
         "internal",
         "is_held",
         "is_leader",
-        "is_restoring",
+        "is_readable",
+        "is_writable",
         "leader",
         "leader_epoch",
         "leading",
@@ -183,9 +184,9 @@ class Partition(Observer, Settler):
         self.has_deadlines = False  # `Replicas` watches the deadlines of this partition's waiters
         self.is_held = False  # the high watermark does not rise: a backup takes its cut
         self.is_leader = False
-        self.is_restoring = bool(
-            config.kbroker_restore_source
-        )  # only `append_restored` writes, and no client reads
+        state = config.state
+        self.is_readable = state.is_readable
+        self.is_writable = state.is_writable  # else only `append_restored` writes
         self.leader: BrokerId = NO_BROKER
         self.leader_epoch: int = NO_EPOCH
         self._role_start = log.end  # a leader has appended all records from here on itself
@@ -203,7 +204,8 @@ class Partition(Observer, Settler):
     def configure(self, config: TopicConfig) -> None:
         """Apply a new config of the topic."""
         self.config = config
-        self.is_restoring = bool(config.kbroker_restore_source)
+        state = config.state
+        self.is_readable, self.is_writable = state.is_readable, state.is_writable
         self.log.configure(config)
 
     # -- role
@@ -297,7 +299,7 @@ class Partition(Observer, Settler):
             raise KafkaError(self.gone)
         if not self.is_leader and not (or_follower and self.following is not None and self.following.in_sync):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if self.is_restoring:  # the one error that every client retries in every request
+        if not self.is_readable:  # the one error that every client retries in every request
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER, self._why_closed())
         if asked >= 0 and asked != self.leader_epoch:
             older = asked < self.leader_epoch
@@ -314,7 +316,7 @@ class Partition(Observer, Settler):
         and the caller waits for that like for a new one (rule 19b). A transactional batch needs a `permit`.
         `now_ms`: the time, if the caller has read it for many batches.
         """
-        if not self.is_leader or self.leading is not None or self.is_restoring:
+        if not self.is_leader or self.leading is not None or not self.is_writable:
             self._check_may_append(acks)
         if not now_ms:
             now_ms = self._wall_ms()
@@ -384,25 +386,27 @@ class Partition(Observer, Settler):
         return Appended(self._history, base, base + 1, -1)
 
     def append_restored(self, batch: RecordBatch) -> None:
-        """Append a batch of a backup at its own offsets, in this leader's epoch, as with acks=all."""
+        """Append a batch of a backup or a mirror at its own offsets, in this leader's epoch, as with acks=all."""
         self._check_leads(COMMITTED)
         batch.stamp(batch.base_offset, self.leader_epoch)
         self.log.append_fetched(batch)
         self.traffic.appended(batch.size, batch.count)
 
     def restart_restored(self, offset: int) -> None:
-        """Let an empty log begin where its backup does. Followers begin there too, as behind any deleted records."""
+        """Let the log begin anew where its source does. Followers begin there too, as behind any deleted records."""
         self._check_leads(COMMITTED)
-        assert not self.log.size, f"{self.tp} has records"
+        assert self.log.end < offset, f"{self.tp} has reached {offset}"
         self.log.restart_at(offset)
         self.truncated()
 
     def _check_may_append(self, acks: int) -> TopicConfig:
-        if self.is_restoring and self.is_leader:
+        if not self.is_writable and self.is_leader:
             raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, self._why_closed())
         return self._check_leads(acks)
 
     def _why_closed(self) -> str:
+        if self.is_readable:
+            return f"{self.tp} is a read-only copy from another cluster: `kbroker mirror promote` opens it"
         return f"{self.tp} is being restored from a backup: wait for the end of `kbroker backup restore`"
 
     def _check_leads(self, acks: int) -> TopicConfig:
@@ -539,7 +543,7 @@ class Partition(Observer, Settler):
         """
         log, start = self.log, self.log.start
         urgent = disk_full or (self.leading is not None and self.leading.shortage is not None)
-        limit = self.high_watermark if self.following is None and not self.is_restoring else start
+        limit = self.high_watermark if self.following is None and self.is_writable else start
         if log.retain(now_ms, limit, urgent=urgent) or log.start != start:
             self.log_moved()
             self.call_watchers()
@@ -574,7 +578,7 @@ class Partition(Observer, Settler):
         Asked only where the log has records.
         """
         log = self.log
-        is_newest = self.is_leader and offset >= log.segments[-1].base
+        is_newest = self.is_leader and self.is_writable and offset >= log.segments[-1].base
         if (is_newest and offset >= self._role_start) or not log.may_have_gaps:
             return False
         return not (is_newest and self.epoch_at(offset) == self.leader_epoch)

@@ -108,7 +108,7 @@ class LeftOpen:
     def _open(self) -> Iterator[_Key]:
         for partition in self._partitions:
             transactions = partition.log.transactions
-            if transactions is not None and partition.is_leader and not partition.is_restoring:
+            if transactions is not None and partition.is_leader and partition.is_writable:
                 for producer_id, first in transactions.open.items():
                     yield partition, partition.leader_epoch, producer_id, first
 

@@ -68,7 +68,7 @@ class Led:
         self.log = log
         self.config = log.config
         self.gone = None
-        self.is_replicated = self.is_restoring = False
+        self.is_replicated, self.is_readable = False, True
 
     @property
     def last_stable_offset(self) -> int:

@@ -10,7 +10,7 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import snapshot
 from kbroker.config import ResourceType
 from kbroker.config.alter import DELETE, SET, ConfigOp
-from kbroker.config.topics import RESTORE_SOURCE
+from kbroker.config.topic_state import RESTORE_SOURCE
 from kbroker.protocol.markers import ABORT, COMMIT
 from kbroker.protocol.messages.own import RestoreRecordsRequest
 from kbroker.protocol.records import build_batch, record

@@ -11,6 +11,7 @@ from kbroker.cli.moving.definitions import Definitions, Group, Quota, Topic
 from kbroker.client import acls, admin, groups, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
+from kbroker.config.topic_state import MARKS
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
@@ -24,11 +25,11 @@ T = TypeVar("T")
 BATCH_MAX = 200
 
 _SET_ON_TOPIC, _SET_ON_BROKER, _SET_ON_GROUP = 1, (2, 3, 4), 8  # sources of a config
-# These name the brokers of a reassignment in the source, or close a topic during its restore there.
+# These name the brokers of a reassignment in the source, or hold the state of a restore or a mirror there.
 _PASSING = (
     "leader.replication.throttled.replicas",
     "follower.replication.throttled.replicas",
-    "kbroker.restore.source",
+    *MARKS,
 )
 _DENIED = (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.GROUP_AUTHORIZATION_FAILED)
 

@@ -13,9 +13,9 @@ from kbroker.bucket.layout import Row
 from kbroker.bucket.restore import reads
 from kbroker.bucket.restore.reads import Fault, Plan
 from kbroker.bucket.restore.source import Source
-from kbroker.cli.restore.target import Target
 from kbroker.client.cluster import Cluster
 from kbroker.client.tasks import all_of
+from kbroker.client.topic_writer import TopicWriter
 from kbroker.protocol.messages.own import LostOffsets, RestoreRecordsResponse
 
 # Requests that are unanswered, or wait for the one before them in their partition. The bucket is read no faster.
@@ -30,7 +30,7 @@ class Copying:
         self,
         cluster: Cluster,
         source: Source,
-        target: Target,
+        target: TopicWriter,
         rows: list[Row],
         on_faults: Callable[[list[Fault]], None],
     ) -> None:

@@ -26,11 +26,11 @@ from kbroker.cli.restore import origin as origins
 from kbroker.cli.restore import target as targets
 from kbroker.cli.restore.copying import Copying
 from kbroker.cli.restore.origin import Origin
-from kbroker.cli.restore.target import Target
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import groups, share_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.resets import obstacle_to_reset
+from kbroker.client.topic_writer import TopicWriter, id_of
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.model import TopicPartition, uuid_text
@@ -49,10 +49,10 @@ async def run(session: Session, bucket: Bucket, wish: Wish) -> None:
         async with session.cluster() as cluster:
             await targets.check_allowed(cluster, wish.target)
             there = await targets.find(cluster, wish.target)
-            if there is not None and there.is_unfinished:
+            if there is not None and targets.is_unfinished(there):
                 origin = await origins.resumed(source, wish, there.mark)
             else:
-                origin = await origins.chosen(source, wish, await targets.id_of(cluster, wish.topic))
+                origin = await origins.chosen(source, wish, await id_of(cluster, wish.topic))
             if await targets.is_restored(cluster, source, there, origin):
                 said = f"{wish.target} has the records of {origin} already: nothing is changed, and no offsets are set"
                 return session.done(
@@ -89,10 +89,10 @@ class _Restore:
         self._internal_losses: dict[str, None] = {}  # partitions with their offsets
         self._coordinators = Coordinators(source, origin.point, origin.state, self._check_faults)
 
-    async def run(self, there: Target | None) -> dict[str, Any]:
+    async def run(self, there: TopicWriter | None) -> dict[str, Any]:
         """Return the result as a document."""
         cluster, origin, wish, topic = self._cluster, self._origin, self._wish, self._origin.topic
-        goes_on = there is not None and there.is_unfinished
+        goes_on = there is not None and targets.is_unfinished(there)
         notice(
             f"{'going on with' if goes_on else 'restoring'} {topic.name} ({uuid_text(topic.id)}) from {origin}: "
             f"{len(topic.rows):,} partition{'s' * (len(topic.rows) > 1)}, {size_text(topic.data_bytes)}"
@@ -108,7 +108,7 @@ class _Restore:
             answers = await self._fill(target, configs)
             for group, saved in offsets.items():
                 await self._commit(group, saved)
-            await targets.open_to_clients(cluster, target)
+            await target.open_to_clients(cluster)
         except BaseException:
             notice(
                 f"{target.name} is unfinished, and closed to clients. The same command goes on where this one has "
@@ -162,7 +162,7 @@ class _Restore:
             metadata = {(name, at): text for at, text in saved.metadata.items()}
             await groups.commit(self._cluster, group, offsets, metadata=metadata)
 
-    async def _fill(self, target: Target, configs: Mapping[str, str]) -> list[RestoreRecordsResponse]:
+    async def _fill(self, target: TopicWriter, configs: Mapping[str, str]) -> list[RestoreRecordsResponse]:
         topic = self._origin.topic
         copying = Copying(
             self._cluster, self._source, target, topic.rows, partial(self._check_faults, topic.name)
@@ -182,7 +182,7 @@ class _Restore:
 
     def _result(
         self,
-        target: Target,
+        target: TopicWriter,
         answers: list[RestoreRecordsResponse],
         restored_groups: list[str],
         *,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, NamedTuple
 from uuid import UUID
 
 from kbroker.bucket.restore import reads
@@ -17,48 +16,25 @@ from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import TooOld, TopicError, raise_error
-from kbroker.client.tasks import all_of
+from kbroker.client.topic_writer import TopicWriter
 from kbroker.cluster import restored_state
 from kbroker.config.alter import members_of
-from kbroker.config.topics import RESTORE_SOURCE, RETENTION_SUSPENDED
+from kbroker.config.topic_state import REPLACED, RESTORE_SOURCE, TopicState, state_of
+from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import uuid_text
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from kbroker.protocol.messages.own import RestoreRecordsRequest, RestoreRecordsResponse
+from kbroker.protocol.messages.own import RestoreRecordsRequest
 from kbroker.protocol.records import RecordBatch, split_batches
 
-# The mark of an empty topic that is about to be replaced. It keeps producers out between the check and the deletion.
-REPLACED = "replaced"
-# A client may create the topic again between that deletion and the creation. So many tries are made.
+# A client may create the topic again between the deletion of an empty one and the creation. So many tries are made.
 CREATIONS_MAX = 10
 _JUST_CREATED = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 
 
-class Target(NamedTuple):
-    """A topic of the cluster."""
-
-    name: str
-    id: UUID
-    partitions: int
-    mark: str  # its kbroker.restore.source; empty if clients may use it
-
-    @property
-    def is_unfinished(self) -> bool:
-        """Whether a restore has begun to fill it."""
-        return self.mark not in ("", REPLACED)
-
-    async def send(self, cluster: Cluster, partition: int, **fields: Any) -> RestoreRecordsResponse:
-        """Send a request to a partition's leader, also to the next one if that fails."""
-        request = RestoreRecordsRequest(
-            topic=self.name, topic_id=self.id.bytes, partition=partition, source=self.mark, **fields
-        )
-
-        async def ask() -> RestoreRecordsResponse:
-            answer: RestoreRecordsResponse = await (await cluster.leader(self.name, partition)).ask(request)
-            raise_error(answer)
-            return answer
-
-        return await cluster.retry(ask)
+def is_unfinished(there: TopicWriter) -> bool:
+    """Tell whether a restore has begun to fill a topic."""
+    return state_of({RESTORE_SOURCE: there.mark}) is TopicState.RESTORING
 
 
 async def check_allowed(cluster: Cluster, name: str) -> None:
@@ -71,13 +47,7 @@ async def check_allowed(cluster: Cluster, name: str) -> None:
     raise_error(await connection.ask(RestoreRecordsRequest(topic=name, partition=-1)))
 
 
-async def id_of(cluster: Cluster, name: str) -> UUID | None:
-    """Return the id of a topic; None if there is none, or the user may not know."""
-    [topic] = (await cluster.metadata([name])).topics
-    return None if topic.error_code else UUID(bytes=topic.topic_id)
-
-
-async def find(cluster: Cluster, name: str) -> Target | None:
+async def find(cluster: Cluster, name: str) -> TopicWriter | None:
     """Return the cluster's topic of this name."""
     try:
         topic, configs = await cluster.topic(name), await _configs(cluster, name)
@@ -85,10 +55,12 @@ async def find(cluster: Cluster, name: str) -> Target | None:
         if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             raise
         return None
-    return Target(name, UUID(bytes=topic.topic_id), len(topic.partitions), configs.get(RESTORE_SOURCE, ""))
+    return TopicWriter(
+        name, UUID(bytes=topic.topic_id), len(topic.partitions), configs.get(RESTORE_SOURCE, "")
+    )
 
 
-async def is_restored(cluster: Cluster, source: Source, there: Target | None, origin: Origin) -> bool:
+async def is_restored(cluster: Cluster, source: Source, there: TopicWriter | None, origin: Origin) -> bool:
     """Tell whether an open topic is the result of an earlier run: it reaches the point's ends, and has its last records."""
     rows = origin.topic.rows
     if there is None or there.mark or there.id == origin.topic.id or there.partitions < len(rows):
@@ -103,7 +75,7 @@ async def is_restored(cluster: Cluster, source: Source, there: Target | None, or
     return False
 
 
-async def _has_batch(cluster: Cluster, there: Target, partition: int, batch: RecordBatch) -> bool:
+async def _has_batch(cluster: Cluster, there: TopicWriter, partition: int, batch: RecordBatch) -> bool:
     asked = FetchPartition(partition=partition, fetch_offset=batch.last_offset, partition_max_bytes=1)
     request = FetchRequest(topics=[FetchTopic(topic=there.name, partitions=[asked])])
     answer = await (await cluster.leader(there.name, partition)).ask(request, newest=12)
@@ -115,12 +87,12 @@ async def _has_batch(cluster: Cluster, there: Target, partition: int, batch: Rec
     )
 
 
-async def _ends(cluster: Cluster, there: Target) -> list[int]:
+async def _ends(cluster: Cluster, there: TopicWriter) -> list[int]:
     latest = {(there.name, index): admin.LATEST for index in range(there.partitions)}
     return [found.offset for _, found in sorted((await admin.offsets_at(cluster, latest)).items())]
 
 
-async def check_unused(cluster: Cluster, there: Target | None, origin: Origin, wish: Wish) -> None:
+async def check_unused(cluster: Cluster, there: TopicWriter | None, origin: Origin, wish: Wish) -> None:
     """Refuse a topic that has ever had a record, and name the ways out."""
     if there is None or there.mark:
         return
@@ -129,7 +101,7 @@ async def check_unused(cluster: Cluster, there: Target | None, origin: Origin, w
         raise _refusal(there, ends, origin, wish)
 
 
-async def create(cluster: Cluster, origin: Origin, wish: Wish) -> Target:
+async def create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
     """Create the topic, in place of an empty one if there is one."""
     for _ in range(CREATIONS_MAX):
         there = await find(cluster, wish.target)
@@ -148,7 +120,9 @@ async def create(cluster: Cluster, origin: Origin, wish: Wish) -> Target:
     )
 
 
-async def keep_retention(cluster: Cluster, target: Target, origin: Origin, wish: Wish) -> Mapping[str, str]:
+async def keep_retention(
+    cluster: Cluster, target: TopicWriter, origin: Origin, wish: Wish
+) -> Mapping[str, str]:
     """Set those configs of retention that the topic had from other defaults. Return all its configs."""
     present = await _configs(cluster, target.name)
     own = restored_state.configs_for_copy(origin.state, origin.topic.name, origin.topic.replication_factor)
@@ -169,16 +143,6 @@ async def keep_retention(cluster: Cluster, target: Target, origin: Origin, wish:
     return present | setting
 
 
-async def open_to_clients(cluster: Cluster, target: Target) -> None:
-    """Remove the mark, unless the name is another topic's by now: configs are changed by name."""
-    name = target.name
-    if await id_of(cluster, name) != target.id:
-        raise Failure(f"{name} was deleted meanwhile: run the command again")
-    await cluster.retry(
-        lambda: admin.alter_configs(cluster, admin.TOPIC, name, setting={}, deleting=[RESTORE_SOURCE])
-    )
-
-
 async def _configs(cluster: Cluster, name: str) -> dict[str, str]:
     return {each.name: each.value or "" for each in await admin.describe_configs(cluster, admin.TOPIC, name)}
 
@@ -187,27 +151,19 @@ async def _alter(cluster: Cluster, name: str, setting: Mapping[str, str]) -> Non
     await cluster.retry(lambda: admin.alter_configs(cluster, admin.TOPIC, name, setting=setting, deleting=()))
 
 
-async def _delete_if_empty(cluster: Cluster, there: Target, origin: Origin, wish: Wish) -> None:
-    if there.is_unfinished:
+async def _delete_if_empty(cluster: Cluster, there: TopicWriter, origin: Origin, wish: Wish) -> None:
+    if is_unfinished(there):
         raise Failure(
             f"another restore has begun to fill {there.name}: wait for it, or choose another name with --as"
         )
-    await _alter(cluster, there.name, {RESTORE_SOURCE: REPLACED})
-    held = there._replace(mark=REPLACED)
-    try:
-        ends = [
-            each.end_offset for each in await all_of(held.send(cluster, at) for at in range(held.partitions))
-        ]
+    async with there.held(cluster, REPLACED) as ends:
         if any(ends):
             raise _refusal(there, ends, origin, wish)
         await admin.delete_topic_by_id(cluster, there.id.bytes)
-    except BaseException:
-        await open_to_clients(cluster, held)
-        raise
     notice(f"the empty topic {there.name} is replaced")
 
 
-async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> Target:
+async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
     topic = origin.topic
 
     async def with_replicas(count: int) -> bytes:
@@ -232,10 +188,10 @@ async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> Target:
         notice(f"the replication factor falls from {topic.replication_factor} to the number of brokers")
         topic_id = await with_replicas(len(cluster.brokers))
     await cluster.retry(is_known, also=_JUST_CREATED)
-    return Target(wish.target, UUID(bytes=topic_id), len(topic.rows), origin.mark)
+    return TopicWriter(wish.target, UUID(bytes=topic_id), len(topic.rows), origin.mark)
 
 
-def _refusal(there: Target, ends: list[int], origin: Origin, wish: Wish) -> Failure:
+def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) -> Failure:
     topic, name = origin.topic, there.name
     lines = [f"the topic {name} has records, and a restore overwrites none."]
     beside = f"    {wish.command(topic.id, f'{name}-restored')}"

@@ -8,6 +8,7 @@ from kbroker.cluster.parts.part import Handlers, differing
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.config.alter import altered
 from kbroker.config.options import ResourceType
+from kbroker.config.topic_state import MIRROR_SOURCE, mirror_mark, refusal_of_change
 from kbroker.errors import ErrorCode, KafkaError
 
 MIN_INSYNC = "min.insync.replicas"
@@ -80,6 +81,10 @@ class Configs:
         key = (wanted.type, wanted.name)
         before = self.overrides.get(key, NO_CONFIG)
         after = altered({} if wanted.replace else before, wanted.ops)
+        if wanted.replace and mirror_mark(before):  # tools that replace all configs do not know the mark
+            after.setdefault(MIRROR_SOURCE, before[MIRROR_SOURCE])
+        if (why := refusal_of_change(before, after)) is not None:
+            return KafkaError(ErrorCode.INVALID_CONFIG, f"The topic {wanted.name} keeps its state: {why}.")
         # a broker's option set to its former value counts as a change: the file it names may be a new one
         if after == before and not (after and wanted.type == ResourceType.BROKER):
             return None

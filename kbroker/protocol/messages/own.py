@@ -163,18 +163,23 @@ class CreateRestorePointResponse(Message, key=27505, valid="0", flexible=0):
     point_time_ms: int = int64()
 
 
+# Set in the producer ids of restored batches. No cluster gives out such ids. With its old id, a producer that still runs
+# would meet its sequence numbers of the point, and have new records refused or dropped as duplicates.
+RESTORED_PRODUCER = 1 << 61
+
+
 class LostOffsets(Struct):
     base: int = int64()
     end: int = int64()  # the offset after the last
 
 
 class RestoreRecordsRequest(Message, key=27506, valid="0", flexible=0):
-    """Batches of a backup for a partition that is being restored. Without any it asks how far the partition is."""
+    """Batches for a partition that is being restored or mirrored. Without any it asks how far the partition is."""
 
     topic: str = string()
     topic_id: bytes = uuid()
     partition: int = int32()  # -1: only check the permissions and the feature level
-    source: str = string()  # the topic's kbroker.restore.source
+    source: str = string()  # the topic's kbroker.restore.source or kbroker.mirror.source
     start_offset: int = int64()  # of the log in the backup
     end_offset: int = int64()  # likewise
     reached_offset: int = int64()  # the log has all below it, by an earlier response

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from kbroker.cluster import features
 from kbroker.cluster.commands import AlterConfigs, ConfigChange
-from kbroker.cluster.names import INTERNAL_TOPICS, check_topic_name
-from kbroker.config.alter import SET, ConfigOp, altered
+from kbroker.cluster.names import check_topic_name
+from kbroker.config.alter import DELETE, SET, ConfigOp, altered
 from kbroker.config.checks import check_alter
 from kbroker.config.options import ResourceType
-from kbroker.config.topics import RESTORE_SOURCE
+from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE, TopicState, state_of
 from kbroker.cooperative import Steps, Work, counted
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.protocol.messages.configs import (
@@ -41,6 +41,7 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.loggers import LevelChange, checked_levels, logger_rows
 from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed_in_slices
 from kbroker.server.handlers.shared import reason, topic_rows
+from kbroker.server.handlers.topic_marks import check_marks
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
@@ -142,6 +143,9 @@ class _Rows:
         kind, name = asked.resource_type, asked.resource_name
         if kind == ResourceType.TOPIC:
             overrides = self._overrides(name)
+            if not keys and state_of(overrides) is TopicState.PROMOTED:
+                # tools that manage or copy a topic's configs would try to delete the mark, or to set it elsewhere
+                overrides = {key: value for key, value in overrides.items() if key != MIRROR_SOURCE}
             state = self._services.cluster.state
             min_insync = state.min_insync_replicas(name, state.topics[name].partitions[0])
             values = frozenset(overrides.items()), min_insync
@@ -335,6 +339,7 @@ def _altering(
             if isinstance(change, LevelChange):
                 levels.append(change)
             else:
+                _check_topic_state(services, call, change)
                 changes.append((change, answer))
         except KafkaError as error:
             _refuse(answer, error)
@@ -385,21 +390,20 @@ def _change(
         if replace:
             touched.update(current)
         _check_tls(services.settings, touched, altered({} if replace else current, checked))
-    if kind == ResourceType.TOPIC:
-        _check_restore_mark(name, altered({}, checked), dropped=current if replace else {})
     change = ConfigChange(kind, name, checked, replace=replace)
     if (level := features.level_of_change(change)) > features.CLUSTER:
         services.gate.check(level)  # here, so that the request's other resources are changed
     return change
 
 
-def _check_restore_mark(topic: str, setting: Mapping[str, str], *, dropped: Mapping[str, str]) -> None:
-    """Refuse a change that would close an internal topic, or open a half-restored one without naming its mark."""
-    if RESTORE_SOURCE in setting and topic in INTERNAL_TOPICS:
-        raise KafkaError(
-            ErrorCode.INVALID_CONFIG, f"{RESTORE_SOURCE} would close the internal topic {topic}."
-        )
-    if RESTORE_SOURCE in dropped and RESTORE_SOURCE not in setting:
+def _check_topic_state(services: Services, call: Call, change: ConfigChange) -> None:
+    """Refuse marks that the client may not change, and a replacement that would open a half-restored topic."""
+    if change.type != ResourceType.TOPIC:
+        return
+    topic, setting = change.name, altered({}, change.ops)
+    check_marks(call, topic, setting=setting, deleting=[op.name for op in change.ops if op.op == DELETE])
+    is_closed = not state_of(services.cluster.state.topic_config(topic)).is_readable
+    if change.replace and is_closed and RESTORE_SOURCE not in setting:
         why = f"The topic {topic} is being restored: replace its configs afterwards, or use IncrementalAlterConfigs."
         raise KafkaError(ErrorCode.INVALID_CONFIG, why)
 

@@ -31,7 +31,7 @@ def handle_delete_records(
     Records before an offset go (-1: all below the high watermark); the low watermark is the log's start afterwards.
     What the log holds now is waited for until it is below the high watermark: records that were answered before can be
     deleted. Answered when every new start is on the disks of its in-sync set. Not those of a topic that is only
-    compacted, nor of an internal one.
+    compacted, of an internal one, or of one that a restore or a mirror fills.
     v2 flexible
     """
     ended: Awaited[DeleteRecordsResponse | BaseException] = Awaited()
@@ -100,6 +100,6 @@ def _partition_to_cut(services: Services, topic: str, asked: DeleteRecordsPartit
     partition = services.partitions.hosted(topic, asked.partition_index)
     if topic in INTERNAL_TOPICS:
         raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
-    if partition.config.cleanup_policy == {"compact"}:
+    if partition.config.cleanup_policy == {"compact"} or not partition.is_writable:
         raise KafkaError(ErrorCode.POLICY_VIOLATION)
     return partition

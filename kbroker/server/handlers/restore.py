@@ -1,4 +1,4 @@
-"""RestoreRecords: the leader of a topic that is being restored appends the batches of a backup at their offsets."""
+"""RestoreRecords: the leader of a topic that is being restored or mirrored appends batches at their own offsets."""
 
 from __future__ import annotations
 
@@ -11,11 +11,17 @@ from kbroker.bucket.restore.filling import emptied
 from kbroker.cluster import features
 from kbroker.cluster.commands import Loss, NoteLosses
 from kbroker.cluster.names import INTERNAL_TOPICS
-from kbroker.config.topics import RESTORE_SOURCE
+from kbroker.config.topic_state import TopicState, closing_mark
+from kbroker.config.topics import TopicConfig
 from kbroker.cooperative import ITEM_BYTES, Awaited, Steps
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError, wait_for_code
 from kbroker.net.responses import Slot
-from kbroker.protocol.messages.own import RestoredGap, RestoreRecordsRequest, RestoreRecordsResponse
+from kbroker.protocol.messages.own import (
+    RESTORED_PRODUCER,
+    RestoredGap,
+    RestoreRecordsRequest,
+    RestoreRecordsResponse,
+)
 from kbroker.protocol.records import RecordBatch, split_batches
 from kbroker.replication.partition import Partition, Waiter
 from kbroker.security.acls import Operation, Resource
@@ -26,9 +32,6 @@ from kbroker.server.needs import denial
 from kbroker.server.services import Services
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX
 
-# Set in the producer ids of restored batches. No cluster gives out such ids. With its old id, a producer that still runs
-# would meet its sequence numbers of the point, and have new records refused or dropped as duplicates.
-RESTORED_PRODUCER = 1 << 61
 OFFSET_MAX = 1 << 62
 # Emptied batches for one gap. Each may need a segment of its own, and a longer gap stays partly open.
 BRIDGES_MAX = 8
@@ -41,8 +44,9 @@ def handle_restore_records(
 ) -> Steps[RestoreRecordsResponse | Slot]:
     """RestoreRecords: v0.
 
-    Needs WRITE on the topic too. Only a topic whose `kbroker.restore.source` is the request's takes batches. Those that
-    the log has are skipped, so a request may come twice. Answers once the in-sync set has the whole log.
+    Needs WRITE on the topic too. Only a topic whose mark is the request's takes batches. A restore's batches that the
+    log has are skipped, so a request may come twice. A mirror's must begin at the log's end: it has compared the log with
+    its source only up to `reached_offset`. Answers once the in-sync set has the whole log.
     """
     try:
         if not call.holds(Operation.WRITE, Resource.TOPIC, request.topic, report=True):
@@ -56,6 +60,8 @@ def handle_restore_records(
         yield from restoring.append(batches)
         if request.is_last:
             yield from restoring.finish()
+        elif restoring.state is TopicState.FOLLOWING:
+            yield from restoring.follow_source()
         return restoring.answer()
     except KafkaError as error:
         return RestoreRecordsResponse(error_code=error.code, error_message=error.message)
@@ -91,13 +97,13 @@ def _is_restored_by(services: Services, request: RestoreRecordsRequest) -> bool:
         topic is not None
         and topic.id.bytes == request.topic_id
         and topic.name not in INTERNAL_TOPICS
-        and state.topic_config(topic.name).get(RESTORE_SOURCE) == request.source != ""
+        and closing_mark(state.topic_config(topic.name)) == request.source != ""
     )
 
 
 def _check_restored_by(services: Services, request: RestoreRecordsRequest) -> None:
     if not _is_restored_by(services, request):
-        why = f"The topic {request.topic} was deleted, or is not being restored from this point any more."
+        why = f"The topic {request.topic} was deleted, or is not being restored or mirrored from this source any more."
         raise KafkaError(ErrorCode.INVALID_REQUEST, why)
 
 
@@ -110,7 +116,14 @@ class _Restoring:
         self._partition = partition
         self._log = partition.log
         self._epoch = partition.leader_epoch
+        self._config: TopicConfig | None = None  # the last one that had the request's mark
         self._check(0)
+        self.state = partition.config.state
+        if self.state.is_mirrored and (
+            (request.end_offset and self.state is not TopicState.FOLLOWING)
+            or (request.is_last and self.state is not TopicState.CLOSING)
+        ):
+            raise KafkaError(ErrorCode.INVALID_REQUEST, f"The topic {request.topic} is {self.state.value}.")
         if self._log.end < request.reached_offset:
             why = f"{partition.tp} has lost restored records with its leader: run the command again."
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, why)
@@ -139,17 +152,30 @@ class _Restoring:
             if batch.base_offset < 0 or batch.last_offset_delta < 0 or not batch.crc_ok:
                 why = f"The batch at offset {batch.base_offset} of {log.tp} is damaged."
                 raise KafkaError(ErrorCode.INVALID_RECORD, why)
-            if not log.size:
-                yield from self._begin_at(min(batch.base_offset, request.start_offset))
+            first = min(batch.base_offset, request.start_offset)
+            if not log.size or log.end < first:
+                yield from self._begin_at(first)
             while self._partition.is_congested(batch.size):
                 yield from _until(self._partition.when_less_congested)
-            self._check(self._reached)
+            self._check_may_write()
             if batch.next_offset > log.end:
                 if 0 <= batch.producer_id < RESTORED_PRODUCER:
                     batch.stamp_producer_id(batch.producer_id | RESTORED_PRODUCER)
                 self._append(losses.with_safe_marker(batch, log, lost) if lost else batch)
             self._reached = batch.next_offset
             yield 1 + batch.size // ITEM_BYTES
+
+    def follow_source(self) -> Steps[None]:
+        """Let the log of a copy start and end where the request says."""
+        request, log = self._request, self._log
+        if log.end < request.start_offset:
+            yield from self._begin_at(request.start_offset)
+        if self._reached < request.end_offset:
+            self._check_may_write()
+            self._bridge_to(request.end_offset)
+            self._reached = log.end
+        if log.saved_start < request.start_offset:
+            yield from self._raise_start()
 
     def finish(self) -> Steps[None]:
         """Let the log start and end as in the backup, and end its open transactions."""
@@ -169,9 +195,7 @@ class _Restoring:
         if log.may_have_gaps:
             log.roll()  # a Fetch expects no emptied batches in the last segment of this epoch
         if log.size and request.start_offset:
-            yield from _until(self._partition.when_readable)
-            self._check(self._reached)
-            yield from self._start_saved(request.start_offset)  # it may lie within the first batch
+            yield from self._raise_start()
 
     def answer(self) -> RestoreRecordsResponse | Slot:
         """Return the response, or the slot that gets it when the log is committed."""
@@ -188,12 +212,20 @@ class _Restoring:
         return pending.outcome()
 
     def _begin_at(self, offset: int) -> Steps[None]:
-        """Move the start of an empty log. Records above an older start on a disk would look like a lost segment."""
+        """Restart a log that ends below `offset`. Records above an older start on a disk would look like a lost segment."""
         self._check(self._reached)
         if self._log.end < offset:
+            self._check_may_write()
             self._partition.restart_restored(offset)
+            self._reached = offset
         if self._log.start:
             yield from self._start_saved(self._log.start)
+
+    def _raise_start(self) -> Steps[None]:
+        """Move the log's start to the request's, which may lie within a batch."""
+        yield from _until(self._partition.when_readable)
+        self._check(self._reached)
+        yield from self._start_saved(self._request.start_offset)
 
     def _start_saved(self, offset: int) -> Steps[None]:
         saved: Awaited[int] = Awaited()
@@ -215,13 +247,22 @@ class _Restoring:
                 emptied(base, min(base + GAP_IN_SEGMENT_MAX, offset), self._epoch)
             )
 
+    def _check_may_write(self) -> None:
+        self._check(self._reached)
+        if self.state is TopicState.FOLLOWING and self._log.end != self._reached:
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"Another mirror has written to {self._log.tp}.")
+
     def _check(self, reached: int) -> None:
         partition = self._partition
         if not (partition.is_leader and partition.leader_epoch == self._epoch):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if partition.config.kbroker_restore_source != self._request.source:
+        if (
+            partition.config is not self._config
+            and closing_mark(partition.config.marks) != self._request.source
+        ):
             _check_restored_by(self._services, self._request)
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)  # a start holds the change back
+        self._config = partition.config
         if self._log.end < reached:
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"A write to {partition.tp} has failed.")
 

@@ -44,6 +44,7 @@ from kbroker.server.handlers.proposals import (
     proposed_in_slices,
 )
 from kbroker.server.handlers.shared import reason, topic_rows
+from kbroker.server.handlers.topic_marks import check_marks
 from kbroker.server.needs import denial
 from kbroker.server.quotas.limits import Mutations
 from kbroker.server.services import Services
@@ -90,7 +91,7 @@ def handle_create_topics(
         elif not call.allows(Resource.TOPIC, name):
             outcome[name] = denial(Resource.TOPIC)
         else:
-            outcome[name] = behind or _checked(services, topic, quota, spellings)
+            outcome[name] = behind or _checked(services, call, topic, quota, spellings)
         yield 1
     refused: dict[str, KafkaError] = {}
     if not request.validate_only:
@@ -111,7 +112,7 @@ def auto_create(services: Services, call: Call, names: Sequence[str]) -> Steps[d
     planned: dict[str, NewTopic | KafkaError] = {}
     for name in names[: max(limit, 1)]:
         topic = CreatableTopic(name=name, num_partitions=DEFAULT, replication_factor=DEFAULT)
-        planned[name] = _checked(services, topic, quota, spellings)
+        planned[name] = _checked(services, call, topic, quota, spellings)
         yield 1
     refused = {name: plan for name, plan in planned.items() if isinstance(plan, KafkaError)}
     for name, error in (yield from _create_unasked(services, call, planned)).items():
@@ -141,7 +142,7 @@ def create_for_member(
             planned[topic.name] = KafkaError(ErrorCode.POLICY_VIOLATION, why)
         elif topic.num_partitions <= room:
             room -= topic.num_partitions
-            planned[topic.name] = _checked(services, topic, quota, spellings)
+            planned[topic.name] = _checked(services, call, topic, quota, spellings)
         yield 1 + topic.num_partitions // 10
     refused = {name: plan for name, plan in planned.items() if isinstance(plan, KafkaError)}
     refused |= yield from _create_unasked(services, call, planned)
@@ -212,7 +213,7 @@ def _spellings(services: Services) -> dict[str, str] | None:
 
 
 def _checked(
-    services: Services, topic: CreatableTopic, quota: Mutations, spellings: dict[str, str] | None
+    services: Services, call: Call, topic: CreatableTopic, quota: Mutations, spellings: dict[str, str] | None
 ) -> NewTopic | KafkaError:
     """Return the topic to propose, which is added to `spellings`, or the error that refuses it."""
     state = services.cluster.state
@@ -224,6 +225,7 @@ def _checked(
         _check_name(state, topic.name, spellings or {})
         # of several values for one name the last counts, as in Kafka
         configs = check_topic(services.settings, {config.name: config.value for config in topic.configs})
+        check_marks(call, topic.name, setting=configs)
         replicas = (
             _client_assignment(state, topic)
             if topic.assignments

@@ -1,0 +1,70 @@
+"""`TopicWriter`: writes batches at their own offsets into a topic that a mark keeps closed, for a restore or a mirror."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any, NamedTuple
+from uuid import UUID
+
+from kbroker.client import admin
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError, raise_error
+from kbroker.client.tasks import all_of
+from kbroker.config.topic_state import RESTORE_SOURCE
+from kbroker.protocol.messages.own import RestoreRecordsRequest, RestoreRecordsResponse
+
+
+class TopicWriter(NamedTuple):
+    """A topic of the cluster. Brokers refuse its requests once the topic has another id or mark."""
+
+    name: str
+    id: UUID
+    partitions: int
+    mark: str
+
+    async def send(self, cluster: Cluster, partition: int, **fields: Any) -> RestoreRecordsResponse:
+        """Send RestoreRecords to a partition's leader, also to the next one if that fails."""
+        return await cluster.retry(lambda: self.send_once(cluster, partition, **fields))
+
+    async def send_once(self, cluster: Cluster, partition: int, **fields: Any) -> RestoreRecordsResponse:
+        """Send RestoreRecords to the partition's last known leader."""
+        request = RestoreRecordsRequest(
+            topic=self.name, topic_id=self.id.bytes, partition=partition, source=self.mark, **fields
+        )
+        leader = await cluster.broker(await cluster.leader_id(self.name, partition), patient=True)
+        answer: RestoreRecordsResponse = await leader.ask(request)
+        raise_error(answer)
+        return answer
+
+    @asynccontextmanager
+    async def held(self, cluster: Cluster, mark: str) -> AsyncIterator[list[int]]:
+        """Close the topic, and give the ends of its logs, which no producer moves any more. An error opens it again."""
+        await cluster.retry(
+            lambda: admin.alter_configs(
+                cluster, admin.TOPIC, self.name, setting={RESTORE_SOURCE: mark}, deleting=()
+            )
+        )
+        held = self._replace(mark=mark)
+        try:
+            answers = await all_of(held.send(cluster, at) for at in range(self.partitions))
+            yield [each.end_offset for each in answers]
+        except BaseException:
+            await self.open_to_clients(cluster)
+            raise
+
+    async def open_to_clients(self, cluster: Cluster) -> None:
+        """End a hold or a restore, unless the name is another topic's by now: configs are changed by name."""
+        if await id_of(cluster, self.name) != self.id:
+            raise ClientError(f"{self.name} was deleted meanwhile: run the command again")
+        await cluster.retry(
+            lambda: admin.alter_configs(
+                cluster, admin.TOPIC, self.name, setting={}, deleting=[RESTORE_SOURCE]
+            )
+        )
+
+
+async def id_of(cluster: Cluster, name: str) -> UUID | None:
+    """Return the id of a topic; None if there is none, or the user may not know."""
+    [topic] = (await cluster.metadata([name])).topics
+    return None if topic.error_code else UUID(bytes=topic.topic_id)
