@@ -13,6 +13,8 @@ from kbroker.net.buffers import Budget, Buffers
 from kbroker.net.connection import Connection
 from kbroker.net.responses import UNANSWERED_MAX, Slot
 from kbroker.net.split_frame import FRAME_BYTES_PER_SECOND_MIN, FRAME_CHECK_SECONDS, FRAME_SECONDS_MAX
+from kbroker.protocol.codec import decode
+from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.server.connection_warnings import TELL_SECONDS, TOLD_AT_ONCE_MAX
 from kbroker.server.connections import IDLE_CHECKS, ConnectionLimits, Connections, sockets_of
 from kbroker.storage.files.disk import open_files_of
@@ -365,6 +367,19 @@ def test_a_tls_handshake_that_failed_names_the_cure_for_its_reason_alone(reason,
     assert f"why={reason}" in line
     assert (cure is not None) == ("cure=" in line)
     assert (cure or "") in line
+
+
+def test_a_request_with_too_many_elements_is_logged_with_its_limit(caplog):
+    with pytest.raises(ProtocolError) as refused:
+        decode(MetadataRequest, 1, (1_000_001).to_bytes(4) + bytes(2_000_002))
+    house = House()
+    house.answer = refused.value
+
+    house.arrive(house.connect(), frame(b"0123456789"))
+
+    [line] = lines(caplog)
+    assert "request too large" in line
+    assert "may have 1000000" in line
 
 
 def test_log_lines_of_many_broken_clients_are_limited(caplog):

@@ -375,8 +375,8 @@ class _Fetch(WaitingRequest, Reader):
                 yield from self._follow_many(request)
             found = yield from self._read_many(waiter, begun)
             request = None  # it is large, and this may wait
-            self._call.pause().drop_frame()
             if not self.is_enough(found):
+                self._call.pause().drop_frame()
                 found = yield from self._wait_for_many(waiter)
             return (yield from self._answer_many(found))
         except BaseException:
