@@ -1,6 +1,6 @@
 """Producer state of one partition: each producer's newest batches, so that retries are recognised. A function of the log.
 
-Knows batch headers and the `.snapshot` format (Kafka's); reads and writes no files itself.
+Knows batch headers and the `.snapshot` format (Kafka's); opens no files itself.
 """
 
 from __future__ import annotations
@@ -10,10 +10,16 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.protocol.crc import crc32c
+from kbroker.protocol.crc import crc32c, crc32c_from
+from kbroker.seams import File
+from kbroker.storage.derived.snapshot_entries import ENTRY_BYTES, PARTS, SnapshotEntries
 
 # Batches remembered per producer: a client keeps at most five in flight, so a retry is always among them.
 BATCHES_KEPT: Final = 5
+# The snapshot of up to so many producers is encoded at once, in some milliseconds. That of more is encoded ahead, in steps
+# of about a millisecond that the appends take.
+ENCODED_AT_ONCE_MAX: Final = 4000
+ENTRIES_PER_STEP: Final = 200
 
 SEQUENCES: Final = 2**31  # a sequence number wraps from 2^31-1 to 0
 _VERSION: Final = 1
@@ -120,10 +126,11 @@ class Producer:
 class ProducerStates:
     """The state of all producers of one partition."""
 
-    __slots__ = ("_before", "_before_write", "_first_before", "_first_id", "producers", "recall")
+    __slots__ = ("_ahead", "_before", "_before_write", "_first_before", "_first_id", "producers", "recall")
 
     def __init__(self) -> None:
         self.producers: dict[int, Producer] = {}
+        self._ahead: SnapshotEntries | None = None  # only with many producers
         # A snapshot has each producer's newest batch only: this reads the ones before it from the log. Called when a
         # batch comes that is neither known nor next (it may be a retry from before the stop), until it does not raise.
         self.recall: Callable[[ProducerStates], None] | None = None
@@ -220,6 +227,8 @@ class ProducerStates:
         self.producers[producer_id] = Producer(epoch, packed, following, timestamp, coordinator_epoch, -1)
 
     def _remember(self, producer_id: int, known: Producer | None) -> None:
+        if self._ahead is not None or len(self.producers) > ENCODED_AT_ONCE_MAX:
+            self._will_change(producer_id)
         if self._first_id < 0 and self._before is None:
             self._first_id, self._first_before = producer_id, known
         elif producer_id != self._first_id:
@@ -273,6 +282,8 @@ class ProducerStates:
     def take_back(self) -> None:
         """Remove the batches that were not written."""
         for producer_id, before in (self._all_before() | (self._before_write or {})).items():
+            if self._ahead is not None:
+                self._ahead.outdated.add(producer_id)
             if before is None:
                 self.producers.pop(producer_id, None)
             else:
@@ -307,6 +318,10 @@ class ProducerStates:
                 self._all_before().pop(producer_id, None)
             if self._before_write is not None:
                 self._before_write.pop(producer_id, None)
+        if len(old) > len(self.producers) or len(self.producers) <= ENCODED_AT_ONCE_MAX:
+            self._ahead = None  # the others are encoded sooner than these are removed
+        elif self._ahead is not None:
+            self._ahead.outdated.update(old)
 
     def begun(self) -> dict[int, int]:
         """Return the open transactions: producer id -> offset of the first record."""
@@ -323,29 +338,63 @@ class ProducerStates:
 
     def encode(self) -> bytes:
         """Return the content of a `.snapshot` file: each producer with its newest batch."""
-        parts = [_COUNT.pack(len(self.producers))]
-        for producer_id, known in self.producers.items():
-            newest = known.batch(-1) or ProducerBatch(-1, -1, -1, 0, known.timestamp)
-            parts.append(
-                _ENTRY.pack(
-                    producer_id,
-                    known.epoch,
-                    newest.last_sequence,
-                    newest.last_offset,
-                    newest.offset_delta,
-                    known.timestamp,
-                    known.coordinator_epoch,
-                    known.transaction_start,
-                )
-            )
-        body = b"".join(parts)
+        body = b"".join([_COUNT.pack(len(self.producers)), *[self._entry(each) for each in self.producers]])
         return _HEAD.pack(_VERSION, crc32c(body)) + body
+
+    def write_to(self, file: File) -> None:
+        """Write a snapshot into an empty file. Entries that are encoded ahead are only copied, a part at a time."""
+        ahead = self._ahead
+        if ahead is None:
+            file.append([self.encode()])
+            return
+        self._encode_ahead(ahead, len(ahead.outdated))
+        count = _COUNT.pack(len(self.producers))
+        crc = crc32c(count)
+        for number in range(PARTS):
+            crc = crc32c_from(ahead.part(number), crc)
+        file.append([_HEAD.pack(_VERSION, crc), count])
+        for number in range(PARTS):
+            file.append([ahead.part(number)])
+
+    def _will_change(self, producer_id: int) -> None:
+        """Take note that one of many producers is about to change, and take a step of the next snapshot if one is due."""
+        ahead = self._ahead
+        if ahead is None:
+            ahead = self._ahead = SnapshotEntries()
+            ahead.outdated.update(self.producers)
+        if len(ahead.outdated) >= ENTRIES_PER_STEP:
+            self._encode_ahead(ahead, ENTRIES_PER_STEP)
+        ahead.outdated.add(producer_id)
+
+    def _encode_ahead(self, ahead: SnapshotEntries, count: int) -> None:
+        for _ in range(count):
+            producer_id = ahead.outdated.pop()
+            ahead.replace(producer_id, self._entry(producer_id))
+        if not ahead.outdated:
+            ahead.outdated.clear()  # an emptied set keeps its table, through which `pop` searches
+
+    def _entry(self, producer_id: int) -> bytes:
+        """Return a producer's entry in a snapshot; nothing for an unknown one."""
+        known = self.producers.get(producer_id)
+        if known is None:
+            return b""
+        newest = known.batch(-1) or ProducerBatch(-1, -1, -1, 0, known.timestamp)
+        return _ENTRY.pack(
+            producer_id,
+            known.epoch,
+            newest.last_sequence,
+            newest.last_offset,
+            newest.offset_delta,
+            known.timestamp,
+            known.coordinator_epoch,
+            known.transaction_start,
+        )
 
     @staticmethod
     def decode(raw: bytes) -> ProducerStates:
         """Read the content of a `.snapshot` file. Raises ValueError when it is torn or of another version."""
-        states = ProducerStates()
-        for entry in _ENTRY.iter_unpack(_entries(raw)):
+        states, entries = ProducerStates(), _entries(raw)
+        for entry in _ENTRY.iter_unpack(entries):
             producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator_epoch, start = entry
             packed, following = b"", 0
             if last_offset >= 0 and last_sequence >= 0:
@@ -355,6 +404,10 @@ class ProducerStates:
             states.producers[producer_id] = Producer(
                 epoch, packed, following, timestamp, coordinator_epoch, start
             )
+        if len(entries) == len(states.producers) * ENTRY_BYTES > ENCODED_AT_ONCE_MAX * ENTRY_BYTES:
+            ahead = states._ahead = SnapshotEntries()
+            for number, producer_id in enumerate(states.producers):
+                ahead.add(producer_id, entries[number * ENTRY_BYTES : (number + 1) * ENTRY_BYTES])
         return states
 
 

@@ -75,7 +75,7 @@ class Snapshots:
         try:
             if file.size:
                 file.truncate(0)
-            file.append([states.encode()])
+            states.write_to(file)
         finally:
             file.close()
         self.offsets.append(offset)

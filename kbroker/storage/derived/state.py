@@ -72,6 +72,11 @@ class DerivedState:
             producers = self._producers = run_now(self.snapshots().load(self._segments.all, end))
         return producers
 
+    @property
+    def producers_in_memory(self) -> int:
+        """The number of producers whose state is loaded."""
+        return 0 if self._producers is None else len(self._producers.producers)
+
     def snapshots(self) -> Snapshots:
         """Return the producer snapshots in the folder."""
         snapshots = self._snapshots
