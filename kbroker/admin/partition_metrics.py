@@ -28,7 +28,7 @@ class PartitionMetrics:
         )
         self._failed_to_open = services.partitions.failed_to_open
         self._replicas = self._leaders = self._under_replicated = self._offline = self._leaderless = 0
-        self._under_min_isr = self._lag_max = 0
+        self._under_min_isr = self._lag_max = self._producer_ids = 0
 
     @property
     def truncated(self) -> dict[str, bool]:
@@ -49,6 +49,7 @@ class PartitionMetrics:
         yield render(m.REPLICAS, self._replicas) + render(m.LEADERS, self._leaders)
         yield render(m.UNDER_REPLICATED, self._under_replicated) + render(m.OFFLINE, self._offline)
         yield render(m.UNDER_MIN_ISR, self._under_min_isr) + render(m.FOLLOWER_LAG, self._lag_max)
+        yield render(m.PRODUCER_IDS, self._producer_ids)
         yield from self._topics.render()
         yield from self._partitions.render()
 
@@ -59,6 +60,8 @@ class PartitionMetrics:
             return
         self._replicas += 1
         partition = self._services.partitions.if_open(topic.name, index)
+        if partition is not None:
+            self._producer_ids += partition.log.derived.producers_in_memory
         failed = (topic.name, index) in self._failed_to_open if partition is None else partition.gone
         if failed or view.leader == NO_BROKER:
             self._offline += 1

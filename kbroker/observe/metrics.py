@@ -130,6 +130,10 @@ REPLICAS = _cluster.add(
     Gauge, "kbroker_replicas",
     help="Partitions with a replica on this broker.",
 )
+PRODUCER_IDS = _cluster.add(
+    Gauge, "kbroker_producer_ids",
+    help="Idempotent producers in memory. Each counts once for each replica here that it has written to.",
+)
 LEADERS = _cluster.add(
     Gauge, "kbroker_leaders",
     help="Partitions that this broker leads and serves.",

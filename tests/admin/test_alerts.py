@@ -30,7 +30,7 @@ from tests.support.broker_process import BrokerProcess
 from tests.support.inside import Broker
 from tests.support.peers import ROOT, Endpoint
 from tests.support.prometheus import RULES, scraping
-from tests.support.raw_client import RawClient
+from tests.support.raw_client import RawClient, produce_request
 from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
 from tests.support.routing import coordinator_of
 from tests.support.waiting import eventually
@@ -423,6 +423,20 @@ def test_a_backup_that_can_neither_write_nor_sweep_raises_alerts(watched, tmp_pa
 
     assert "would lose the changes of the last" in prometheus.fired("KbrokerBackupBehind")
     assert "The bucket grows" in prometheus.fired("KbrokerBackupNotSwept")
+
+
+def test_half_a_million_producer_ids_raise_an_alert(watched):
+    broker, client, prometheus = watched()
+    batch = build_batch([record(b"x")], producer_id=0, producer_epoch=0, base_sequence=0)
+    client.ask(produce_request("orders", batch), 9)
+
+    def multiply(node):
+        known = node.partitions.get("orders", 0).log.producers.producers
+        known.update(dict.fromkeys(range(501_000), known[0]))
+
+    broker.call(multiply)
+
+    assert "remembers 501k producer ids" in prometheus.fired("KbrokerManyProducerIds")
 
 
 def test_more_partitions_than_the_limit_of_series_raise_an_alert(watched):

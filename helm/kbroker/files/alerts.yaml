@@ -366,6 +366,17 @@ groups:
             `kbroker cluster status` names the cause. The brokers need the rights to list and to delete objects, and
             `kbroker.bucket.keep.ms` must exceed a retention policy of the bucket.
 
+      - alert: KbrokerManyProducerIds
+        expr: kbroker_producer_ids > 500000
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Producer ids take much memory
+          description: >-
+            {{ $labels.instance }} remembers {{ $value | humanize }} producer ids, at about 300 bytes each.
+          runbook: Let applications keep their producers, lower `producer.id.expiration.ms`, or add memory.
+
       - alert: KbrokerMetricsTruncated
         expr: kbroker_metrics_truncated > 0
         for: 15m
