@@ -138,7 +138,9 @@ class MutationRun:
         """Take the place of pytest's own loop."""
         if session.testsfailed or not session.items:
             pytest.exit("the tests could not be collected", 2)
+        gc.unfreeze()  # a conftest may have frozen the functions, which hides them from the search
         self._functions = {path: _functions_of(path) for path in {mutant.path for mutant in self._mutants}}
+        gc.freeze()
         probes: dict[Path, dict[int, Edit]] = {path: {} for path in self._functions}
         for number, mutant in enumerate(self._mutants):
             probes[mutant.path][mutant.line] = partial(_probe, number)

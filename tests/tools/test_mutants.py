@@ -18,7 +18,10 @@ def withdraw(account, amount):
     account["withdrawals"] += 1
 '''
 TEST = """\
+import gc
 from bank import withdraw
+
+gc.freeze()
 
 def test_the_balance_falls():
     account = {"balance": 5, "withdrawals": 0}
