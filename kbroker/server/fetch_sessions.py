@@ -69,6 +69,7 @@ class SessionPartition(Watcher):
         "sent_watermark",
         "session",
         "sifted_headers",
+        "size_read",
         "topic",
         "watched",
     )
@@ -85,6 +86,9 @@ class SessionPartition(Watcher):
         self.sent_watermark = -2  # as in the last response; -2: in none yet
         self.sent_start = -2
         self.watched = False
+        self.size_read = (
+            0  # bytes of the last read; current while a request waits and the partition is watched
+        )
         self.is_full = False  # waiting would add no records to the last read
         self.sifted_headers = 0  # the cost of the last read, in a compacted log
 
@@ -363,12 +367,14 @@ class FetchSession:
                 entry.watch()
                 del ready[entry]
                 continue
+            entry.size_read = 0
             try:
                 data = entry.read(partitions, max(room, 0), at_least_one=not found.size, wait=wait)
             except NotCached as headers:
                 found.not_cached[entry] = headers.with_traceback(None)
                 continue
             if data.size:
+                entry.size_read = data.size
                 found.size += data.size
                 found.sifted_headers += entry.sifted_headers
                 if entry.is_full or found.sifted_headers >= SIFTED_HEADERS_MAX:
@@ -391,6 +397,17 @@ class FetchSession:
                 elif entry.is_changed(data):
                     self.unsent_changes[entry] = None
                     found.answers.append((entry, data))
+
+    def split_ready(self) -> tuple[int, list[SessionPartition]]:
+        """Return the bytes that a waiting request has found in partitions that have not moved since, and the others."""
+        size = 0
+        moved: list[SessionPartition] = []
+        for entry in self.ready:
+            if entry.watched and entry.size_read:
+                size += entry.size_read
+            else:
+                moved.append(entry)
+        return size, moved
 
     def add_unsent_changes(self, found: ReadResult, partitions: Replicas) -> None:
         """Add partitions whose offsets changed while the request waited: KIP-227 wants every change in the response."""
@@ -516,6 +533,8 @@ class FetchSessions:
     def recheck(self) -> None:
         """Let all sessions read all their partitions again, also the quiet ones: ACLs have changed."""
         for session in self._sessions.values():
+            for entry in session.ready:
+                entry.size_read = 0
             session.mark_all_ready()
             if session.on_ready is not None:
                 session.on_ready.ready()

@@ -143,6 +143,18 @@ def test_a_parked_fetch_gets_no_record_after_its_acl_is_removed(stage, session_e
     assert (DENIED, 0, -1) == (told.error_code, len(told.records), told.high_watermark)
 
 
+def test_a_session_that_waits_for_min_bytes_is_denied_when_its_acl_is_removed(stage):
+    set_acls(stage.admin, allow("READ", "TOPIC", "t"))
+    stage.admin.ask(produce_request("t", three()), 9)
+    stage.anne.sock.settimeout(30)
+    stage.anne.send(fetch_request("t", min_bytes=10_000, max_wait_ms=60_000, session_epoch=0), 12)
+    eventually(lambda: stage.broker.call(lambda node: node.partitions.get("t", 0)._watchers), "the fetch")
+
+    set_acls(stage.admin)
+
+    assert [DENIED] == errors(stage.anne.receive())
+
+
 def test_a_session_of_a_quiet_partition_is_denied_and_allowed_again(stage):
     set_acls(stage.admin, allow("READ", "TOPIC", "t"))
     session = stage.anne.ask(fetch_request("t", session_epoch=0), 12).session_id

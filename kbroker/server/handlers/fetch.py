@@ -191,6 +191,24 @@ class _Fetch(WaitingRequest, Reader):
         """Tell whether the request is answered with this, and does not wait, or no longer."""
         return found.size >= self._min_bytes or found.failed or found.is_full or self._wait_ms <= 0
 
+    def _still_lacks_bytes(self) -> bool:
+        """Read only the partitions that have moved, and watch them again if the request surely has to wait on.
+
+        Else each small Produce would cost a read of every partition that has records below `min_bytes`.
+        """
+        if self._min_bytes <= 1:
+            return False
+        found = ReadResult()
+        found.size, moved = self._session.split_ready()
+        if not found.size or len(moved) > READ_AT_ONCE:
+            return False
+        self._read_some(moved, found, wait=False)
+        if found.not_cached or self.is_enough(found):
+            return False
+        for entry in moved:
+            entry.watch()
+        return True
+
     def _is_partial(self, found: ReadResult) -> bool:
         """Tell whether partitions are missing: a full answer names all of them, not only the ready ones."""
         return not self._incremental and len(found.answers) < len(self._session.entries)
@@ -298,6 +316,8 @@ class _Fetch(WaitingRequest, Reader):
             return self._finish(ReadResult())
         if step.is_over:
             self._mark_all_ready()
+        elif self._still_lacks_bytes():
+            return step.wait_for_records()
         found = self.read_ready(wait=step.waits)
         is_enough = step.is_over or self.is_enough(found)
         if is_enough and not found.not_cached and self._is_partial(found):
@@ -441,6 +461,9 @@ class _Fetch(WaitingRequest, Reader):
                 if self.is_enough(found):
                     break
                 if not step.is_over:
+                    yield from waiter.moved
+                while not step.is_over and self._still_lacks_bytes():
+                    waiter.moved = Awaited()
                     yield from waiter.moved
                 if step.is_over:
                     break

@@ -6,10 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from kbroker import is_compiled
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.records import build_batch, record, split_batches
-from kbroker.replication.partition import WRITTEN
+from kbroker.replication.partition import WRITTEN, Partition
 from kbroker.server.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH, FetchSessions
 from kbroker.server.handlers.fetch import READ_COMMITTED, handle_fetch
 from kbroker.storage.segments.segment import RECENT_BATCHES
@@ -128,6 +129,27 @@ def test_a_fetch_does_not_wait_with_a_batch_that_is_larger_than_its_limit(house,
     append(house, 1)
 
     assert [[1, 0], None] == [consumer.fetch(partition_max_bytes=1) for _ in range(2)]
+
+
+@pytest.mark.skipif(is_compiled(), reason="patches a compiled class")
+def test_a_waiting_fetch_reads_only_the_partition_that_has_moved_until_all_have_enough(
+    house, consumer, monkeypatch
+):
+    house.create("t", 2)
+    append(house, 2)
+    assert consumer.fetch(min_bytes=6 * SIZE) is None
+    reads, read = [], Partition.read
+    monkeypatch.setattr(
+        Partition, "read", lambda self, *args, **more: reads.append(self.tp) or read(self, *args, **more)
+    )
+
+    for _ in range(3):
+        append(house, 1, partition=1)
+        assert consumer.received() is None
+    assert [1, 1, 1] == [tp.partition for tp in reads]
+
+    append(house, 1)
+    assert [3, 3] == consumer.received()
 
 
 def test_records_behind_an_open_transaction_end_the_wait_only_when_it_is_decided(house, consumer):
