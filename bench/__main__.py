@@ -38,12 +38,14 @@ from bench.cases import (
     LOADED,
     ON_REQUEST,
     OWN_BROKER_BY_ROUNDS,
+    SIDE_BY_SIDE,
 )
 from bench.common import Bench, StallsChoice
 from bench.metrics import BEFORE
 from bench.page import plan
 from bench.page import run as page_run
 from bench.page.result import Result
+from bench.profiles.table import CLIENTS, PROFILES, Client, Profile, ProfilesChoice
 from bench.stalls.case import SCENES
 from bench.stalls.stage import Scene
 from tools import kafka
@@ -59,11 +61,11 @@ KEYED_PAIRS = 6  # the fewest that give a confidence interval
 COMPARED_CASES = ("produce", "sync", "small", "fetch")
 PAGE_RESULT = "page.json"
 
-Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, Scene)
+Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, Scene, Profile, Client)
 
 
 def options(argv: list[str]) -> argparse.Namespace:
-    names = [*FRESH, *LOADED]
+    names = [*FRESH, *SIDE_BY_SIDE, *LOADED]
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     parser.add_argument("--only", metavar="CASES", help=f"of {', '.join(names)}")
     parser.add_argument(
@@ -94,12 +96,17 @@ def options(argv: list[str]) -> argparse.Namespace:
         type=int,
         help="rounds of each case; the median counts (3; keyed: 1; --before: 12 and 6)",
     )
-    for flag, known in (("--rows", keyed_rows.ROWS), ("--setups", keyed_rows.SETUPS)):
+    for flag, cases, known in (
+        ("--rows", "keyed and deployed", keyed_rows.ROWS),
+        ("--setups", "keyed and deployed", keyed_rows.SETUPS),
+        ("--profiles", "profiles", PROFILES),
+        ("--clients", "profiles", CLIENTS),
+    ):
         parser.add_argument(
             flag,
             type=partial(_chosen, known),
             default=known,
-            help=f"for keyed and deployed, of {', '.join(each.name for each in known)}",
+            help=f"for {cases}, of {', '.join(each.name for each in known)}",
         )
     parser.add_argument(
         "--scenes",
@@ -150,7 +157,7 @@ def options(argv: list[str]) -> argparse.Namespace:
         )
     else:
         asked.only = asked.only.split(",")
-    comparable = BY_ROUNDS | FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS | KEYED | COMPARED_ONCE
+    comparable = BY_ROUNDS | FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS | KEYED | COMPARED_ONCE | {*SIDE_BY_SIDE}
     if asked.before and (single := set(asked.only) - comparable):
         parser.error(f"--before takes turns by rounds, which {', '.join(sorted(single))} cannot")
     if unknown := set(asked.only) - set(names):
@@ -224,6 +231,7 @@ def main(argv: list[str]) -> int:
             say=say,
             keyed=asked.keyed,
             stalls=StallsChoice(tuple(each.name for each in asked.scenes), asked.size, asked.profile),
+            profiles=ProfilesChoice(asked.profiles, asked.clients),
         )
         try:
             if asked.page:
@@ -263,6 +271,9 @@ def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
         for part, turn in product(parts, range(turns)):
             for name in reversed(brokers) if turn % 2 else brokers:
                 bench.attempt(name, case, partial(fresh, part, name))
+    for case, measure in SIDE_BY_SIDE.items():
+        if case in asked.only:
+            bench.attempt(" and ".join(names), case, partial(measure, bench, names))
     wanted = [case for case in LOADED if case in asked.only and case not in fresh_cases]
     if wanted:
         bench.attempt(" and ".join(names), "loads", partial(run_loaded, bench, names, wanted, asked))

@@ -76,6 +76,9 @@ class Peer(Protocol):
     @property
     def tls(self) -> Address: ...
 
+    @property
+    def data(self) -> Path: ...
+
     def add_listener(self, name: str, protocol: str, port: int) -> None:
         """Give a broker with a certificate a further listener, before `prepare`."""
 
@@ -137,6 +140,10 @@ class ApacheKafka:
     def tls(self) -> Address:
         assert self._certificate is not None, "started without a certificate"
         return Address(self._running.tls_port, trusting(str(self._certificate.chain)))
+
+    @property
+    def data(self) -> Path:
+        return self._running.data_dir
 
     @property
     def _running(self) -> Kafka:

@@ -1,6 +1,7 @@
 """What is measured: the table of cases. A case knows a running broker and where its figures go, nothing else.
 
-LOADED cases run one after the other on one broker that has been warmed; FRESH ones start their own.
+LOADED cases run one after the other on one broker that has been warmed; FRESH ones start their own. SIDE_BY_SIDE
+ones start all brokers, and let them take turns.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from bench import (
 )
 from bench.brokers import Peer
 from bench.common import Bench
+from bench.profiles.case import profiles
 from bench.stalls.case import stalls
 
 # What Kafka has no counterpart to.
@@ -57,7 +59,7 @@ KBROKER_ONLY = frozenset(
 )
 
 # They run only if --only names them.
-ON_REQUEST = frozenset({"bucket", "stalls"})
+ON_REQUEST = frozenset({"bucket", "stalls", "profiles"})
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
 # do all of theirs at once.
@@ -112,6 +114,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "bucket": bucket.bucket,
     "stalls": stalls,
 }
+SIDE_BY_SIDE: dict[str, Callable[[Bench, list[str]], None]] = {"profiles": profiles}
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "produce": loaded.produce,
     "sync": loaded.sync,

@@ -18,6 +18,7 @@ from bench.client import Address
 from bench.generator import Run
 from bench.keyed_rows import Choice
 from bench.limits import limited
+from bench.profiles.table import ProfilesChoice
 
 MB, GB = 1e6, 1e9
 
@@ -58,6 +59,7 @@ class Bench:
     say: Callable[[str], None]
     keyed: Choice = field(default_factory=Choice)
     stalls: StallsChoice = field(default_factory=StallsChoice)
+    profiles: ProfilesChoice = field(default_factory=ProfilesChoice)
     values: dict[str, dict[str, list[float]]] = field(default_factory=dict)  # metric -> broker -> rounds
     client_busy: dict[str, dict[str, float]] = field(default_factory=dict)
     tables: list[tuple[Sequence[str], list[Sequence[str]]]] = field(default_factory=list)  # of single cases
