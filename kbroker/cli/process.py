@@ -26,6 +26,8 @@ from kbroker.observe import logs
 from kbroker.seams import Disk
 from kbroker.server.connections import sockets_of
 from kbroker.storage.files.disk import RealDisk, open_files_of
+from kbroker.storage.files.ownership import kept_by_root
+from kbroker.storage.identity import META_FILE
 from kbroker.turn import Turn
 
 logger = logs.get_logger("node")
@@ -69,7 +71,7 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
         return None
 
     async def serve_once(threads: LoopThreads, stopping: asyncio.Event) -> None:
-        disk = RealDisk(open_files_max=open_files)
+        disk = RealDisk(open_files_max=open_files, ownership=kept_by_root(f"{settings.log_dir}/{META_FILE}"))
         node = Node(
             settings,
             net=net,
@@ -142,8 +144,12 @@ def _described(endpoints: Iterable[Endpoint]) -> str:
 
 
 def _hide_new_files(settings: Settings) -> None:
-    """Keep other local users from reading records and SCRAM keys on the disk, where clients need a login or an ACL."""
-    if settings.authorizer_class_name or any(at.has_sasl for at in settings.listeners):
+    """Keep other local users from reading records and SCRAM keys on the disk, where clients need a login or an ACL.
+
+    A restore counts too: its source may have been secured, whatever the options of a rehearsal are.
+    """
+    is_secured = settings.authorizer_class_name or any(at.has_sasl for at in settings.listeners)
+    if is_secured or settings.kbroker_restore_url:
         os.umask(os.umask(0o077) | 0o007)
 
 

@@ -19,6 +19,7 @@ import msgspec
 from kbroker.storage.compaction.cleaner import Cleaned, Finished, Job, Outcome, Stopped, Uncleanable, clean
 from kbroker.storage.compaction.thread import Pacer
 from kbroker.storage.files.disk import RealDisk
+from kbroker.storage.files.ownership import kept_by_root
 
 # Added to the niceness of the process: the broker, which serves clients, goes first.
 NICENESS = 5
@@ -132,7 +133,8 @@ def main() -> None:
     threading.Thread(target=_end_with_the_broker, daemon=True).start()
     pacer = Pacer(task.per_second, time.monotonic, time.sleep)
     try:
-        for outcome in clean(RealDisk(), task.job, pacer.count_bytes):
+        disk = RealDisk(ownership=kept_by_root(task.job.folder))
+        for outcome in clean(disk, task.job, pacer.count_bytes):
             _write_answer(outcome)
     except Uncleanable as error:
         _write_answer(Failed(str(error), 0, True))

@@ -20,6 +20,7 @@ from kbroker.seams import Buffer, File, FolderSyncFailed, NotOpened
 from kbroker.storage.files import page_cache
 from kbroker.storage.files.failures import FoldersNotSynced
 from kbroker.storage.files.locks import RealLock
+from kbroker.storage.files.ownership import Ownership
 
 T = TypeVar("T")
 
@@ -464,9 +465,16 @@ def open_files_of(descriptors: int) -> int:
 class RealDisk:
     """The operating system's file systems. One per process is enough; its methods may be called from any thread."""
 
-    def __init__(self, *, open_files_max: int = OPEN_FILES_MAX, maps_max: int = MAPS_MAX) -> None:
+    def __init__(
+        self,
+        *,
+        open_files_max: int = OPEN_FILES_MAX,
+        maps_max: int = MAPS_MAX,
+        ownership: Ownership | None = None,
+    ) -> None:
         self.open_files_max = open_files_max
         self.maps_max = maps_max
+        self._ownership = ownership  # of new files and folders; None: this process's user and umask
         self._mutex = threading.Lock()
         self._spare_pages: list[mmap.mmap] = []  # one for each thread that has read at the same time
         self._write_pages: list[mmap.mmap] = []  # likewise, for direct writes
@@ -510,7 +518,10 @@ class RealDisk:
         return _read_pages(path, at, size, 0, self._spare_pages)  # a file system without direct I/O
 
     def mkdir(self, folder: str) -> None:
-        os.mkdir(folder, 0o755)
+        if self._ownership is None:
+            os.mkdir(folder, 0o755)
+        else:
+            self._ownership.mkdir(folder)
 
     def rename(self, old: str, new: str) -> None:
         os.replace(old, new)
@@ -569,6 +580,8 @@ class RealDisk:
         return usage.f_blocks * usage.f_frsize
 
     def lock(self, path: str) -> RealLock:
+        if self._ownership is not None:
+            self._ownership.create(path)
         return RealLock(path)
 
     def drop_idle_maps(self) -> Callable[[], None] | None:
@@ -605,14 +618,18 @@ class RealDisk:
         return fd
 
     def _descriptor_for(self, path: str, flags: int) -> int:
-        flags |= os.O_RDWR | os.O_CLOEXEC
         try:
-            return os.open(path, flags, 0o644)
+            return self._open_to_write(path, flags)
         except OSError as error:
             if error.errno not in (errno.EMFILE, errno.ENFILE):
                 raise
         self._close_idle()  # the process has none left: ours that nobody uses
-        return os.open(path, flags, 0o644)
+        return self._open_to_write(path, flags)
+
+    def _open_to_write(self, path: str, flags: int) -> int:
+        if self._ownership is not None and flags & os.O_CREAT:
+            self._ownership.create(path)
+        return os.open(path, flags | os.O_RDWR | os.O_CLOEXEC, 0o644)
 
     def _close_idle(self) -> None:
         """Close descriptors not used since the last look, a sixteenth of them; used ones get a second chance."""
