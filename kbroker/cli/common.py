@@ -83,16 +83,7 @@ def _file_option(flag: str, help: str) -> Callable[[Any], Any]:
     )
 
 
-_CONNECTION = (
-    click.option(
-        "-b",
-        "--bootstrap-server",
-        "bootstrap",
-        metavar="HOST:PORT",
-        envvar="KBROKER_BOOTSTRAP",
-        is_eager=True,
-        help="A broker to begin with, several with commas [default: localhost:9092; env: KBROKER_BOOTSTRAP].",
-    ),
+_LOGIN = (
     _file_option(
         "--command-config",
         "A client.properties of Kafka's: bootstrap.servers, security.protocol, sasl.*, ssl.*.",
@@ -114,6 +105,18 @@ _CONNECTION = (
         is_eager=True,
         help="PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER [default: SCRAM-SHA-512].",
     ),
+)
+_CONNECTION = (
+    click.option(
+        "-b",
+        "--bootstrap-server",
+        "bootstrap",
+        metavar="HOST:PORT",
+        envvar="KBROKER_BOOTSTRAP",
+        is_eager=True,
+        help="A broker to begin with, several with commas [default: localhost:9092; env: KBROKER_BOOTSTRAP].",
+    ),
+    *_LOGIN,
     click.option(
         "-o",
         "--output",
@@ -162,6 +165,18 @@ def remote(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None
     for option in reversed(_CONNECTION):
         command = option(command)
     return command
+
+
+def login_options(command: F) -> F:
+    """Add the options for TLS and SASL to a command that finds its brokers' addresses by itself."""
+    for option in reversed(_LOGIN):
+        command = option(command)
+    return command
+
+
+def login_of(given: dict[str, Any]) -> ClientSettings:
+    """Return the settings of `login_options`, whose addresses mean nothing. Raises ClientError."""
+    return reach_of(given | {"bootstrap": "unused.invalid", "password": _ask_password(given["sasl_user"])})
 
 
 def check_text(given: Any) -> None:

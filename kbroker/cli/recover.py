@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from random import SystemRandom
+from typing import Any
 
 import click
 
 from kbroker.cli import GivenPath
-from kbroker.cli.common import ask
+from kbroker.cli.common import ask, login_of, login_options, stdout_written
+from kbroker.cli.fixes import say
 from kbroker.cli.output import printable
+from kbroker.client.controller_search import Finding, ask_all
+from kbroker.client.errors import ClientError
 from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.raft.forming import brokers
@@ -22,11 +29,26 @@ from kbroker.node.startup import CLUSTER_FOLDER
 from kbroker.seams import Disk
 from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.files.failures import cure_of
+from kbroker.storage.files.ownership import ownership_of
 from kbroker.storage.files.text_files import read_properties
 from kbroker.storage.identity import LOCK_FILE, META_FILE
 
 # Topics that are listed by name; the rest is counted.
 TOPICS_LISTED_MAX = 20
+
+_OTHER_WAYS = (
+    "To rehearse on a copy, add --drill. To recover all the same, and stop every old broker, add --force."
+)
+_STEPS = """\
+Remove the folder `cluster` from the data directory of every other broker, and nothing else.
+Then start broker {broker}, and after it all other brokers: those whose disks are gone on empty directories.
+Each partition goes on from its latest log. Hold no unclean election before all brokers have started.
+Start no lost broker on its old disk: until it reaches a recovered broker, it may take writes.
+With kbroker.cluster.voter.auto.enable=false, broker {broker} stays the only voter until you add others."""
+_STEPS_OF_DRILL = """\
+This copy is a drill for good: it replaces no cluster, and writes no backup.
+Start broker {broker}, and after it the other brokers: on empty directories, or on copies without the folder `cluster`.
+Give all of them listeners and voters of their own, since an empty broker joins the cluster that its options name."""
 
 
 @click.command()
@@ -41,52 +63,100 @@ TOPICS_LISTED_MAX = 20
     "--dry-run", is_flag=True, help="Say what the directory holds and what may be lost; change nothing."
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-def recover(data_dir: Path, dry_run: bool, yes: bool) -> None:
+@click.option(
+    "--drill",
+    is_flag=True,
+    help="Recover a copy beside the living cluster. It stops no broker, calls no address from its log, and writes no "
+    "backup (docs/drills.md).",
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Do not ask the old brokers for a controller. Those that run stop when they meet the recovered one.",
+)
+@login_options
+def recover(data_dir: Path, dry_run: bool, yes: bool, drill: bool, force: bool, **login: Any) -> None:
     """Let a cluster go on from one data directory when most voters' disks are gone.
 
     Stop all brokers first. The directory of any broker will do, with or without a vote. Take the one whose log ends
     in the highest term, and then at the highest entry: --dry-run shows both. While a majority of the voters has its
     disks this is not needed: start the others on empty directories. docs/lost-majority.md has all steps.
+
+    The command asks the brokers that the log names, with the options for TLS and SASL. It refuses if they have a
+    controller, or if one takes connections and cannot be asked.
     """
-    disk, path = RealDisk(), str(data_dir.absolute())
+    path = str(data_dir.absolute())
+    folder = f"{path}/{CLUSTER_FOLDER}"
+    with stdout_written(), _locked(path) as disk:
+        found = recovery.plan(disk, folder, _node_id(disk, path))
+        _describe(found, is_drill=drill)
+        objection = None if drill or force else _ask_old_brokers(found, login)
+        if dry_run:
+            if objection:
+                click.echo(f"\nA recovery would be refused now: {objection}")
+            return
+        if objection:
+            raise click.ClickException(f"nothing was changed: {objection}")
+        if not yes:
+            if not sys.stdin.isatty():
+                raise click.ClickException("nothing was changed: add --yes to recover")
+            ask("Turn this copy into a drill?" if drill else "Let the cluster go on from this directory?")
+        now_ms = time.time_ns() // 1_000_000
+        recovery.carry_out(disk, folder, found, SystemRandom(), time_ms=now_ms, is_drill=drill)
+    with stdout_written():
+        click.echo(f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.")
+        click.echo((_STEPS_OF_DRILL if drill else _STEPS).format(broker=found.node_id))
+
+
+@contextmanager
+def _locked(path: str) -> Iterator[Disk]:
+    """Hold the directory's lock, and turn errors into sentences. New files get the journal's owner and mode."""
+    journal = f"{CLUSTER_FOLDER}/{RAFT_JOURNAL}"
     try:
-        if not disk.exists(f"{path}/{CLUSTER_FOLDER}/{RAFT_JOURNAL}"):
+        if not os.path.exists(f"{path}/{journal}"):
             raise StartError(
-                f"{path} has no {CLUSTER_FOLDER}/{RAFT_JOURNAL}: name the data directory of a broker of a cluster "
+                f"{path} has no {journal}: name the data directory of a broker of a cluster "
                 "(one that ran alone starts as it is)"
             )
+        disk = RealDisk(ownership=ownership_of(f"{path}/{journal}"))
         lock = disk.lock(f"{path}/{LOCK_FILE}")
         try:
-            _recover(disk, path, dry_run=dry_run, yes=yes)
+            yield disk
         finally:
             lock.release()
+    except BrokenPipeError:  # of stdout
+        raise
     except BlockingIOError as error:
         raise click.ClickException(f"{path} is in use by {error.strerror}: stop all brokers first") from None
     except OSError as error:
         raise click.ClickException(f"{path} was not recovered ({error}): {cure_of(error)}") from None
-    except StartError as error:
-        raise click.ClickException(str(error)) from None
+    except (StartError, ClientError) as error:
+        raise click.ClickException(say(error)) from None
 
 
-def _recover(disk: Disk, path: str, *, dry_run: bool, yes: bool) -> None:
-    folder, node_id = f"{path}/{CLUSTER_FOLDER}", _node_id(disk, path)
-    found = recovery.plan(disk, folder, node_id)
-    _describe(found, node_id)
-    if dry_run:
-        return
-    if not yes:
-        if not sys.stdin.isatty():
-            raise click.ClickException("nothing was changed: add --yes to recover")
-        ask("Let the cluster go on from this directory?")
-    recovery.carry_out(disk, folder, found, SystemRandom(), time_ms=time.time_ns() // 1_000_000)
+def _ask_old_brokers(found: recovery.Recovery, login: dict[str, Any]) -> str | None:
+    """Return why the cluster may be alive, with the ways to go on; None if it is not."""
+    answers = ask_all(found.endpoints, found.state.cluster_id, login_of(login))
+    for id, each in answers.items():
+        if each.finding == Finding.CONTROLLER:
+            return (
+                f"the cluster has a controller, says broker {id} at {printable(str(each.address))}. It needs no "
+                f"recovery: start lost brokers on empty directories.\n{_OTHER_WAYS}"
+            )
+    unasked = [f"  broker {id}: {printable(say(each.error))}\n" for id, each in answers.items() if each.error]
+    if unasked:
+        return (
+            f"these brokers take connections, and cannot be asked for a controller:\n{''.join(unasked)}"
+            "Stop them, or give the options of a client that may describe the cluster: --command-config FILE, or "
+            f"--tls, --ca, --cert and --sasl-user.\n{_OTHER_WAYS}"
+        )
+    running = [id for id, each in answers.items() if each.finding == Finding.NO_CONTROLLER]
     click.echo(
-        f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.\n"
-        f"Remove the folder `{CLUSTER_FOLDER}` from the data directory of every other broker, and nothing else.\n"
-        f"Then start broker {node_id}, and after it all other brokers: those whose disks are gone on empty directories.\n"
-        "Each partition goes on from its latest log. Hold no unclean election before all brokers have started.\n"
-        "Start no lost broker on its old disk: until it reaches a recovered broker, it may take writes.\n"
-        f"With kbroker.cluster.voter.auto.enable=false, broker {node_id} stays the only voter until you add others."
+        f"\nThe cluster has no controller. Stop {brokers(running)} before the next step."
+        if running
+        else "\nNo broker of the cluster answers at the addresses in this log."
     )
+    return None
 
 
 def _node_id(disk: Disk, path: str) -> int:
@@ -97,9 +167,9 @@ def _node_id(disk: Disk, path: str) -> int:
         raise StartError(f"{path}/{META_FILE} is missing or names no node.id: restore it") from error
 
 
-def _describe(found: recovery.Recovery, node_id: int) -> None:
+def _describe(found: recovery.Recovery, *, is_drill: bool) -> None:
     click.echo(
-        f"Broker {node_id} of cluster {printable(found.state.cluster_id)}; the voters were {brokers(found.voters)}.\n"
+        f"Broker {found.node_id} of cluster {printable(found.state.cluster_id)}; the voters were {brokers(found.voters)}.\n"
         f"Its log ends in term {found.term} at entry {found.index}. Topics: {len(found.state.topics)}.\n\n"
         "May be lost:\n"
         "- Changes after that entry: topics, configs, quotas, users and ACLs. Deleted ones come back."
@@ -109,10 +179,11 @@ def _describe(found: recovery.Recovery, node_id: int) -> None:
         "Unless another disk has them, the latest records where the replica here was not in sync",
         found.behind,
     )
-    click.echo(
-        "\nOnce this broker runs, every broker that has the present log stops when they meet, also a whole cluster.\n"
-        "So rehearse on a copy only where it cannot reach the cluster."
-    )
+    if not is_drill:
+        click.echo(
+            "\nOnce this broker runs, every broker that has the present log stops when they meet, also a whole cluster.\n"
+            "So rehearse only with --drill."
+        )
 
 
 def _list(what: str, partitions: list[TopicPartition]) -> None:

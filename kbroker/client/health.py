@@ -16,7 +16,7 @@ NO_MAJORITY_CURE = (
     "start the missing voters; if their disks are lost, kbroker recover makes a cluster of the rest "
     "(docs/lost-majority.md)"
 )
-_FORK_KINDS = {1: "recovery", 2: "restore"}
+_FORK_KINDS = {1: "recovery", 2: "restore", 3: "drill"}
 _REPLACED = (
     "it holds a log from before `kbroker recover`: stop it. If its id has been started on a new disk since, do not use "
     "its old disk again. Otherwise remove the folder `cluster` from its data directory"

@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import socket
+import subprocess
+import sys
 
 import pytest
 from click.testing import CliRunner
 from confluent_kafka import Producer
 
 from kbroker.cli import main
-from kbroker.testing import Cluster
+from kbroker.client import controller_search
+from kbroker.testing import Broker, Cluster
+from tests.support.owners import NOBODY, give_away, needs_root, owners_and_modes
+from tests.support.waiting import LIMIT_S, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -30,14 +37,20 @@ def files(directory):
 
 
 @pytest.fixture(scope="module")
-def killed(tmp_path_factory):
-    """The directories of three killed brokers. Each holds one partition of `orders`, with one record."""
+def killed_cluster(tmp_path_factory):
+    """Three killed brokers. Each holds one partition of `orders`, with one record."""
     data = tmp_path_factory.mktemp("killed")
     with Cluster(3, data_dir=data) as cluster:
         cluster.create_topic("orders", 3, replication_factor=1)
         produce(cluster, b"old")
         cluster.kill()
-    return data
+        yield cluster  # it keeps its ports, at which `recover` asks
+
+
+@pytest.fixture
+def killed(killed_cluster):
+    """The folder with their directories."""
+    return killed_cluster[0].data_dir.parent
 
 
 @pytest.fixture
@@ -105,3 +118,58 @@ def test_replicated_partitions_go_on_from_the_recovered_replica_although_it_was_
 
         assert [b"old", b"new"] * 3 == [record.value for record in cluster.records("copied")]
         assert "was not in sync:\n    copied: 3 partitions" in said
+
+
+def test_a_copy_is_refused_while_its_cluster_has_a_controller(tmp_path):
+    with Cluster(3) as cluster:
+        cluster.stop(0)
+        copy, forced = (shutil.copytree(cluster[0].data_dir, tmp_path / name) for name in ("copy", "forced"))
+        before = files(copy)
+
+        refused, tried = recover(copy, "--yes"), recover(copy, "--dry-run")
+
+        assert (1, 0, before) == (refused.exit_code, tried.exit_code, files(copy))
+        for words in "the cluster has a controller", "add --drill", "add --force":
+            assert (True, True) == (words in refused.stderr, words in tried.stdout)
+        assert 0 == recover(forced, "--yes", "--force").exit_code
+        cluster.kill(1)
+        done = eventually(lambda: recover(copy, "--yes").output, such_that=lambda said: "Recovered" in said)
+        assert "The cluster has no controller. Stop broker 2" in done
+
+
+def test_a_voter_that_hangs_is_not_taken_for_gone(killed_cluster, survivor, monkeypatch):
+    monkeypatch.setattr(controller_search, "ANSWER_SECONDS", 0.2)
+    with socket.create_server(("127.0.0.1", killed_cluster[0].port())):
+        result = recover(survivor, "--yes")
+
+    assert 1 == result.exit_code
+    assert f"broker 0: {killed_cluster[0].bootstrap_servers} did not answer" in result.stderr
+
+
+def test_another_cluster_at_a_voters_address_does_not_count(killed_cluster, survivor):
+    with Broker(port=killed_cluster[0].port()):
+        result = recover(survivor, "--yes")
+
+    assert (0, True) == (result.exit_code, "No broker of the cluster answers" in result.output)
+
+
+def test_a_closed_pipe_is_not_blamed_on_the_disk(survivor):
+    reading, writing = os.pipe()
+    os.close(reading)
+    with open(writing) as closed:
+        command = [sys.executable, "-m", "kbroker", "recover", "--data-dir", survivor, "--dry-run"]
+        ended = subprocess.run(command, stdout=closed, stderr=subprocess.PIPE, timeout=LIMIT_S)
+
+    assert (141, b"") == (ended.returncode, ended.stderr)
+
+
+@pytest.mark.parametrize(
+    "owner", [(os.getuid(), os.getgid()), pytest.param(NOBODY, marks=needs_root)], ids=["own", "another user"]
+)
+def test_a_recovery_keeps_the_owner_and_the_mode_of_the_files(survivor, owner):
+    (survivor / ".lock").unlink()
+    give_away(survivor, owner)
+
+    assert 0 == recover(survivor, "--yes").exit_code
+
+    assert {(owner, "-rw-r-----"), (owner, "drwxr-x---")} == owners_and_modes(survivor)

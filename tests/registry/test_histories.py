@@ -1,5 +1,6 @@
 """Ids after a restore or a recovery of the brokers: those that the lost cluster may have given out are skipped."""
 
+import asyncio
 import time
 
 import pytest
@@ -71,8 +72,9 @@ async def test_ids_are_skipped_after_a_recovery(tmp_path):
     with Cluster(3, data_dir=tmp_path) as cluster:
         assert [1] == await register(cluster, "a")
         cluster.kill()
-    directory = tmp_path / "broker-0"
-    assert 0 == CliRunner().invoke(main, ["recover", "--data-dir", str(directory), "--yes"]).exit_code
+        directory = tmp_path / "broker-0"
+        words = ["recover", "--data-dir", str(directory), "--yes"]
+        assert 0 == (await asyncio.to_thread(CliRunner().invoke, main, words)).exit_code
 
     with Broker(data_dir=directory, node_id=0) as recovered:
         assert [1, 100_002] == await register(recovered, "a", "b")

@@ -68,7 +68,10 @@ def test_one_directory_of_a_released_cluster_is_recovered_and_starts_alone(name,
     data, expected = archives.unpack(name, tmp_path)
     directory = data / f"broker-{HOLDER}"
 
-    subprocess.run([*COMMAND, "recover", "--data-dir", directory, "--yes"], check=True, timeout=LIMIT_S)
+    # --force: the ports in an archive may be any program's by now.
+    subprocess.run(
+        [*COMMAND, "recover", "--data-dir", directory, "--yes", "--force"], check=True, timeout=LIMIT_S
+    )
 
     with Served(directory) as broker:
         assert expected == read(broker.address)

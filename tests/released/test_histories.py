@@ -24,7 +24,10 @@ REPLACED = "`kbroker recover` has replaced"
 
 
 def recover(directory):
-    subprocess.run([*COMMAND, "recover", "--data-dir", directory, "--yes"], check=True, timeout=LIMIT_S)
+    """Recover without asking: the ports in an archive may be any program's by now."""
+    subprocess.run(
+        [*COMMAND, "recover", "--data-dir", directory, "--yes", "--force"], check=True, timeout=LIMIT_S
+    )
 
 
 def until_ended(*brokers):

@@ -6,6 +6,7 @@ the log of a single broker. The caller holds the directory's lock.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from uuid import UUID
 
@@ -23,7 +24,7 @@ from kbroker.cluster.voters import VoterSet
 from kbroker.config.alter import DELETE, ConfigOp
 from kbroker.config.options import ResourceType
 from kbroker.errors import StartError
-from kbroker.model import NO_BROKER, TopicPartition
+from kbroker.model import NO_BROKER, Endpoint, TopicPartition
 from kbroker.seams import Disk, Random
 
 KEPT_JOURNAL = f"{journal.RAFT_JOURNAL}.before-recovery"
@@ -47,6 +48,7 @@ class Recovery:
     state: ClusterState
     origin: Origin
     voters: tuple[int, ...]
+    endpoints: dict[int, Sequence[Endpoint]]  # of all brokers, since any may have got a vote later
     index: int  # of the last entry
     term: int
     elsewhere: list[TopicPartition]  # partitions without a replica on this broker
@@ -77,8 +79,11 @@ def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
     state.parts.brokers.fence_all(NO_PROCESS, epochs_skipped=BROKER_EPOCHS_SKIPPED)
     state.apply(commands.RaiseEpochs(floors))
     state.apply(commands.AllocateProducerIds(node_id, PRODUCER_IDS_SKIPPED))
-    voters = format.voter_set_of(stored).ids
-    return Recovery(node_id, state, stored.origin, voters, machine.index, machine.term, elsewhere, behind)
+    voters = format.voter_set_of(stored)
+    endpoints = {**voters.endpoints, **{id: each.endpoints for id, each in state.brokers.items()}}
+    return Recovery(
+        node_id, state, stored.origin, voters.ids, endpoints, machine.index, machine.term, elsewhere, behind
+    )
 
 
 def _await_logs(partition: PartitionState, node_id: int) -> None:
