@@ -37,6 +37,7 @@ nav:
       - A disk is full or damaged: bad-disk.md
       - A majority is lost: lost-majority.md
       - The cluster is lost: restore.md
+      - Drills: drills.md
       - A topic is deleted: deleted-topic.md
       - A group is stuck: stuck-group.md
       - An upgrade failed: failed-upgrade.md

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
 import pytest
 
 from tests.support import clients
-from tests.support.peers import line_within
+from tests.support.peers import free_range, line_within
 from tools import kafka
 
 LIMIT_S = 90
@@ -30,16 +29,6 @@ def run(folder, *command, stdin="", succeeds=True):
     done = subprocess.run(command, cwd=folder, input=stdin, capture_output=True, text=True, timeout=LIMIT_S)
     assert succeeds == (done.returncode == 0), done.stdout + done.stderr
     return done.stdout if succeeds else done.stderr
-
-
-def free_range(start):
-    """Return the first of six free ports in a row, below those that the system and other tests choose."""
-    for first in range(start, start + 600, 6):
-        with suppress(OSError), ExitStack() as probes:
-            for port in range(first, first + 6):
-                probes.enter_context(socket.create_server(("127.0.0.1", port)))
-            return first
-    raise AssertionError(f"no free ports from {start}")
 
 
 @pytest.fixture

@@ -1,17 +1,14 @@
 """The manual's pages for bad days, each followed to the letter. That of a deleted topic has a file of its own."""
 
 import shutil
-import signal
 import subprocess
 from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from kbroker.children.spawning import child_command
 from kbroker.protocol.messages.topics import CreatableReplicaAssignment
-from kbroker.testing import ExternalBroker, external
-from kbroker.testing.cluster_broker import ClusterBroker
+from kbroker.testing import external
 from tests.faults.buckets import kbroker
 from tests.faults.clusters import WAIT_SECONDS, ask, eventually, metadata, partition_of, quorum, values
 from tests.faults.reader import FiledCluster, Reader
@@ -164,14 +161,12 @@ def test_a_lost_majority_is_recovered_with_the_records_of_both_disks_that_are_le
     assert [*NUMBERS, *NUMBERS, b"new"] == values(cluster, "orders")
 
 
-def test_a_lost_cluster_is_restored_and_a_rehearsal_runs_beside_it(filed_cluster, tmp_path):
+def test_a_lost_cluster_is_restored_and_backs_up_to_a_new_prefix(filed_cluster, tmp_path):
     url = f"file://{tmp_path}/prod"
     cluster = filed_cluster(3, kbroker_bucket_url=url).start()
     create(cluster, "orders", [0, 1, 2])
     cluster.produce("orders", *NUMBERS)
-    rehearsal = ClusterBroker(0, {})
-    meanings = {"s3://backups/prod": url, "9192": str(rehearsal.port())}
-    reader = Reader("restore.md", cluster, tmp_path, meanings)
+    reader = Reader("restore.md", cluster, tmp_path, {"s3://backups/prod": url})
     kbroker("backup", "now", "-b", cluster.bootstrap_servers)
     cluster.kill()
     for broker in cluster.brokers:
@@ -184,15 +179,6 @@ def test_a_lost_cluster_is_restored_and_a_rehearsal_runs_beside_it(filed_cluster
     reader.finds_in_log(0)
     cluster.start()
     reader.types("kbroker backup now")
-    rehearsal.launch(child_command(reader.arguments("kbroker start")), tmp_path / "rehearsal")
-    try:
-        assert rehearsal.serves(WAIT_SECONDS * 1000), rehearsal.log()
-        with ExternalBroker(rehearsal.bootstrap_servers) as rehearsed:
-            assert NUMBERS == [each.value for each in rehearsed.records("orders")]
-    finally:
-        rehearsal.send(signal.SIGKILL)
-        rehearsal.reap()
-        rehearsal.release(keep_folder=True)
 
     reader.has_finished()
     cluster.produce("orders", "new")

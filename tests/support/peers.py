@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import selectors
 import signal
+import socket
 import subprocess
 import sys
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -236,6 +238,16 @@ class KafkaPeer(Peer):
     def alive(self) -> bool:
         """Whether the process runs."""
         return self._kafka.pid != 0 and Path(f"/proc/{self._kafka.pid}").exists()
+
+
+def free_range(start):
+    """Return the first of six free ports in a row, below those that the system and other tests choose."""
+    for first in range(start, start + 600, 6):
+        with suppress(OSError), ExitStack() as probes:
+            for port in range(first, first + 6):
+                probes.enter_context(socket.create_server(("127.0.0.1", port)))
+            return first
+    raise AssertionError(f"no free ports from {start}")
 
 
 def free_ports(count: int) -> list[int]:
