@@ -11,13 +11,19 @@ from collections.abc import Callable, Generator, Hashable, Iterable, Iterator
 from contextlib import closing
 from functools import partial
 from itertools import islice
-from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Final, Generic, NamedTuple, ParamSpec, Protocol, TypeVar, TypeVarTuple
 
 T = TypeVar("T")
 Y = TypeVar("Y")
 K = TypeVar("K", bound=Hashable)
 P = ParamSpec("P")
 Ts = TypeVarTuple("Ts")
+
+
+class _Sleep(NamedTuple):
+    clock: Clock
+    seconds: float
+
 
 Done = Callable[[BaseException | None], None]
 Resume = Callable[[Any, BaseException | None], None]  # takes a result, or an error
@@ -26,7 +32,7 @@ Wait = Callable[[Resume], None]
 # A computation. Each `yield` counts the items since the last one, and the runner may pause there.
 Work = Generator[int, None, T]
 # Work that may also wait. The `yield` of a wait returns the wait's result, or raises its error.
-Steps = Generator[int | Wait, Any, T]
+Steps = Generator[int | Wait | _Sleep, Any, T]
 
 # The limits of one step, and the budget of one iteration of the loop. An item takes one to five microseconds.
 # The limit of items also holds where a clock hardly moves, as in tests, and for costs that follow the step.
@@ -137,7 +143,7 @@ class Scheduler:
     def __init__(self, clock: Clock, broken: Callable[[str, BaseException], None]) -> None:
         self.now = clock.monotonic
         self.broken = broken
-        self._clock = clock
+        self.clock = clock
         self._is_due = False  # a timer is set, or steps are being taken
         self.items = 0  # of all steps so far
         self.seconds = 0.0
@@ -150,7 +156,7 @@ class Scheduler:
         """Take steps in the next iteration of the loop."""
         if not self._is_due:
             self._is_due = True
-            self._clock.call_at(self.now(), self._iteration)
+            self.clock.call_at(self.now(), self._iteration)
 
     def _iteration(self) -> None:
         try:
@@ -189,7 +195,7 @@ class Queue:
 
     def add(self, steps: Steps[None]) -> None:
         """Start a job that nobody cancels or asks for its outcome. Its error goes to the scheduler's `broken`."""
-        Job(steps, self, self._ended, expected=(Exception,)).start()
+        Job(steps, self, self.report, expected=(Exception,)).start()
 
     def add_last(self, steps: Steps[None]) -> None:
         """Start a job as `add` does if the queue is empty, and else behind the jobs that wait."""
@@ -203,7 +209,8 @@ class Queue:
         self.waiting.append(step)
         self.scheduler.wake()
 
-    def _ended(self, error: BaseException | None) -> None:
+    def report(self, error: BaseException | None) -> None:
+        """Give a job's error, if it has one, to the scheduler's `broken`."""
         if error is not None:
             self.scheduler.broken(self.name, error)
 
@@ -230,6 +237,7 @@ class Job(Generic[T]):
         "_seconds_before",
         "_stepping",
         "_steps",
+        "_timer",
         "ended",
         "items",
         "result",
@@ -251,6 +259,7 @@ class Job(Generic[T]):
         self._done = done
         self._expected = expected
         self._on_ready: Callable[[], None] | None = None
+        self._timer: Any = None  # while it sleeps
         self.ended = self._stepping = False  # ended: or cancelled
         self.items = self._items_before = 0  # of all steps, and of those before this one
         self.seconds = self._seconds_before = 0.0
@@ -263,8 +272,16 @@ class Job(Generic[T]):
     def cancel(self) -> None:
         """Close the steps at their present `yield`, or at their next one if they are running. `done` is not called."""
         self.ended, self._done, self._on_ready = True, _ignore, None
+        self.wake()
         if not self._stepping:
             self._steps.close()  # a compiled generator that is only dropped does not come to its `finally`
+
+    def wake(self) -> None:
+        """End the job's `sleep` now, and begin a new step. Do nothing if the job does not sleep."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer, self._items_before, self._seconds_before = None, self.items, self.seconds
+            self._resume(None, None)
 
     def step(self) -> None:
         """Go on until the step is over, or up to a wait that does not end at once."""
@@ -293,7 +310,7 @@ class Job(Generic[T]):
 
     start = step  # call it once
 
-    def _go_on(self, yielded: int | Wait, began: float) -> bool:
+    def _go_on(self, yielded: int | Wait | _Sleep, began: float) -> bool:
         """Count items until a wait, and begin it. False: the step is over before, and the next one is in the queue."""
         steps, scheduler, items = self._steps, self._queue.scheduler, self.items
         now, until = scheduler.now, began + STEP_SECONDS - (self.seconds - self._seconds_before)
@@ -311,11 +328,15 @@ class Job(Generic[T]):
         finally:
             scheduler.items += items - self.items
             self.items = items
-        if not (isinstance(yielded, int) or self.ended):
-            try:
-                yielded(self._resume)
-            except self._expected as error:  # the steps may catch it, as if the wait had ended with it
-                self._outcome = None, error
+        if isinstance(yielded, int) or self.ended:
+            return True
+        if isinstance(yielded, _Sleep):
+            self._timer = yielded.clock.call_at(yielded.clock.monotonic() + yielded.seconds, self.wake)
+            return True
+        try:
+            yielded(self._resume)
+        except self._expected as error:  # the steps may catch it, as if the wait had ended with it
+            self._outcome = None, error
         return True
 
     def _resume(self, result: Any, error: BaseException | None) -> None:
@@ -330,6 +351,41 @@ class Job(Generic[T]):
             done(error)
         if error is not None and not is_expected:
             raise error
+
+
+class JobGroup:
+    """The few jobs of one owner, which end together. Their errors go to the scheduler's `broken`."""
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._jobs: list[Job[None]] = []
+        self._cancelled = False
+
+    def start(self, steps: Steps[None]) -> Job[None]:
+        """Start a job, unless the group is cancelled."""
+        job = Job(steps, self._queue, self._queue.report, expected=(Exception,))
+        self._jobs = [each for each in self._jobs if not each.ended] + [job]
+        (job.cancel if self._cancelled else job.start)()
+        return job
+
+    def every(self, seconds: float, do_round: Callable[[], Steps[None] | None]) -> Job[None]:
+        """Start a job that sleeps and does a round, again and again, also after a round that has failed."""
+
+        def rounds() -> Steps[None]:
+            while True:
+                yield sleep(self._queue.scheduler.clock, seconds)
+                try:
+                    yield from do_round() or ()
+                except Exception as error:  # noqa: BLE001 - a door: the next round runs
+                    self._queue.report(error)
+
+        return self.start(rounds())
+
+    def cancel(self) -> None:
+        """Cancel all jobs, and those that are started later."""
+        self._cancelled = True
+        for job in self._jobs:
+            job.cancel()
 
 
 class Awaited(Generic[T]):
@@ -437,9 +493,9 @@ def wait(begin: Callable[[*Ts, Done], None], *args: *Ts) -> Wait:
     return lambda resume: begin(*args, partial(resume, None))
 
 
-def sleep(clock: Clock, seconds: float) -> Wait:
-    """Return a wait for some time."""
-    return lambda resume: clock.call_at(clock.monotonic() + seconds, partial(resume, None, None))
+def sleep(clock: Clock, seconds: float) -> _Sleep:
+    """Return a wait for some time. Its timer belongs to the job, and is cancelled with it."""
+    return _Sleep(clock, seconds)
 
 
 def fan_out(jobs: Iterator[Steps[None]], at_most: int, queue: Queue) -> Wait:

@@ -13,6 +13,7 @@ from kbroker.cooperative import (
     SLICE,
     STEP_SECONDS,
     Job,
+    JobGroup,
     Places,
     Scheduler,
     as_long_as,
@@ -21,6 +22,7 @@ from kbroker.cooperative import (
     fan_out,
     in_thread,
     run_now,
+    sleep,
     slices,
     wait,
 )
@@ -413,3 +415,76 @@ def test_a_bug_in_one_job_of_a_fan_out_ends_the_job_that_waits():
 def test_very_many_things_are_counted_in_slices():
     assert [SLICE, SLICE, 10] == list(counted(["a", "b"] * (SLICE + 5)))
     assert {"a": SLICE + 5, "b": SLICE + 5} == run_now(counted(["a", "b"] * (SLICE + 5)))
+
+
+# -- groups of jobs
+
+
+def sleeper(stand: Stand, seconds: float):
+    stand.done.append("began")
+    try:
+        yield sleep(stand.clock, seconds)
+        stand.done.append("slept")
+    finally:
+        stand.done.append("ended")
+
+
+def test_a_cancelled_group_ends_its_jobs_and_their_sleeps_and_starts_no_more():
+    stand = Stand()
+    jobs = JobGroup(stand.background)
+    jobs.start(sleeper(stand, 5))
+    jobs.every(1, lambda: sleeper(stand, 5))
+    stand.clock.advance(1000)
+
+    jobs.cancel()
+    jobs.start(sleeper(stand, 5))
+
+    assert (["began", "began", "ended", "ended"], []) == (stand.done, stand.clock.timers)
+
+
+def test_a_round_that_cancels_its_own_group_is_the_last():
+    stand = Stand()
+    jobs = JobGroup(stand.background)
+    jobs.every(1, jobs.cancel)
+
+    stand.clock.advance(1000)
+
+    assert ([], []) == (stand.raised, stand.clock.timers)
+
+
+def test_the_interval_begins_at_the_end_of_a_round_also_of_one_that_fails():
+    def failing():
+        yield from sleeper(stand, 5)
+        raise error
+
+    stand, error, rounds = Stand(), OSError(), []
+    JobGroup(stand.groups).every(1, failing)
+    for ms in (999, 1, 5000, 999, 1):
+        stand.clock.advance(ms)
+        rounds.append(stand.done.count("began"))
+
+    assert ([0, 1, 1, 1, 2], [("groups", error)]) == (rounds, stand.raised)
+
+
+def test_each_round_begins_with_a_whole_step():
+    stand = Stand()
+    JobGroup(stand.background).every(1, lambda: stand.steps("a", 2, SLICE - 1))
+
+    for _ in range(2):
+        stand.clock.advance(1000)
+
+    assert ["a0", "a1"] * 2 == stand.done
+
+
+def test_waking_a_job_ends_its_sleep_and_no_other_wait():
+    def steps():
+        yield from sleeper(stand, 5)
+        yield in_thread(ManualThreads(), int)
+
+    stand = Stand()
+    job = JobGroup(stand.background).start(steps())
+
+    job.wake()
+    job.wake()
+
+    assert (["began", "slept", "ended"], [], False) == (stand.done, stand.clock.timers, job.ended)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from typing import TYPE_CHECKING, cast
 from uuid import UUID
 
@@ -18,7 +17,7 @@ from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import Job, Places, Scheduler, Steps, Work, run_now
+from kbroker.cooperative import JobGroup, Places, Scheduler, Steps, Work, run_now, sleep
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.shards import Shards, spread
@@ -47,7 +46,7 @@ from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.transaction_rules import EndMarker
-from kbroker.seams import Clock, Random, Threads, Timer
+from kbroker.seams import Clock, Random, Threads
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
@@ -91,8 +90,7 @@ class GroupCoordinator:
         self._clock = clock
         self._random = random
         self.shards = Shards(GROUPS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased)
-        self._expiry: Job[None] | None = None
-        self._timer: Timer | None = None
+        self._jobs = JobGroup(scheduler.groups)
         self._configs: dict[str, GroupConfig] = {}  # by group id; "" for all groups without overrides
         self.env = GroupEnvironment(
             settings=settings,
@@ -157,15 +155,11 @@ class GroupCoordinator:
         Loading goes on in the background.
         """
         self.shards.start()
-        self._schedule(self._settings.offsets_retention_check_interval_ms * 0.001, self._begin_expiry)
+        self._jobs.every(self._settings.offsets_retention_check_interval_ms * 0.001, self._expire_all)
 
     def stop(self) -> None:
         """Stop serving, and answer members that wait."""
-        if self._expiry is not None:
-            self._expiry.cancel()
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._jobs.cancel()
         self.shards.stop()
         self._context.alarms.stop()
 
@@ -358,13 +352,6 @@ class GroupCoordinator:
 
     # -- expiry of offsets
 
-    def _schedule(self, seconds: float, call: Callable[[], None]) -> None:
-        self._timer = self._clock.call_at(self._clock.monotonic() + seconds, call)
-
-    def _begin_expiry(self) -> None:
-        self._expiry = Job(self._expire_all(), self._context.queue)
-        self._expiry.start()
-
     def _expire_all(self) -> Steps[None]:
         left, groups, offsets = deque(self.hosted_groups()), 0, 0
         while left:
@@ -377,8 +364,7 @@ class GroupCoordinator:
             yield 1
             if groups >= GROUPS_PER_SLICE or offsets >= OFFSETS_PER_SLICE:
                 groups = offsets = 0
-                yield lambda go_on: self._schedule(SLICE_PAUSE_SECONDS, partial(go_on, None, None))
-        self._schedule(self._settings.offsets_retention_check_interval_ms * 0.001, self._begin_expiry)
+                yield sleep(self._clock, SLICE_PAUSE_SECONDS)
 
 
 def _tick_group(owner: AlarmOwner) -> None:

@@ -107,7 +107,7 @@ class Node:
             clock, lambda queue, error: logger.exception("job broke", error, queue=queue)
         )
         self._driver = Driver(self._scheduler.requests, turn)
-        self._listeners = Listeners(settings, net=net, clock=clock)
+        self._listeners = Listeners(settings, net=net, clock=clock, queue=self._scheduler.background)
         self.directory = LogDirectory(
             settings.log_dir,
             disk=disk,

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from kbroker import cooperative
 from kbroker.config import Settings
 from kbroker.config.options import LONG_MAX
-from kbroker.cooperative import Resume, Steps, Work, in_thread
+from kbroker.cooperative import JobGroup, Resume, Steps, Work, in_thread, sleep
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
-from kbroker.seams import Clock, Threads, Timer
+from kbroker.seams import Clock, Threads
 from kbroker.storage.directory import LogDirectory
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.segment import count_below
@@ -102,9 +102,10 @@ class Cleaner:
         self._clock = clock
         self._threads = threads
         self._in_process = in_process  # rounds run in processes of their own
-        self._timer: Timer | None = None
-        self._backoff_ms = 0  # as the timer was set
-        self._recheck_timer: Timer | None = None  # the check after a checkpoint
+        self._jobs = JobGroup(directory.queue)
+        self._checks: cooperative.Job[None]  # from the start on
+        self._backoff_ms = 0  # as the checks were scheduled
+        self._recheck_is_due = False  # the check after a checkpoint
         self._waits_for_checkpoint = False
         self._wants_recheck = False  # a check has begun, and may ask for the one after a checkpoint
         self._choosing = self._choose_again = False
@@ -121,34 +122,26 @@ class Cleaner:
     def start(self) -> None:
         """Begin to check for dirty logs, first after `log.cleaner.backoff.ms`."""
         if self._settings.log_cleaner_enable:
-            self._schedule_check()
-            self._settings.on_change(self._restart_timer)
+            self._schedule_checks()
+            self._settings.on_change(self._follow_backoff)
 
-    def _restart_timer(self) -> None:
-        """Follow a change of `log.cleaner.backoff.ms`."""
-        if self._timer is not None and self._backoff_ms != self._settings.log_cleaner_backoff_ms:
-            self._timer.cancel()
-            self._schedule_check()
+    def _follow_backoff(self) -> None:
+        if self._backoff_ms != self._settings.log_cleaner_backoff_ms:
+            self._checks.cancel()
+            self._schedule_checks()
 
     def stop(self) -> None:
         """Begin no more rounds, and end those in progress after their current step."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-        if self._recheck_timer is not None:
-            self._recheck_timer.cancel()
-            self._recheck_timer = None
+        self._jobs.cancel()
         for cleaning in list(self._rounds.values()):
             cleaning.stop()
         self._rounds.clear()
 
-    def _schedule_check(self) -> None:
+    def _schedule_checks(self) -> None:
         self._backoff_ms = self._settings.log_cleaner_backoff_ms
-        seconds = max(self._backoff_ms, BACKOFF_MS_MIN) * 0.001
-        self._timer = self._clock.call_at(self._clock.monotonic() + seconds, self._check_logs)
+        self._checks = self._jobs.every(max(self._backoff_ms, BACKOFF_MS_MIN) * 0.001, self._check_logs)
 
     def _check_logs(self) -> None:
-        self._schedule_check()
         self._skipped_until_next_check.clear()
         if self._partitions.replicator is not None:
             self._partitions.replicator.tombstones.review()
@@ -160,18 +153,14 @@ class Cleaner:
         self._wants_recheck = True
         self._start_rounds()
 
-    def _check_again(self) -> None:
-        self._recheck_timer = None
-        self._start_rounds()
-
     def _start_rounds(self) -> None:
         """Start a round for each dirty log, the dirtiest first, while `log.cleaner.threads` allows it."""
         self._choose_again = True
         if not self._choosing:
             self._choosing = True
-            self._directory.queue.add(self._choose())
+            self._jobs.start(self._choose())
 
-    def _choose(self) -> Work[None]:
+    def _choose(self) -> Steps[None]:
         try:
             while self._choose_again:
                 self._choose_again = False
@@ -180,13 +169,14 @@ class Cleaner:
         finally:
             self._choosing = False
         wanted, self._wants_recheck = self._wants_recheck and self._waits_for_checkpoint, False
-        if wanted and self._timer is not None and self._recheck_timer is None:
-            self._recheck_timer = self._clock.call_at(
-                self._clock.monotonic() + CHECKPOINT_S, self._check_again
-            )
+        if wanted and not self._recheck_is_due:
+            self._recheck_is_due = True
+            yield sleep(self._clock, CHECKPOINT_S)
+            self._recheck_is_due = False
+            self._start_rounds()
 
     def _free_threads(self) -> int:
-        if self._timer is None or self._directory.health.failed is not None:
+        if self._directory.health.failed is not None:
             return 0
         return self._settings.log_cleaner_threads - len(self._rounds)
 

@@ -1,17 +1,14 @@
-"""Timers for the hosted partitions: delete old segments, forget expired producers, write checkpoints."""
+"""Periodic jobs for the hosted partitions: delete old segments, forget expired producers, write checkpoints."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
-
 from kbroker.config import Settings
-from kbroker.cooperative import Job, Steps
+from kbroker.cooperative import JobGroup, Steps, sleep
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
-from kbroker.seams import Clock, Timer
+from kbroker.seams import Clock
 from kbroker.storage.directory import LogDirectory
 from kbroker.storage.files.presence import LOOK_SECONDS
 
@@ -37,35 +34,20 @@ class LogMaintenance:
         self._directory = directory
         self._settings = settings
         self._clock = clock
-        self._timers: dict[str, Timer] = {}
-        self._round: Job[None] | None = None  # of retention
+        self._jobs = JobGroup(directory.queue)
         self._disk_full = False
 
     def start(self) -> None:
-        """Start the timers."""
-        self._schedule(
-            "retention", self._settings.log_retention_check_interval_ms * 0.001, self._begin_retention
-        )
-        self._schedule(
-            "checkpoint", self._settings.log_flush_offset_checkpoint_interval_ms * 0.001, self._checkpoint
-        )
-        self._schedule("look", LOOK_SECONDS, self._check_files)
-        self._check_space()
+        """Start the jobs."""
+        jobs, settings = self._jobs, self._settings
+        self._retention = jobs.every(settings.log_retention_check_interval_ms * 0.001, self._retain_all)
+        jobs.every(settings.log_flush_offset_checkpoint_interval_ms * 0.001, self._checkpoint)
+        jobs.every(LOOK_SECONDS, self._check_files)
+        self._space_check = jobs.start(self._check_space())
 
     def stop(self) -> None:
-        """Stop the timers."""
-        for timer in self._timers.values():
-            timer.cancel()
-        self._timers.clear()
-        if self._round is not None:
-            self._round.cancel()
-
-    def _schedule(self, what: str, seconds: float, call: Callable[[], None]) -> None:
-        self._timers[what] = self._clock.call_at(self._clock.monotonic() + seconds, call)
-
-    def _begin_retention(self) -> None:
-        self._round = Job(self._retain_all(), self._directory.queue)
-        self._round.start()
+        """Cancel the jobs."""
+        self._jobs.cancel()
 
     def _retain_all(self) -> Steps[None]:
         for number, partition in enumerate(self._partitions, 1):
@@ -73,11 +55,7 @@ class LogMaintenance:
                 self._retain(partition, self._clock.wall_ms())
             yield 1
             if number % PARTITIONS_PER_SLICE == 0:
-                yield lambda go_on: self._schedule(
-                    "retention", SLICE_PAUSE_SECONDS, partial(go_on, None, None)
-                )
-        seconds = self._settings.log_retention_check_interval_ms * 0.001
-        self._schedule("retention", seconds, self._begin_retention)
+                yield sleep(self._clock, SLICE_PAUSE_SECONDS)
 
     def _retain(self, partition: Partition, now_ms: int) -> None:
         try:
@@ -88,27 +66,22 @@ class LogMaintenance:
             logger.error("retention broke", partition=str(partition.tp), exc_info=error)
 
     def _checkpoint(self) -> None:
-        self._schedule(
-            "checkpoint", self._settings.log_flush_offset_checkpoint_interval_ms * 0.001, self._checkpoint
-        )
         self._partitions.note_watermarks()
         self._directory.checkpoint()
 
     def _check_files(self) -> None:
-        self._schedule("look", LOOK_SECONDS, self._check_files)
         self._directory.look_for_files()
         self._directory.unmap_idle_segments()
-        if not self._disk_full:
-            self._check_space()
+        if self._space_check.ended:
+            self._space_check = self._jobs.start(self._check_space())
 
-    def _check_space(self) -> None:
+    def _check_space(self) -> Steps[None]:
         """Keep the reserve. On a full disk, wait neither for the next retention check nor for `file.delete.delay.ms`."""
-        directory = self._directory
-        directory.keep_reserve()
-        self._disk_full = directory.health.lacks_space
-        if self._disk_full:
-            self._schedule("space", FULL_DISK_SECONDS, self._check_space)
-            directory.removals.hurry()
-            if self._round is None or self._round.ended:
-                self._timers["retention"].cancel()
-                self._begin_retention()
+        while True:
+            self._directory.keep_reserve()
+            self._disk_full = self._directory.health.lacks_space
+            if not self._disk_full:
+                return
+            self._directory.removals.hurry()
+            self._retention.wake()
+            yield sleep(self._clock, FULL_DISK_SECONDS)

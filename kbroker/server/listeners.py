@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kbroker.config import Settings
+from kbroker.cooperative import JobGroup, Queue
 from kbroker.errors import StartError
 from kbroker.model import Endpoint, host_port
 from kbroker.observe import logs
@@ -33,12 +34,13 @@ EARLY_SECONDS = 1.0
 class Listeners:
     """The listeners of one broker. `bind`, then `serve` until `close`."""
 
-    def __init__(self, settings: Settings, *, net: Net, clock: Clock) -> None:
+    def __init__(self, settings: Settings, *, net: Net, clock: Clock, queue: Queue) -> None:
         self.bound: tuple[Endpoint, ...] = ()  # with real ports; known after `bind`, and kept
         self.bound_at = 0.0  # the monotonic time of `bind`
         self._settings = settings
         self._net = net
         self._clock = clock
+        self._jobs = JobGroup(queue)
         self._sockets: list[tuple[str, Any]] = []  # each with its listener
         self._accepting = False
         self._clients: Callable[..., None] | None = None  # takes a client's socket
@@ -90,7 +92,7 @@ class Listeners:
         if not self._accepting:
             self._accepting = True
             for tls in self._tls.values():
-                tls.watch()
+                tls.watch(self._jobs)
             for name, sock in self._sockets:
                 self._net.accept(sock, partial(self._on_socket, name))
 
@@ -140,8 +142,7 @@ class Listeners:
 
     def close(self) -> None:
         """Stop listening. Idempotent."""
-        for tls in self._tls.values():
-            tls.close()
+        self._jobs.cancel()
         for _, sock in self._sockets:
             if self._accepting:
                 self._net.forget(sock)

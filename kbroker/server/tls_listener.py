@@ -9,9 +9,10 @@ from collections.abc import Iterator
 from typing import Any
 
 from kbroker.config import Settings
+from kbroker.cooperative import JobGroup
 from kbroker.net.tls_stream import TlsStream
 from kbroker.observe import logs
-from kbroker.seams import Clock, Timer
+from kbroker.seams import Clock
 from kbroker.security.watched_tls import WatchedTls
 
 logger = logs.get_logger("server")
@@ -25,28 +26,22 @@ CRL_WARNING_SECONDS_MIN = 6 * 3600
 class TlsListener:
     """Wraps the sockets of one listener in TLS: a `connections.Secure`."""
 
-    __slots__ = ("_clock", "_listener", "_timer", "_tls", "_warned")
+    __slots__ = ("_clock", "_listener", "_tls", "_warned")
 
     def __init__(self, settings: Settings, listener: str, clock: Clock) -> None:
         self._listener = listener
         self._clock = clock
         self._tls = WatchedTls(settings, listener, clock)
-        self._timer: Timer | None = None
         self._warned: list[tuple[str, dict[str, Any]]] = []
         self._warn()
 
-    def watch(self) -> None:
-        """Check files and dates until `close`, also while no client connects."""
-        self.close()
-        self._timer = self._clock.call_at(self._clock.monotonic() + WATCH_SECONDS, self.watch)
+    def watch(self, jobs: JobGroup) -> None:
+        """Check files and dates until `jobs` are cancelled, also while no client connects."""
+        jobs.every(WATCH_SECONDS, self._check).wake()
+
+    def _check(self) -> None:
         self._tls.look()
         self._warn()
-
-    def close(self) -> None:
-        """Stop watching. Idempotent."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
 
     def reload(self) -> None:
         """Read the options and their files again. StartError if they cannot be used: the former certificate stays."""

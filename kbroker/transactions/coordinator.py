@@ -13,7 +13,7 @@ from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.names import TRANSACTIONS_TOPIC
 from kbroker.cluster.state import Change
 from kbroker.config import Settings
-from kbroker.cooperative import Places, Scheduler, Work
+from kbroker.cooperative import JobGroup, Places, Scheduler, Work
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.catch_up import CatchUp
@@ -23,7 +23,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
-from kbroker.seams import Clock, Threads, Timer
+from kbroker.seams import Clock, Threads
 from kbroker.transactions import methods
 from kbroker.transactions.left_open import LeftOpen
 from kbroker.transactions.marker_sender import MarkerSender
@@ -69,18 +69,23 @@ class TransactionCoordinator:
         self._clock = clock
         self._threads = threads
         self._alarms = Alarms(clock, scheduler.transactions, _advance)
-        self._queue = scheduler.transactions
+        self._jobs = JobGroup(scheduler.transactions)
         self._loaders = Places(1, scheduler.shards)
         self._markers = MarkerSender(calls, state, clock)
-        self._timer: Timer | None = None
         self.outcomes = Counter(dict.fromkeys(OUTCOMES, 0))
         self.shards: Shards[TransactionShard] = Shards(
             TRANSACTIONS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased
         )
         self.permits = Permits(calls, state)
-        self.marker_writer = MarkerWriter(partitions, write_to_groups, self._queue)
+        self.marker_writer = MarkerWriter(partitions, write_to_groups, scheduler.transactions)
         self.left_open = LeftOpen(
-            partitions, cluster, gate=gate, calls=calls, writer=self.marker_writer, clock=clock
+            partitions,
+            cluster,
+            gate=gate,
+            calls=calls,
+            writer=self.marker_writer,
+            clock=clock,
+            jobs=self._jobs,
         )
         self._calls = calls
 
@@ -108,7 +113,8 @@ class TransactionCoordinator:
         self._calls.serve(methods.ASK_FATES, self._tell_fates)
         self.shards.start()
         self.left_open.start()
-        self._schedule_expiry()
+        interval_ms = self._settings.transaction_remove_expired_transaction_cleanup_interval_ms
+        self._jobs.every(interval_ms * 0.001, self._expire_all)
 
     def save(self) -> None:
         """Write the completed states that the log lacks, so that the next coordinator sends no marker again."""
@@ -117,9 +123,7 @@ class TransactionCoordinator:
 
     def stop(self) -> None:
         """Stop serving, and answer requests that wait."""
-        if self._timer is not None:
-            self._timer.cancel()
-        self.left_open.stop()
+        self._jobs.cancel()
         self.shards.stop()
         self._alarms.stop()
 
@@ -194,15 +198,8 @@ class TransactionCoordinator:
 
     # -- expiry of ids
 
-    def _schedule_expiry(self) -> None:
-        seconds = self._settings.transaction_remove_expired_transaction_cleanup_interval_ms * 0.001
-        self._timer = self._clock.call_at(self._clock.monotonic() + seconds, self._begin_expiry)
-
-    def _begin_expiry(self) -> None:
-        self._schedule_expiry()
-        self._queue.add(self._expire(self._clock.wall_ms() - self._settings.transactional_id_expiration_ms))
-
-    def _expire(self, before_ms: int) -> Work[None]:
+    def _expire_all(self) -> Work[None]:
+        before_ms = self._clock.wall_ms() - self._settings.transactional_id_expiration_ms
         for hosted in self.ids():
             hosted.expire(before_ms)
             yield 5

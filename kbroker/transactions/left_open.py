@@ -7,13 +7,14 @@ answered, so a live transaction stays.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from kbroker.cluster import features
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.names import TRANSACTIONS_TOPIC
+from kbroker.cooperative import Awaited, JobGroup, Steps, sleep, wait
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.errors import ErrorCode, KafkaError
@@ -22,7 +23,7 @@ from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.transaction_rules import EPOCH_MAX, EndMarker, Guard
-from kbroker.seams import Clock, Timer
+from kbroker.seams import Clock
 from kbroker.transactions.marker_writer import MarkerWriter
 from kbroker.transactions.methods import ASK_FATES, AskFates, Fate, Fates
 
@@ -58,6 +59,7 @@ class LeftOpen:
         calls: Calls,
         writer: MarkerWriter,
         clock: Clock,
+        jobs: JobGroup,
     ) -> None:
         self._partitions = partitions
         self._cluster = cluster
@@ -67,7 +69,7 @@ class LeftOpen:
         self._clock = clock
         self._open_since: dict[_Key, float] = {}
         self._listed_until: dict[_Key, float] = {}  # a coordinator will end these
-        self._timer: Timer | None = None
+        self._jobs = jobs
         self._asking = False
         self._writing = 0  # markers that are not committed yet
 
@@ -82,15 +84,8 @@ class LeftOpen:
         return now - min((self._open_since.get(key, now) for key in self._open()), default=now)
 
     def start(self) -> None:
-        """Look at the partitions now, and from time to time."""
-        self._timer = self._clock.call_at(self._clock.monotonic() + LOOK_SECONDS, self.start)
-        self.look()
-
-    def stop(self) -> None:
-        """Look no more, and end no transaction."""
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = None
+        """Look at the partitions now, and from time to time until the jobs are cancelled."""
+        self._jobs.every(LOOK_SECONDS, self.look).wake()
 
     def look(self) -> None:
         """Ask about the transactions that were open at the last look too."""
@@ -101,9 +96,7 @@ class LeftOpen:
             return
         keys = (key for key in self._open_since if key in before and key not in self._listed_until)
         if suspects := [suspect for key in keys if (suspect := _suspect(key)) is not None]:
-            self._asking = True
-            # The state must name every coordinator that has let one of these transactions begin, or a later one.
-            self._cluster.barrier(partial(self._caught_up, suspects))
+            self._jobs.start(self._inquire(suspects))
 
     def _open(self) -> Iterator[_Key]:
         for partition in self._partitions:
@@ -112,52 +105,42 @@ class LeftOpen:
                 for producer_id, first in transactions.open.items():
                     yield partition, partition.leader_epoch, producer_id, first
 
-    def _caught_up(self, suspects: list[_Suspect], result: Any, error: BaseException | None) -> None:
-        state = self._cluster.state
-        if error is not None:
+    def _inquire(self, suspects: list[_Suspect]) -> Steps[None]:
+        """Ask one shard after the other, from the last to the first, and decide."""
+        state, fates, self._asking = self._cluster.state, [Fate.UNKNOWN] * len(suspects), True
+        try:
+            # The state must name every coordinator that has let one of these transactions begin, or a later one.
+            yield self._cluster.barrier
+            if TRANSACTIONS_TOPIC in state.topics:
+                yield wait(self._gate.require, features.TRANSACTIONS)
+            for shard in reversed(range(state.shard_counts.get(TRANSACTIONS_TOPIC, 0))):
+                if min(fates) is not Fate.LISTED:
+                    told = yield from self._ask(suspects, shard)
+                    fates = [max(pair) for pair in zip(fates, told, strict=True)]
+                    yield sleep(self._clock, 0)
+        except KafkaError:
+            return  # the next look begins again
+        finally:
             self._asking = False
-        elif TRANSACTIONS_TOPIC in state.topics and not self._gate.is_in_use(features.TRANSACTIONS):
-            self._gate.require(features.TRANSACTIONS, partial(self._caught_up, suspects, None))
-        else:
-            self._ask(suspects, [Fate.UNKNOWN] * len(suspects), state.shard_counts.get(TRANSACTIONS_TOPIC, 0))
+        self._decide(suspects, fates)
 
-    def _ask(self, suspects: list[_Suspect], fates: list[Fate], shards_left: int) -> None:
-        """Ask one shard after the other, from the last to the first."""
-        if self._timer is None:
-            self._asking = False
-            return
-        if not shards_left or min(fates) is Fate.LISTED:
-            return self._decide(suspects, fates)
-        topic = self._cluster.state.topics.get(TRANSACTIONS_TOPIC)
-        view = (
-            None
-            if topic is None or len(topic.partitions) < shards_left
-            else topic.partitions[shards_left - 1]
-        )
-        answered = partial(self._answered, suspects, fates, shards_left)
-        if view is None or view.leader == NO_BROKER:
-            return answered(None)
+    def _ask(self, suspects: list[_Suspect], shard: int) -> Steps[list[Fate]]:
+        """Return what a shard knows of the transactions, once it is loaded. KafkaError if it does not tell."""
         named = [(each.key[2], each.epoch, each.key[0].tp) for each in suspects]
-        self._calls.call(
-            view.leader, ASK_FATES, AskFates(shards_left - 1, view.leader_epoch, named), answered
-        )
-
-    def _answered(
-        self, suspects: list[_Suspect], fates: list[Fate], shards_left: int, answer: Fates | None
-    ) -> None:
-        if answer is not None and answer.error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
-            self._call_in(LOADING_SECONDS, partial(self._ask, suspects, fates, shards_left))
-        elif answer is None or answer.error:
-            self._asking = False  # the next look begins again
-        else:
-            fates = [max(pair) for pair in zip(fates, answer.fates, strict=True)]
-            self._call_in(0.0, partial(self._ask, suspects, fates, shards_left - 1))
-
-    def _call_in(self, seconds: float, call: Callable[[], None]) -> None:
-        self._clock.call_at(self._clock.monotonic() + seconds, call)
+        while (topic := self._cluster.state.topics.get(TRANSACTIONS_TOPIC)) is not None:
+            if shard >= len(topic.partitions) or (view := topic.partitions[shard]).leader == NO_BROKER:
+                break
+            answered: Awaited[Fates | None] = Awaited()
+            self._calls.call(view.leader, ASK_FATES, AskFates(shard, view.leader_epoch, named), answered)
+            answer = yield from answered
+            if answer is not None and not answer.error:
+                return answer.fates
+            if answer is None or answer.error is not ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+                break
+            yield sleep(self._clock, LOADING_SECONDS)
+        raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
     def _decide(self, suspects: list[_Suspect], fates: list[Fate]) -> None:
-        self._asking = False
         for suspect, fate in zip(suspects, fates, strict=True):
             partition, leader_epoch, producer_id, _ = suspect.key
             if fate is Fate.LISTED:

@@ -15,6 +15,7 @@ from kbroker.net.loop import LoopClock, new_loop
 from kbroker.peers.links import Links
 from kbroker.server.listeners import Listeners
 from kbroker.turn import Turn
+from tests.support.storage import scheduler_on
 from tests.support.waiting import eventually
 
 WAIT_SECONDS = 60
@@ -54,7 +55,9 @@ class Member:
     """One broker's listeners and links, with all that they have reported."""
 
     def __init__(self, stage, settings, **arguments):
-        self.listeners = Listeners(settings, net=stage.net, clock=stage.clock)
+        self.listeners = Listeners(
+            settings, net=stage.net, clock=stage.clock, queue=scheduler_on(stage.clock).background
+        )
         self.links = links = Links(
             settings,
             incarnation=uuid.uuid4(),

@@ -161,12 +161,13 @@ def test_a_checkpoint_that_fails_is_tried_again(hosted, monkeypatch):
         raise OSError("no")
 
     monkeypatch.setattr(hosted.broker.directory, "checkpoint", checkpoint)
+    reported = []
+    hosted.broker.scheduler.broken = lambda queue, error: reported.append(str(error))
     log_maintenance(hosted)
     for _ in range(2):
-        with pytest.raises(OSError, match="no"):
-            hosted.broker.clock.advance(60_000)
+        hosted.broker.clock.advance(60_000)
 
-    assert 2 == len(calls)
+    assert (2, ["no", "no"]) == (len(calls), reported)
 
 
 def test_a_stop_ends_the_rounds(hosted, monkeypatch):

@@ -12,7 +12,7 @@ from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.net.listening import listen
 from kbroker.server.listeners import Listeners
-from tests.support.storage import ManualClock
+from tests.support.storage import ManualClock, scheduler_on
 
 
 class Net:
@@ -42,7 +42,8 @@ def endpoints(net: Net, *ports: int) -> Listeners:
             "inter.broker.listener.name": "L0",
         }
     )
-    return Listeners(settings, net=net, clock=ManualClock())
+    clock = ManualClock()
+    return Listeners(settings, net=net, clock=clock, queue=scheduler_on(clock).background)
 
 
 def is_open(port: int) -> bool:

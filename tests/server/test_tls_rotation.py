@@ -10,12 +10,14 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from kbroker.config import Settings
+from kbroker.cooperative import JobGroup
 from kbroker.security import watched_tls
 from kbroker.security.authority import new_authority
 from kbroker.security.tls_failures import explain_connect
 from kbroker.security.watched_tls import WatchedTls
 from kbroker.server.tls_listener import TlsListener
 from tests.support.inside import Broker
+from tests.support.storage import scheduler_on
 from tests.test_docs import shake_hands
 
 NOW = datetime.now(UTC)
@@ -198,11 +200,11 @@ def test_an_idle_listener_warns_daily_as_the_expiry_comes_near(secret, caplog):
     secret.update(broker_identity(1, days=40))
     clock = Calendar()
     listener = TlsListener(Settings.load(secret.options), "SSL", clock)
-    listener.watch()
+    listener.watch(jobs := JobGroup(scheduler_on(clock).background))
 
     for days in (5, 15.5, 0.1, 1, 30, 1):
         clock.advance(days)
-    listener.close()
+    jobs.cancel()
 
     warnings = [line for line in caplog.messages if "this broker's certificate" in line]
     for said, line in zip(["in 19 days", "in 18 days", "has expired"], warnings, strict=True):

@@ -44,8 +44,9 @@ class ManualClock:
             (entry for entry in self.timers if entry[0] <= self.monotonic()), key=lambda entry: entry[0]
         )
         for entry in due:
-            self.timers.remove(entry)
-            entry[1]()
+            if entry in self.timers:  # an earlier one may have cancelled it
+                self.timers.remove(entry)
+                entry[1]()
 
 
 class _Timer:

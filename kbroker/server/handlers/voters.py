@@ -6,13 +6,12 @@ Any broker answers. The wish stays until the opposite request, or until the brok
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from uuid import UUID
 
 from kbroker.cluster import unregistering
 from kbroker.cluster.commands import WishVote
 from kbroker.config.broker import VOTERS_MAX
-from kbroker.cooperative import Awaited, Steps
+from kbroker.cooperative import Steps, sleep
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.voters import (
     AddRaftVoterRequest,
@@ -134,7 +133,5 @@ def await_voters(
     while not are_right(seat.committed_voters):
         if clock.monotonic() >= until:
             return False
-        pause: Awaited[None] = Awaited()
-        clock.call_at(clock.monotonic() + POLL_SECONDS, partial(pause, None))
-        yield from pause
+        yield sleep(clock, POLL_SECONDS)
     return True

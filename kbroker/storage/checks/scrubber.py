@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from kbroker.cooperative import Job, Resume, Steps, in_thread
+from kbroker.cooperative import JobGroup, Steps, in_thread, sleep
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.storage.checks.log_check import LogCheck, Place, segment_number
@@ -19,7 +19,7 @@ from kbroker.storage.files.text_files import replace_file
 
 if TYPE_CHECKING:
     from kbroker.config import Settings
-    from kbroker.seams import Disk, Timer
+    from kbroker.seams import Disk
     from kbroker.storage.directory import LogDirectory
     from kbroker.storage.log import PartitionLog
 
@@ -44,10 +44,7 @@ class Scrubber:
         self._settings = settings
         self._clock = directory.clock
         self._path = f"{directory.path}/{POSITION_FILE}"
-        self._job = Job(self._passes(), directory.queue)
-        self._paused: Resume | None = None  # the job, while it waits for its time
-        self._timer: Timer | None = None
-        self._in_pass = False
+        self._jobs = JobGroup(directory.queue)
         self._began = self._stepped = self._saved = 0.0  # the last pass, step and write of the position
         self._step_bytes = 0  # that the last step counts for
         self.bytes = 0  # checked since the start
@@ -56,57 +53,43 @@ class Scrubber:
     def start(self) -> None:
         """Schedule the first pass, which goes on where the last process has stopped."""
         self._began = self._clock.monotonic()
-        self._settings.on_change(self._schedule)
-        self._job.start()
+        self._settings.on_change(self._jobs.every(0, self._pass).wake)
 
     def stop(self) -> None:
         """Begin no further step."""
-        self._job.cancel()
-        self._schedule()
+        self._jobs.cancel()
 
     # -- pacing
 
-    def _pause(self, resume: Resume) -> None:
-        """Wait until the rate allows the next step, and the interval the next pass."""
-        self._paused = resume
-        self._schedule()
+    def _pause(self, *, before_pass: bool = False) -> Steps[None]:
+        """Wait until the rate allows the next step, and the interval the next pass. Changed settings end each sleep."""
+        while (seconds := self._seconds_left(before_pass=before_pass)) > 0:
+            yield sleep(self._clock, seconds)
+        self._stepped, self._step_bytes = self._clock.monotonic(), 0
 
-    def _schedule(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+    def _seconds_left(self, *, before_pass: bool) -> float:
         rate = self._settings.kbroker_scrub_bytes_per_second
-        if self._paused is None or self._job.ended or not rate or self._directory.health.failed is not None:
-            return
+        if not rate or self._directory.health.failed is not None:
+            return START_SECONDS
         when = self._stepped + self._step_bytes / rate
-        if not self._in_pass:
+        if before_pass:
             pause = self._settings.kbroker_scrub_interval_ms / 1000
             when = max(when, self._began + (pause if self.passes else min(pause, START_SECONDS)))
-        self._timer = self._clock.call_at(
-            max(when, self._clock.monotonic()), partial(self._go_on, self._paused)
-        )
-
-    def _go_on(self, resume: Resume) -> None:
-        self._timer = self._paused = None
-        self._stepped, self._step_bytes = self._clock.monotonic(), 0
-        resume(None, None)
+        return when - self._clock.monotonic()
 
     def _step(self, work: Callable[[], T]) -> Steps[T]:
-        yield self._pause
+        yield from self._pause()
         # not of low priority: that would prolong the thread's hold on the GIL
         result: T = yield in_thread(self._directory.threads.pool("scrub", 1), work)
         return result
 
     # -- a pass
 
-    def _passes(self) -> Steps[None]:
-        while True:
-            yield self._pause
-            self._began = self._saved = self._stepped
-            self._in_pass = True
-            yield from self._check_all()
-            self._in_pass = False
-            self.passes += 1
+    def _pass(self) -> Steps[None]:
+        yield from self._pause(before_pass=True)
+        self._began = self._saved = self._stepped
+        yield from self._check_all()
+        self.passes += 1
 
     def _check_all(self) -> Steps[None]:
         directory = self._directory

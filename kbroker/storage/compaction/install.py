@@ -12,10 +12,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import closing
-from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from kbroker.cooperative import Job, Resume, Steps, in_thread
+from kbroker.cooperative import Job, Steps, in_thread, sleep
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
@@ -160,7 +159,7 @@ class Installation:
             try:
                 return self.finish_now()
             except NotOpened:
-                yield self._pause
+                yield sleep(self._folder.context.clock, AGAIN_SECONDS)
         self._end(installed=False)
 
     def _sync(self) -> Steps[bool]:
@@ -176,11 +175,7 @@ class Installation:
                 if not isinstance(error, NotOpened):
                     context.health.fsync_failed(error)
                     return False
-            yield self._pause
-
-    def _pause(self, resume: Resume) -> None:
-        clock = self._folder.context.clock
-        clock.call_at(clock.monotonic() + AGAIN_SECONDS, partial(resume, None, None))
+            yield sleep(context.clock, AGAIN_SECONDS)
 
     def _replace(self, old: list[Segment]) -> Segment:
         """Do step 2, and return the new segment."""
