@@ -67,9 +67,11 @@ class Removals:
             self._begin(removal)
 
     def release(self) -> None:
-        """Try no failed removal again: another broker may have the directory now."""
+        """Begin no further removal: another broker may have the directory now."""
         self._released = True
         self._due.clear()  # the next start removes them
+        while self._waiting:
+            self._waiting.popitem()[1].cancel()
 
     def _wait(self, removal: _Removal, delay_ms: int) -> None:
         when = self._clock.monotonic() + delay_ms / 1000

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import random
 import socket
 from collections.abc import Callable
 from types import SimpleNamespace
@@ -23,15 +22,13 @@ from kbroker.cluster.commands import (
     NewTopic,
     RegisterBroker,
 )
-from kbroker.config import ResourceType, Settings
+from kbroker.config import ResourceType
 from kbroker.config.alter import SET, ConfigOp
 from kbroker.cooperative import run_now
 from kbroker.coordination.shards import Shards
-from kbroker.errors import DiskFailed, ErrorCode, KafkaError, StartError
+from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import TopicPartition
 from kbroker.net.buffers import OWN_LIMIT_MIN
-from kbroker.net.listening import listen
-from kbroker.net.loop import LoopClock
 from kbroker.node import startup, wiring
 from kbroker.node.changes import Changes
 from kbroker.node.node import Node
@@ -42,81 +39,13 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.metadata import handle_metadata
 from kbroker.server.listeners import Listeners
 from kbroker.storage.files.text_files import partition_metadata
-from kbroker.turn import Turn
 from tests.support.in_memory_broker import CALLER
+from tests.support.lives import Life
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import Broker, batch, config, region_bytes
 
 TOPIC_ID = UUID(int=0x77)
 MARKER = "/data/.kafka_cleanshutdown"
-
-
-class NoNet:
-    """Sockets are bound, and nobody comes."""
-
-    listen = staticmethod(listen)
-
-    def __init__(self) -> None:
-        self.listening: list[Any] = []
-        self.steps: list[str] = []
-
-    def accept(self, sock: Any, on_socket: Callable[[Any, Any], None]) -> None:
-        self.steps.append("accept")
-        self.listening.append(sock)
-
-    def forget(self, sock: Any) -> None:
-        self.listening.remove(sock)
-
-
-class SoonThreads:
-    """Work is done in the loop, one piece a turn of it."""
-
-    def __init__(self) -> None:
-        self.hang = False  # what is asked for from now on never ends
-
-    def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> SoonThreads:
-        return self
-
-    def run(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:
-        if not self.hang:
-            asyncio.get_running_loop().call_soon(self._do, work, done)
-
-    def _do(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:
-        try:
-            result = work()
-        except Exception as error:
-            done(None, error)
-        else:
-            done(result, None)
-
-
-class Life:
-    """A node on a disk in memory, from start to stop, abandon or crash."""
-
-    def __init__(self, disk: MemoryDisk, **values: str) -> None:
-        self.net, self.turn, self.threads = NoNet(), Turn(), SoonThreads()
-        self.failures: list[DiskFailed | None] = []  # those of which the node told whoever runs it
-        loop = asyncio.get_running_loop()
-        self.turn.wake = lambda: loop.call_soon(self.turn.run)
-        options = {"listeners": "PLAINTEXT://127.0.0.1:0", "node.id": "1", "log.dirs": "/data"}
-        named = {name.replace("_", "."): value for name, value in values.items()}
-        self.node = Node(
-            Settings.load(options | named),
-            net=self.net,
-            turn=self.turn,
-            clock=LoopClock(loop),
-            threads=self.threads,
-            disk=disk,
-            random=random.Random(disk.operations),
-            on_failure=lambda: self.failures.append(self.node.failure),
-        )
-
-    async def start(self) -> Node:
-        await asyncio.wait_for(self.node.start(), 60)
-        return self.node
-
-    async def stop(self) -> None:
-        await asyncio.wait_for(self.node.stop(), 60)
 
 
 @pytest.fixture
