@@ -84,9 +84,9 @@ class Client:
         frame = await self.reader.readexactly(int.from_bytes(await self.reader.readexactly(4)))
         return decode_response(kind, VERSION, memoryview(frame))[1].responses[0]
 
-    def send(self, size, acks=-1, timeout_ms=WAIT_S * 1000):
+    def send(self, size, acks=-1, timeout_ms=WAIT_S * 1000, **producer):
         self.values.append(self._chance.randbytes(size))
-        batch = build_batch([record(self.values[-1], timestamp=int(time.time() * 1000))])
+        batch = build_batch([record(self.values[-1], timestamp=int(time.time() * 1000))], **producer)
         data = PartitionProduceData(index=self._partition, records=batch)
         topic = TopicProduceData(name="orders", partition_data=[data])
         self.send_request(ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=[topic]))
@@ -237,6 +237,27 @@ def test_a_batch_that_waits_beyond_its_time_out_is_refused_and_not_appended(monk
         disk.release()
         clients[1].send(SMALL)
         assert 0 == await clients[1].acknowledged_offset()
+
+    serve(story)
+
+
+def test_the_batch_behind_one_that_timed_out_at_a_congested_log_is_to_be_retried(monkeypatch):
+    monkeypatch.setattr(write_threads, "BACKLOG_BYTES_MAX", LARGE)
+
+    async def story(node, disk, clients):
+        async def send(sequence, size, error=ErrorCode.NONE, **how):
+            clients[1].send(size, producer_id=7, producer_epoch=0, base_sequence=sequence, **how)
+            return await clients[1].acknowledged_offset(error)
+
+        await send(0, SMALL)
+        disk.slow = "append"
+        clients[SLOW].send(LARGE)
+        await until(disk.hangs.is_set)
+        await send(1, LARGE, ErrorCode.REQUEST_TIMED_OUT, timeout_ms=1)
+        disk.release()
+
+        await send(2, SMALL, ErrorCode.NOT_ENOUGH_REPLICAS)
+        assert [1, 2] == [await send(1, LARGE), await send(2, SMALL)]
 
     serve(story)
 
