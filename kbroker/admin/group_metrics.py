@@ -33,6 +33,7 @@ class GroupMetrics:
         self._offsets = SeriesTable((m.GROUP_OFFSET,), rows_max)
         self._lags = SeriesTable((m.GROUP_LAG,), rows_max)
         self._retries = SeriesTable((m.RETRIES_WAITING, m.RETRIES_NEXT_DUE), rows_max)
+        self._expired_locks = SeriesTable((m.EXPIRED_LOCKS,), rows_max)
         self._letters = SeriesTable((m.DEAD_LETTERS_WAITING,), rows_max)
         self._by_state = Counter(dict.fromkeys(STATES, 0))
 
@@ -48,11 +49,13 @@ class GroupMetrics:
         yield from self._read_groups()
         yield from self._read_share_states()
         yield from self._read_retries()
+        yield from self._read_expired_locks()
         yield from self._read_dead_letters()
         yield render_labelled(m.GROUPS, self._by_state)
         yield render(m.DEAD_LETTERS, self._shares.letters_written)
         yield from self._letters.render()
         yield from self._retries.render()
+        yield from self._expired_locks.render()
         yield from self._groups.render()
         yield from self._offsets.render()
         yield from self._lags.render()
@@ -102,6 +105,11 @@ class GroupMetrics:
             yield 1 if each is None else OFFSET_WEIGHT
         for group_id, count in records.items():
             self._retries.add((label_value(group_id),), count, ceil(next_due[group_id]))
+
+    def _read_expired_locks(self) -> Work[None]:
+        for group_id, records in self._shares.expired_locks_by_group().items():
+            self._expired_locks.add((label_value(group_id),), records)
+            yield OFFSET_WEIGHT
 
     def _read_dead_letters(self) -> Work[None]:
         records = Counter[tuple[str, str]]()

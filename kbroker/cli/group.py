@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
     from kbroker.client.dead_letters import DeadLetters
     from kbroker.client.group_kinds import Description
-    from kbroker.protocol.messages.own import WaitingRetries
+    from kbroker.client.retries import Retries
+    from kbroker.protocol.messages.own import PartitionExpiredLocks, WaitingRetries
 
 
 @click.group()
@@ -72,7 +73,7 @@ async def describe(session: Session, group: str) -> None:
         rows = await progress_of(cluster, described)
         held = await holds(cluster, {_place(row): row.end for row in rows if row.end is not None})
         letters = await _dead_letters(cluster, group) if described.kind == SHARE else None
-        retries = await _retries(cluster, group) if described.kind == SHARE else []
+        retries, expired = await _retries(cluster, group) if described.kind == SHARE else ([], [])
     name_silent_brokers(cluster)
     state = described.group_state
     if session.json:
@@ -102,6 +103,9 @@ async def describe(session: Session, group: str) -> None:
                 "epoch": described.epoch,
                 "dead_letters": _letters_as_json(letters),
                 "retries": [{name: getattr(each, name) for name in _RETRY_FIELDS} for each in retries],
+                "expired_locks": [
+                    {name: getattr(each, name) for name in _EXPIRED_FIELDS} for each in expired
+                ],
             }
         )
         return
@@ -122,12 +126,17 @@ async def describe(session: Session, group: str) -> None:
     else:  # there is no heading: each row carries the state, and there is always one
         cells = [(*row, state, *_hold_as_cells(held.get(_place(row)))) for row in rows or [NOTHING]]
         table([*columns, "state", "held at", "held by"], cells)
-    for words in (*map(_retries_in_words, retries), *_waiting_in_words(letters)):
+    for words in (
+        *map(_retries_in_words, retries),
+        *map(_expired_in_words, expired),
+        *_waiting_in_words(letters),
+    ):
         click.echo(printable(words), err=not on_terminal())  # beside a table for programs, on stderr
 
 
 NOTHING = Progress(*[None] * len(Progress._fields))
 _RETRY_FIELDS = ("topic", "partition", "records", "next_due_ms", "holds_back")
+_EXPIRED_FIELDS = ("topic", "partition", "records", "last_ago_ms")
 
 
 def _place(row: Progress) -> Place:
@@ -146,7 +155,7 @@ def _why_no_task_runs(described: Description) -> list[str]:
     return []
 
 
-async def _retries(cluster: Cluster, group: str) -> list[WaitingRetries]:
+async def _retries(cluster: Cluster, group: str) -> Retries:
     from kbroker.client.retries import retries_of
 
     return await retries_of(cluster, group)
@@ -156,6 +165,14 @@ def _retries_in_words(each: WaitingRetries) -> str:
     records = "1 record waits" if each.records == 1 else f"{each.records} records wait"
     words = f"{each.topic}-{each.partition}: {records} for a retry, the next is due in {ceil(each.next_due_ms / 1000)} s"
     return words + ("; new records wait too, at share.partition.max.record.locks" if each.holds_back else "")
+
+
+def _expired_in_words(each: PartitionExpiredLocks) -> str:
+    return (
+        f"{each.topic}-{each.partition}: {each.records} lock{_plural_s(each.records)} expired, the last "
+        f"{each.last_ago_ms // 1000} s ago: raise share.record.lock.duration.ms, or lower max.poll.records "
+        "with kbroker.share.record.limit.enable=true"
+    )
 
 
 async def _dead_letters(cluster: Cluster, group: str) -> DeadLetters | None:

@@ -1,24 +1,51 @@
-"""The records of a share group that wait for their next delivery."""
+"""The records of a share group that wait for their next delivery, and those whose locks have expired."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import NamedTuple
+
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import raise_error
-from kbroker.protocol.messages.own import DescribeRetriesRequest, DescribeRetriesResponse, WaitingRetries
+from kbroker.protocol.messages.own import (
+    DescribeRetriesRequest,
+    DescribeRetriesResponse,
+    PartitionExpiredLocks,
+    WaitingRetries,
+)
 
 
-async def retries_of(cluster: Cluster, group: str) -> list[WaitingRetries]:
-    """Ask all brokers, and return the partitions with such records in order. Kafka tells none."""
+class Retries(NamedTuple):
+    """The partitions with such records, in order."""
 
-    async def ask(node: int) -> list[WaitingRetries]:
+    waiting: list[WaitingRetries]
+    expired_locks: list[PartitionExpiredLocks]
+
+
+async def retries_of(cluster: Cluster, group: str) -> Retries:
+    """Ask all brokers. Kafka tells nothing."""
+
+    async def ask(node: int) -> DescribeRetriesResponse:
         connection = await cluster.broker(node)
         if not connection.offers(DescribeRetriesRequest):
-            return []
+            return DescribeRetriesResponse()
         answer: DescribeRetriesResponse = await connection.ask(DescribeRetriesRequest(group_id=group))
         raise_error(answer)
-        return answer.waiting
+        return answer
 
     brokers = [each.node_id for each in (await cluster.metadata([])).brokers]
     answers = (await cluster.ask_each(brokers, ask)).values()
-    waiting = {(each.topic, each.partition): each for answer in answers for each in answer}
-    return [waiting[place] for place in sorted(waiting)]
+    waiting = {(each.topic, each.partition): each for answer in answers for each in answer.waiting}
+    expired = summed(each for answer in answers for each in answer.expired_locks)
+    return Retries([waiting[place] for place in sorted(waiting)], expired)
+
+
+def summed(counts: Iterable[PartitionExpiredLocks]) -> list[PartitionExpiredLocks]:
+    """Add up the counts of each partition's present and former leaders."""
+    totals: dict[tuple[str, int], PartitionExpiredLocks] = {}
+    for each in counts:
+        total = totals.setdefault((each.topic, each.partition), each)
+        if total is not each:
+            total.records += each.records
+            total.last_ago_ms = min(total.last_ago_ms, each.last_ago_ms)
+    return [totals[place] for place in sorted(totals)]

@@ -12,7 +12,13 @@ from kbroker.cluster import commands as c
 from kbroker.cluster.entities import Broker
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config.alter import DELETE
-from kbroker.config.options import DEAD_LETTER_TOPIC, RETRY_BACKOFF, RETRY_BACKOFF_MAX, ResourceType
+from kbroker.config.options import (
+    DEAD_LETTER_TOPIC,
+    RECORD_LIMIT_ENABLE,
+    RETRY_BACKOFF,
+    RETRY_BACKOFF_MAX,
+    ResourceType,
+)
 from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE
 from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
@@ -38,6 +44,7 @@ TOPIC_RESTORE = 15  # topics that are restored in a running cluster, and restore
 POINTS_ON_DEMAND = TOPIC_RESTORE  # restore points on request and at a stop, and their calls between brokers
 MIRRORS = 16  # topics that follow a topic of another cluster
 DRILLS = MIRRORS  # recovered copies, which an older version would let write to the bucket of their original
+RECORD_LIMITS = MIRRORS  # share groups whose fetches acquire no more records than they ask for
 
 LEVEL = MIRRORS  # the highest that this version knows
 
@@ -79,9 +86,10 @@ _LEVELS: dict[type, int] = {
     c.NoteLosses: TOPIC_RESTORE,
 }
 
-# Configs of groups that an older leader would ignore: it would write no letters, or retry without a pause.
+# Configs of groups that an older leader would ignore: it would write no letters, make no pauses, or lock whole batches.
 _GROUP_CONFIG_LEVELS = {
     DEAD_LETTER_TOPIC: DEAD_LETTERS,
+    RECORD_LIMIT_ENABLE: RECORD_LIMITS,
     RETRY_BACKOFF: RETRY_PAUSES,
     RETRY_BACKOFF_MAX: RETRY_PAUSES,
 }

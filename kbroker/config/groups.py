@@ -15,6 +15,7 @@ from kbroker.config.options import (
     INT,
     LIST,
     LONG,
+    RECORD_LIMIT_ENABLE,
     RETRY_BACKOFF,
     RETRY_BACKOFF_MAX,
     STRING,
@@ -117,6 +118,10 @@ class GroupOptions:
     share_renew_acknowledge_enable = option(
         "share.renew.acknowledge.enable", BOOLEAN, True,
         doc="Whether a member may keep a record for longer.",
+    )  # fmt: skip
+    record_limit_enable: bool = option(
+        RECORD_LIMIT_ENABLE, BOOLEAN, False,
+        doc="Whether a fetch acquires at most the consumer's max.poll.records, even within a producer's batch.",
     )  # fmt: skip
     retry_backoff_ms: int = option(
         RETRY_BACKOFF, INT, 0, at_least=0, at_most=RETRY_BACKOFF_MS_MAX,

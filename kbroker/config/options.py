@@ -66,6 +66,7 @@ READ_ONLY, CLUSTER_WIDE, PER_BROKER = "read-only", "cluster-wide", "per-broker"
 
 # Options of a group that need a feature level.
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+RECORD_LIMIT_ENABLE = "kbroker.share.record.limit.enable"
 RETRY_BACKOFF = "kbroker.share.retry.backoff.ms"
 RETRY_BACKOFF_MAX = "kbroker.share.retry.backoff.max.ms"
 

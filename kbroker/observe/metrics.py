@@ -274,6 +274,10 @@ GROUP_LAG = _groups.add(
     help="High watermark minus committed offset, at least 0. Of a share group, without its processed records. "
     "Only for partitions with a replica on the coordinator.",
 )
+EXPIRED_LOCKS = _groups.add(
+    Counter, "kbroker_expired_locks_total", "group",
+    help="Deliveries that a share group has not acknowledged in time. Begins anew after an hour without one.",
+)
 RETRIES_WAITING = _groups.add(
     Gauge, "kbroker_retries_waiting", "group",
     help="Records of led partitions that wait for the pause before their next delivery. Only while there are some.",

@@ -20,6 +20,7 @@ from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock, Random
 from kbroker.share import reading
 from kbroker.share.backoff import Backoff
+from kbroker.share.expired_locks import ExpiredLocks
 from kbroker.share.methods import Action, StateAnswer, StateRequest
 from kbroker.share.state_client import StateClient
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
@@ -50,6 +51,7 @@ class PartitionContext(NamedTuple):
     alarms: Alarms
     states: StateClient
     searches: TimeSearches
+    expired_locks: ExpiredLocks
     ask_assigned: Callable[[ShareKey, Callable[[StateAnswer], None]], None]
     forget: Callable[[ShareKey], None]
     new_copier: Callable[[Source], Copier]
@@ -296,7 +298,7 @@ class SharePartition:
         region = None if offer is None else self._read(offer.first, max_bytes, at_least_one, wait)
         if offer is None or region is None:
             return None
-        decided = self._reads_committed
+        decided, exact = self._reads_committed, exact or self.config.record_limit_enable
         batches = reading.trim(
             partition, region, offer, new_from=window.end, exact=exact, decided=decided, wait=wait
         )
@@ -372,7 +374,8 @@ class SharePartition:
         if window is not None:
             now = self._context.clock.monotonic()
             is_due = window.next_due <= now
-            window.expire(now, self._backoff())
+            if records := window.expire(now, self._backoff()):
+                self._context.expired_locks.count(self.key.group_id, self.partition.tp, records)
             self._arm(max(window.next_deadline, now + ALARM_GAP_SECONDS))
             self._locks_ended(window)
             if is_due:

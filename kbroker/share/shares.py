@@ -32,6 +32,7 @@ from kbroker.turn import Turn
 if TYPE_CHECKING:
     from kbroker.share.dead_letters.copier import Copiers, Waiting
     from kbroker.share.dead_letters.reminders import Reminders
+    from kbroker.share.expired_locks import ExpiredLocks
     from kbroker.share.partition import PartitionContext, Retries, SharePartition
     from kbroker.share.state_client import StateClient
     from kbroker.share.state_shard import StateShard
@@ -187,6 +188,7 @@ class Shares:
             self._alarms,
             self.states,
             self._partitions.searches,
+            self.expired_locks,
             self._ask_assigned,
             self._forget,
             lambda source: self._copiers.new(source),
@@ -202,6 +204,19 @@ class Shares:
         del led[key]
         if not led:
             del self._led[key.group_id]
+
+    # -- expired locks
+
+    @cached_property
+    def expired_locks(self) -> ExpiredLocks:
+        """The counts of the locks that have expired here."""
+        from kbroker.share.expired_locks import ExpiredLocks
+
+        return ExpiredLocks(self._clock)
+
+    def expired_locks_by_group(self) -> dict[str, int]:
+        """Return those counts, and 0 for the other groups that read here: Prometheus sees no increase in a first value."""
+        return dict.fromkeys(self._led, 0) | self.expired_locks.by_group()
 
     # -- pauses
 

@@ -299,15 +299,18 @@ class Window:
                 self._release(run, None)
         self._advance()
 
-    def expire(self, now: float, backoff: Backoff | None = None) -> None:
-        """Release the records whose lock is over, and make those available whose pause is."""
+    def expire(self, now: float, backoff: Backoff | None = None) -> int:
+        """Release the records whose lock is over, and return their number. Make those available whose pause is over."""
+        released = 0
         for run in self._runs:
             if run.state == ACQUIRED and run.deadline <= now:
+                released += run.last - run.first + 1
                 self._release(run, backoff)
             elif run.state == WAITING and run.deadline <= now:
                 self._end_pause(run)
         self._find_next_due()
         self._advance()
+        return released
 
     def _release(self, run: _Run, backoff: Backoff | None) -> None:
         if run.deliveries >= self.delivery_limit:

@@ -13,7 +13,9 @@ _numbers = itertools.count(1)
 
 @pytest.fixture(scope="package")
 def broker():
-    with Broker({"message.max.bytes": 11_000_000}) as running:
+    with Broker(
+        {"message.max.bytes": 11_000_000, "group.share.min.record.lock.duration.ms": 1000}
+    ) as running:
         yield running
 
 

@@ -172,6 +172,22 @@ def test_a_share_group_shows_its_records_that_wait_for_a_retry(broker, visitor):
         )
 
 
+def test_a_share_group_shows_its_expired_locks_also_after_its_members_have_left(broker, visitor):
+    with Queue(Endpoint(broker.bootstrap_servers), "late", record_lock_duration_ms=1000) as queue:
+        queue.produce(5)
+        worker = queue.worker()
+        assert "Expired locks" not in visitor.get("/groups/late").text
+
+        worker.take()
+        eventually(lambda: "Expired locks" in visitor.get("/groups/late").text)
+        worker.acknowledge(epoch=-1)
+        worker.leave()
+
+        assert re.search(
+            r"5 records not acknowledged in time .* late-0 5 .* ago", visitor.get("/groups/late").text
+        )
+
+
 def test_a_share_group_shows_its_members_and_is_reset_to_a_start_offset(broker, visitor):
     with Queue(Endpoint(broker.bootstrap_servers), "queue") as queue:
         queue.produce(5)

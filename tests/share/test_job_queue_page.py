@@ -3,13 +3,21 @@
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from kbroker.cli import main
+from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Broker
+from tests.support.raw_client import RawClient, produce_request
+from tests.support.routing import address_of
 from tests.support.waiting import LIMIT_S, eventually
 from tests.test_docs import ROOT, assert_one_test_passes, blocks
 
@@ -68,6 +76,65 @@ def test_a_job_fails_gets_its_letter_and_is_done_after_it_is_sent_again(tmp_path
         finally:
             worker.kill()
             worker.wait(LIMIT_S)
+
+
+def kbroker(broker, line):
+    done = CliRunner().invoke(main, [*shlex.split(line), "-b", broker.bootstrap_servers])
+    assert 0 == done.exit_code, done.output
+    return done.stdout
+
+
+def create_queue(broker):
+    """Run the page's commands, and return its function `work`."""
+    for line in commands_of("Create the queue"):
+        kbroker(broker, line.removeprefix("kbroker "))
+    names = {"__name__": "worker"}
+    exec(WORKER, names)
+    return names["work"]
+
+
+def expired_locks(broker):
+    told = json.loads(kbroker(broker, "group describe workers -o json"))
+    return sum(each["records"] for each in told["expired_locks"])
+
+
+def test_four_workers_share_a_burst_of_slow_jobs_and_each_job_runs_once():
+    """The burst is one batch. A job lasts until all four workers have one."""
+    jobs, runs, workers, ended = [b"%03d" % each for each in range(500)], [], set(), threading.Event()
+
+    def handle(value):
+        workers.add(threading.get_ident())
+        eventually(lambda: len(workers) == 4, "each worker has a job")
+        runs.append(value)
+
+    with Broker() as broker, ThreadPoolExecutor(4) as pool:
+        work = create_queue(broker)
+        with RawClient(address_of(broker.bootstrap_servers)) as client:
+            client.ask(produce_request("jobs", build_batch([record(job) for job in jobs])), 9)
+        running = [
+            pool.submit(work, broker.bootstrap_servers, handle, lambda: not ended.is_set()) for _ in range(4)
+        ]
+        try:
+            eventually(lambda: runs and broker.lag("workers", "jobs") == 0, "all jobs are done")
+        finally:
+            ended.set()
+        for each in running:
+            each.result(LIMIT_S)
+
+        assert (jobs, 0) == (sorted(runs), expired_locks(broker))
+
+
+def test_the_worker_reports_a_job_that_has_outlasted_its_lock(capsys):
+    with Broker({"group.share.record.lock.duration.ms": 1000}) as broker:
+        work, expired, polls = create_queue(broker), [], iter(range(int(2 * LIMIT_S)))
+        broker.produce("jobs", "slow")
+
+        def handle(value):
+            expired.append(eventually(lambda: expired_locks(broker)))
+
+        work(broker.bootstrap_servers, handle, lambda: not expired and next(polls, None) is not None)
+
+    assert re.search("partition 0 were not acknowledged: .*INVALID_RECORD_STATE", capsys.readouterr().out)
 
 
 def test_the_test_of_the_page_passes_beside_its_worker(tmp_path):

@@ -18,6 +18,7 @@ from tests.support.raw_share import ACCEPT, RELEASE, Queue, configure
 from tests.support.waiting import LIMIT_S, eventually
 
 AN_HOUR = {"retry_backoff_ms": 3_600_000, "retry_backoff_max_ms": 3_600_000}
+SHORT_LOCKS = {"group.share.min.record.lock.duration.ms": 1000}
 FIRST, LONGEST = "kbroker.share.retry.backoff.ms", "kbroker.share.retry.backoff.max.ms"
 
 
@@ -132,6 +133,42 @@ def test_pauses_that_cannot_work_are_refused_with_the_option_to_change(scene):
         assert words in scene.command(f"config set group jobs {configs}", status=1).stderr
 
 
+def test_a_fetch_ends_within_a_batch_once_the_group_has_the_record_limit(scene):
+    queue = scene.start()
+    queue.produce(30, 30)
+    anne, ben = queue.worker(), queue.worker()
+    assert [(0, 29, 1)] == anne.take(max_records=10)
+
+    configure(scene.at, "jobs", record_limit_enable="true")
+
+    assert [[(30, 39, 1)], [(40, 49, 1)]] == [each.take(max_records=10) for each in (anne, ben)]
+
+
+@pytest.mark.slow
+def test_the_command_line_and_the_metrics_count_expired_locks_and_no_released_records(scene):
+    [port] = free_ports(1)
+    queue = scene.start(
+        {"kbroker.admin.port": port, "kbroker.admin.host": "127.0.0.1"} | SHORT_LOCKS,
+        record_lock_duration_ms=60_000,
+    )
+
+    def counted():
+        with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=LIMIT_S) as page:
+            return re.findall(r'kbroker_expired_locks_total{group="jobs"} (\d+)', page.read().decode())
+
+    anne = scene.fail(2)
+    assert ["0"] == counted()
+    configure(scene.at, "jobs", record_lock_duration_ms=1000)
+    queue.produce(3)
+    anne.take()
+
+    eventually(counted, equals=["3"])
+    [told] = json.loads(scene.command("group describe jobs -o json").stdout)["expired_locks"]
+    assert told.pop("last_ago_ms") >= 0
+    assert {"topic": "jobs", "partition": 0, "records": 3} == told
+    assert "jobs-0: 3 locks expired, the last " in scene.command("group describe jobs").stderr
+
+
 def test_the_command_line_and_the_metrics_show_the_records_that_wait_and_when_the_next_is_due(scene):
     [port] = free_ports(1)
     queue = scene.start(
@@ -166,7 +203,8 @@ def test_records_wait_without_a_member_until_an_admin_changes_the_start_offsets(
     eventually(scene.waiting, equals=[])
 
 
-def test_the_records_that_wait_are_told_only_with_describe_on_the_group_and_the_topic(scene):
+@pytest.mark.slow
+def test_retries_and_expired_locks_are_told_only_with_describe_on_the_group_and_the_topic(scene):
     plain, sasl = free_ports(2)
     listeners = {
         "super.users": "User:ANONYMOUS",
@@ -174,8 +212,10 @@ def test_the_records_that_wait_are_told_only_with_describe_on_the_group_and_the_
         "sasl.enabled.mechanisms": "PLAIN",
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": acls.JAAS,
     }
-    queue = scene.start(acls.AUTHORIZER | listeners)
-    scene.fail(1)
+    queue = scene.start(acls.AUTHORIZER | listeners | SHORT_LOCKS, record_lock_duration_ms=1000)
+    queue.produce(1)
+    queue.worker().take()
+    eventually(scene.waiting)
     anne = scene.enter_context(acls.logged_in(("127.0.0.1", sasl), "anne"))
 
     def told(*resources):
@@ -183,8 +223,8 @@ def test_the_records_that_wait_are_told_only_with_describe_on_the_group_and_the_
             queue.coordinator, *[acls.allow("DESCRIBE", each, "jobs", user="*") for each in resources]
         )
         answer = anne.ask(DescribeRetriesRequest(group_id="jobs"), 0)
-        return answer.error_code, len(answer.waiting)
+        return answer.error_code, len(answer.waiting), len(answer.expired_locks)
 
-    assert (E.GROUP_AUTHORIZATION_FAILED, 0) == told("TOPIC")
-    assert (E.NONE, 0) == told("GROUP")
-    assert (E.NONE, 1) == told("GROUP", "TOPIC")
+    assert (E.GROUP_AUTHORIZATION_FAILED, 0, 0) == told("TOPIC")
+    assert (E.NONE, 0, 0) == told("GROUP")
+    assert (E.NONE, 1, 1) == told("GROUP", "TOPIC")

@@ -103,20 +103,29 @@ def test_a_new_config_shortens_the_pauses_that_have_begun(scene, change, left):
     assert ({0: 2}, left) == (got, round(seconds))
 
 
-def test_a_group_gets_pauses_only_after_a_rolling_upgrade_and_then_keeps_older_brokers_out(scene):
-    sim, older = scene.sim, patch.object(features, "LEVEL", features.RETRY_PAUSES - 1)
+@pytest.mark.parametrize(
+    ("option", "level"),
+    [
+        ({"retry_backoff_ms": 1000}, features.RETRY_PAUSES),
+        ({"record_limit_enable": "true"}, features.RECORD_LIMITS),
+    ],
+)
+def test_a_group_gets_an_option_only_after_a_rolling_upgrade_and_then_keeps_older_brokers_out(
+    scene, option, level
+):
+    sim, older = scene.sim, patch.object(features, "LEVEL", level - 1)
     sim.stop(sim[2])
     with older:
         sim.start(sim[2])
     sim.run(0.5)
 
-    [refusal] = sim.wait(sim.client.ask(sim[0], configure_request(GROUP, retry_backoff_ms=1000))).responses
+    [refusal] = sim.wait(sim.client.ask(sim[0], configure_request(GROUP, **option))).responses
     assert E.UNSUPPORTED_VERSION == refusal.error_code
     assert "upgrade or unregister broker 2" in refusal.error_message
 
     sim.stop(sim[2])
     sim.start(sim[2])
-    configure(scene, retry_backoff_ms=1000)
+    configure(scene, **option)
     sim.stop(sim[2])
-    with older, pytest.raises(StartError, match=f"level {features.RETRY_PAUSES}"):
+    with older, pytest.raises(StartError, match=f"level {level}"):
         sim.start(sim[2])

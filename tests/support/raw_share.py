@@ -80,7 +80,8 @@ def delete_offsets_request(group, topic):
 
 
 def _option(name):
-    prefix = {"errors": "", "retry": "kbroker.share."}.get(name.partition("_")[0], "share.")
+    is_ours = name.startswith(("retry_", "record_limit_"))
+    prefix = "" if name.startswith("errors_") else "kbroker.share." if is_ours else "share."
     return prefix + name.replace("_", ".")
 
 

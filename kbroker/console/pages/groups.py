@@ -19,7 +19,7 @@ from kbroker.client.group_kinds import SHARE, Description
 from kbroker.client.groups import describe_group, list_groups
 from kbroker.client.lag import Progress, progress_of
 from kbroker.client.open_transactions import Hold, holds
-from kbroker.client.retries import retries_of
+from kbroker.client.retries import Retries, retries_of
 from kbroker.client.tasks import all_of
 from kbroker.client.unread import Spot, Unread, first_unread
 from kbroker.console.page import Missing, Page
@@ -27,7 +27,6 @@ from kbroker.console.tables import Keys, Order
 from kbroker.errors import KafkaError
 from kbroker.protocol.dead_letter_headers import GROUP as GROUP_HEADER
 from kbroker.protocol.messages.groups import ListedGroup
-from kbroker.protocol.messages.own import WaitingRetries
 
 OFFSETS_TOPIC = "__consumer_offsets"
 # Each of these steps only adds to a page. After its time the page has a dash for what is missing.
@@ -202,6 +201,7 @@ async def show(page: Page) -> Response:
     behind.sort(key=lambda each: each.place not in held)
     watch, now = page.visitor.watch_of(page.name), time.monotonic()
     watch.add(now, total.lag, {_place(row): row.committed for row in progress})
+    retries, expired_locks = await _retries(page) if described.kind == SHARE else ([], [])
     return page.render(
         "group.html",
         group=described,
@@ -212,19 +212,20 @@ async def show(page: Page) -> Response:
         behind=behind[:EXPLAINED_MAX],
         behind_count=len(behind),
         held=held,
-        retries=await _retries(page) if described.kind == SHARE else [],
+        retries=sorted(retries, key=lambda each: each.next_due_ms),
+        expired_locks=sorted(expired_locks, key=lambda each: each.last_ago_ms),
         discards=await _discards(page) if described.kind == SHARE else None,
         chart=watch.lag.chart(),
         still_seconds=watch.still_seconds(now),
     )
 
 
-async def _retries(page: Page) -> list[WaitingRetries]:
-    """Ask for the records in a pause, the partition with the next first. The page goes without a late answer."""
+async def _retries(page: Page) -> Retries:
+    """Ask for the records in a pause, and the expired locks. The page goes without a late answer."""
     with suppress(TimeoutError, KafkaError, ClientError):
         async with asyncio.timeout(HOLDS_SECONDS):
-            return sorted(await retries_of(page.cluster, page.name), key=lambda each: each.next_due_ms)
-    return []
+            return await retries_of(page.cluster, page.name)
+    return Retries([], [])
 
 
 async def _discards(page: Page) -> Discards | None:

@@ -245,9 +245,18 @@ class WaitingRetries(Struct):
     holds_back: bool = boolean()  # the window is full, and the partition has records behind it
 
 
+class PartitionExpiredLocks(Struct):
+    topic: str = string()
+    partition: int = int32()
+    records: int = int64()
+    last_ago_ms: int = int64()
+
+
 class DescribeRetriesResponse(Message, key=27511, valid="0", flexible=0):
     """The records that wait for their next delivery, in the partitions that this broker leads."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()
     waiting: list[WaitingRetries] = array(WaitingRetries)
+    # also of partitions that this broker has led before
+    expired_locks: list[PartitionExpiredLocks] = array(PartitionExpiredLocks, tag=0)

@@ -1,11 +1,16 @@
-"""DescribeRetries: the records of a share group that wait for their next delivery."""
+"""DescribeRetries: the records of a share group that wait for their next delivery, and its expired locks."""
 
 from __future__ import annotations
 
 from math import ceil
 
 from kbroker.cooperative import Work
-from kbroker.protocol.messages.own import DescribeRetriesRequest, DescribeRetriesResponse, WaitingRetries
+from kbroker.protocol.messages.own import (
+    DescribeRetriesRequest,
+    DescribeRetriesResponse,
+    PartitionExpiredLocks,
+    WaitingRetries,
+)
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.services import Services
@@ -30,6 +35,14 @@ def handle_describe_retries(
                     next_due_ms=ceil(each.next_due_seconds * 1000),
                     holds_back=each.holds_back,
                 )
+            )
+        yield 1
+    now, expired = services.clock.monotonic(), services.shares.expired_locks.by_partition(request.group_id)
+    for (topic, index), (records, last_at) in expired.items():
+        if call.shows(Resource.TOPIC, topic):
+            ago_ms = int((now - last_at) * 1000)
+            response.expired_locks.append(
+                PartitionExpiredLocks(topic=topic, partition=index, records=records, last_ago_ms=ago_ms)
             )
         yield 1
     return response

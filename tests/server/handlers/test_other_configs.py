@@ -86,7 +86,7 @@ async def listed(house, *types, version=1):
 async def test_any_group_has_the_brokers_values(house):
     rows = await described(house, GROUP, "nobody-knows-it")
 
-    assert 23 == len(rows)
+    assert 24 == len(rows)
     expected = ("45000", OF_DEFAULT, [("group.consumer.session.timeout.ms", "45000")])
     assert expected == rows["consumer.session.timeout.ms"]
     names = [
