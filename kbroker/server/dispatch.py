@@ -28,7 +28,8 @@ from kbroker.server.handlers.api_versions import unsupported_version
 from kbroker.server.services import Services
 
 if TYPE_CHECKING:
-    from kbroker.server.produce_pass import PassedProduce, ProducePass, RequestPrefix
+    from kbroker.server.handlers.produce import Produce
+    from kbroker.server.produce_pass import ProducePass, RequestPrefix
     from kbroker.server.request_meters import RequestMeters
 
 logger = logs.get_logger("server")
@@ -109,14 +110,14 @@ class Peer:
 class _ServedApi:
     """An API at one version, with its handler and its decoder loaded."""
 
-    __slots__ = ("decode", "flexible", "handler", "is_read", "key", "meter", "produce_pass", "version")
+    __slots__ = ("decode", "fast_path", "flexible", "handler", "is_read", "key", "meter", "version")
 
     def __init__(self, key: int, version: int, api: Api, meter: RequestMeter | None) -> None:
         self.meter = meter
         self.key = key
         self.version = version
         self.handler = api.load()
-        self.produce_pass: ProducePass | None = None  # serves the usual requests in place of the handler
+        self.fast_path: ProducePass | None = None  # reads the usual requests in place of `decode`
         self.decode: Callable[[memoryview], Any] = decoder_of(REQUESTS[key], version)
         self.flexible = version >= flexible_from(key)
         self.is_read = api.is_read
@@ -160,23 +161,23 @@ class Dispatcher:
             )
         call = Call(row.version, peer, connection, access)
         prefix = peer.prefix
-        if prefix is not None and prefix.produce_pass is row.produce_pass:
-            passed = prefix.read(buffer, start, end)
-            if passed is not None:
-                self._handle(connection, call, row, correlation_id, buffer, passed)
+        if prefix is not None and prefix.fast_path is row.fast_path:
+            produce = prefix.read(call, buffer, start, end)
+            if produce is not None:
+                self._handle(connection, call, row, correlation_id, buffer, produce)
                 return
         body = _read_header(peer, buffer, start, end, client_size, row.flexible)
-        if not connection.may_decode() and self._must_wait(connection, row, buffer[body:end]):
+        if not connection.may_decode() and self._must_wait(connection, call, row, buffer[body:end]):
             connection.defer_frame(buffer, start, end)
             return
-        passed = self._handle(connection, call, row, correlation_id, buffer[body:end], None)
-        if passed is not None:
-            peer.prefix = passed.prefix(buffer, start, body)
+        produce = self._handle(connection, call, row, correlation_id, buffer[body:end], None)
+        if produce is not None and row.fast_path is not None:
+            peer.prefix = row.fast_path.prefix_of(produce, buffer, start, body)
 
-    def _must_wait(self, connection: Connection, row: _ServedApi, body: memoryview) -> bool:
-        """Tell whether a large request needs the budget. The pass makes few objects, and logins have their own limit."""
-        is_passed = row.produce_pass is not None and row.produce_pass.read(body) is not None
-        return not is_passed and not self._is_logging_in(connection, row)
+    def _must_wait(self, connection: Connection, call: Call, row: _ServedApi, body: memoryview) -> bool:
+        """Tell whether a large request needs the budget. The fast path makes few objects, and logins have a limit."""
+        is_usual = row.fast_path is not None and row.fast_path.read(call, body) is not None
+        return not is_usual and not self._is_logging_in(connection, row)
 
     def _handle(
         self,
@@ -185,9 +186,9 @@ class Dispatcher:
         row: _ServedApi,
         correlation_id: int,
         body: memoryview,
-        passed: PassedProduce | None,
-    ) -> PassedProduce | None:
-        """Serve the request in `body`, or one that is `passed`, and queue its answer. Return it if the pass has read it."""
+        produce: Produce | None,
+    ) -> Produce | None:
+        """Serve the request in `body`, or else `produce`, and queue its answer. Return what the fast path has read."""
         responses = connection.responses
         quotas = self._quotas
         began = quotas.now() if quotas.timed and not self._is_logging_in(connection, row) else 0.0
@@ -195,10 +196,10 @@ class Dispatcher:
         arrived = 0.0 if meter is None else meter.now()
         try:
             answer: Any
-            if passed is None and row.produce_pass is not None:
-                passed = row.produce_pass.read(body)
-            if passed is not None:
-                answer = passed.serve(call)
+            if produce is None and row.fast_path is not None:
+                produce = row.fast_path.read(call, body)
+            if produce is not None:
+                answer = produce.serve()
             else:
                 request = row.decode(body)
                 if meter is not None and self._tracer is not None:
@@ -218,7 +219,7 @@ class Dispatcher:
                 if meter is not None:
                     meter.count_errors(answer)
                     meter.ended(arrived)
-                return passed
+                return produce
         except ProtocolError:
             _count_failure(meter, arrived, ErrorCode.INVALID_REQUEST)
             raise
@@ -233,7 +234,7 @@ class Dispatcher:
             self._put_slot(connection, row.version, correlation_id, answer)
         elif meter is not None:
             meter.ended(arrived)
-        return passed
+        return produce
 
     def _call_handler(
         self, connection: Connection, call: Call, row: _ServedApi, request: Any, size: int
@@ -280,7 +281,7 @@ class Dispatcher:
         if self._interceptor is not None:
             row.handler = self._interceptor.around(row.handler, key)
         elif self._tracer is None:  # both need the decoded request
-            row.produce_pass = api.load_pass(self._services, version)
+            row.fast_path = api.load_pass(self._services, version)
         return row
 
     def _refuse_version(

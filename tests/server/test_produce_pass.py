@@ -1,4 +1,4 @@
-"""The pass over a Produce does what the handler does, byte for byte, and leaves what is unusual to the handler."""
+"""A Produce has the same outcome, byte for byte, whether the fast path reads it or the general decoder."""
 
 from __future__ import annotations
 
@@ -358,13 +358,19 @@ def test_a_batch_does_not_overtake_its_producers_refused_first_one(twins):
     [(batch(1, 10_001), {}), (batch(140_000), {"compression.type": "gzip"})],
     ids=["many records", "another codec"],
 )
-def test_a_batch_that_takes_long_is_left_to_the_handler(twins, records, configs):
+def test_a_batch_that_takes_long_suspends_the_loop(twins, records, configs):
     create(twins, "plain", configs=configs)
 
-    twins.send(encoded(request_of(twins.common.house, 9, [("plain", [(0, batch()), (1, records)])]), 9))
+    request = encoded(request_of(twins.common.house, 9, [("plain", [(0, batch()), (1, records)])]), 9)
+
+    def send(twin: Twin) -> None:
+        twin.send(request)
+        assert [1, 0] == [twin.house.partitions.get("plain", index).log.end for index in (0, 1)]
+
+    twins.do(send)
     twins.settle()
 
-    assert (0, [[0, 0]]) == (twins.passing.passed, [codes(each, 9) for each in twins.passing.wire.answers()])
+    assert (1, [[0, 0]]) == (twins.passing.passed, [codes(each, 9) for each in twins.passing.wire.answers()])
 
 
 def test_a_batch_waits_for_its_congested_log(twins):
@@ -375,7 +381,7 @@ def test_a_batch_waits_for_its_congested_log(twins):
     assert 4 == twins.passing.house.partitions.get("plain", 0).log.end
     twins.settle()
 
-    assert (4, [[0]] * 5) == (twins.passing.passed, [codes(each, 9) for each in twins.passing.wire.answers()])
+    assert (5, [[0]] * 5) == (twins.passing.passed, [codes(each, 9) for each in twins.passing.wire.answers()])
 
 
 # -- pauses

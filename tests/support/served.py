@@ -46,13 +46,13 @@ class Stand:
 
 
 def passed(connection: Connection) -> int:
-    """The Produce requests that the connection's broker has served without the handler."""
+    """The Produce requests that the connection's broker has read on the fast path."""
     return passed_by(connection.context.dispatcher)
 
 
 def passed_by(dispatcher: Dispatcher) -> int:
     rows = dispatcher._served.values()
-    return sum(row.produce_pass.served for row in rows if row.produce_pass is not None)
+    return sum(row.fast_path.served for row in rows if row.fast_path is not None)
 
 
 def pieces(message: Any, version: int) -> list[bytes]:

@@ -1,40 +1,37 @@
-"""Produce: batches in, as they came."""
+"""Produce: the one loop that checks and appends a request's batches, and the wait until they are durable.
+
+The handler takes the batches from a decoded request, and the fast path from the request's bytes.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, Protocol, cast
 
-from kbroker.cooperative import PAUSE, STEP_SECONDS, Awaited, Steps, Work, is_large, slices
+from kbroker.cooperative import PAUSE, STEP_SECONDS, Awaited, Steps, Work, is_large, run_now
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.produce import (
     BatchIndexAndErrorMessage,
-    PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
-    TopicProduceData,
     TopicProduceResponse,
 )
 from kbroker.protocol.validation import RecordsRejected
 from kbroker.protocol.wire import compile_builder
-from kbroker.replication.partition import (
-    COMMITTED,
-    WRITTEN,
-    Appended,
-    Partition,
-)
+from kbroker.replication.partition import COMMITTED, WRITTEN, Appended, Partition
+from kbroker.replication.transaction_rules import Permit
 from kbroker.security.acls import Resource
-from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Call, NoResponse
+from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Call
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.produce_permits import ProducePermits
+from kbroker.server.large_requests import Answer, Filler
 from kbroker.server.services import Services
 
 FIRST_WITH_TOPIC_IDS: Final = 13
 ACKS_NONE: Final = 0
-ACKS_LEADER: Final = WRITTEN
-ACKS_ALL: Final = COMMITTED
 # The client id that may write to internal topics, as in Kafka: that of its brokers' and tools' own clients.
 ADMIN_CLIENT_ID: Final = "__admin_client"
 # Bytes of batches after which the loop serves others, before it checks the next batch of a request.
@@ -44,18 +41,15 @@ WRITE_BYTES: Final = 2 << 10
 # A request waits for a congested log for its time-out, but at least this long: clients with acks=0 may send none.
 CONGESTED_MS_MIN: Final = 1000
 
-Response = ProduceResponse | Slot | NoResponse
+_EMPTY: Final = memoryview(b"")
+_accepted: Final = compile_builder(
+    PartitionProduceResponse, "index", "base_offset", "log_append_time_ms", "log_start_offset"
+)
 
 
-class Stored(NamedTuple):
-    """A batch that the pass has appended, and its log's start offset at that moment."""
-
-    partition: Partition
-    appended: Appended
-    log_start: int
-
-
-def handle_produce(services: Services, call: Call, request: ProduceRequest) -> Response | Steps[Response]:
+def handle_produce(
+    services: Services, call: Call, request: ProduceRequest
+) -> Answer | Steps[Answer | Filler]:
     """Produce: v3-13 (0-2 are advertised, as Kafka 4 does, and closed).
 
     Batches are appended in request order. acks=1 answers once they are in the leader's file, acks=-1 once every
@@ -65,452 +59,411 @@ def handle_produce(services: Services, call: Call, request: ProduceRequest) -> R
     v3 record batch v2 · v8 per-record errors (KIP-467) · v9 flexible · v10 the leader in errors (KIP-951) · v11
     TRANSACTION_ABORTABLE · v12 adds its partitions to the transaction (KIP-890) · v13 topic ids (KIP-516)
     """
-    if services.quotas.active:
-        services.quotas.produced(
-            call, sum(len(_view(data)) for topic in request.topic_data for data in topic.partition_data)
-        )
-    return produce_all(services, call, request)
+    context = ProduceContext(services, call.version)
+    produce = Produce(context, call, request.acks, request.timeout_ms, [], request.transactional_id)
+    listing = _list_batches(request, produce, call.version)
+    if is_large(sum(1 + len(topic.partition_data) for topic in request.topic_data)):
+        return produce.serve_large(listing)
+    run_now(listing)
+    return produce.serve()
 
 
-def produce_all(services: Services, call: Call, request: ProduceRequest) -> Response | Steps[Response]:
-    """Serve a request that is counted for the quota."""
-    acks = request.acks
-    topics = request.topic_data
-    produce = _Produce(services, call, request)
-    if acks not in (ACKS_ALL, ACKS_NONE, ACKS_LEADER):
-        produce.refused = KafkaError(ErrorCode.INVALID_REQUIRED_ACKS)
-    elif request.transactional_id is not None:
-        produce.permits = ProducePermits(call, request.transactional_id)
-    items = 0
-    for topic in topics:
-        items += 1 + len(topic.partition_data)
-    # Opening a log or checking its batch may take milliseconds. A step of one batch cannot be shortened.
-    until = services.clock.monotonic() + STEP_SECONDS if items > 2 else 0.0
-    found = produce.within_a_step(topics, items, until)
-    if found is None:
-        return _produce_slowly(call, request, produce, many=is_large(items))
-    number, now_ms = 0, services.clock.wall_ms()
-    for position, topic in enumerate(topics):
-        answers = produce.answers_of(position, topic)
+def _list_batches(request: ProduceRequest, produce: Produce, version: int) -> Work[None]:
+    for topic in request.topic_data:
+        key: str | bytes = topic.topic_id if version >= FIRST_WITH_TOPIC_IDS else topic.name
+        produce.topics.append(Topic(key, len(topic.partition_data)))
         for data in topic.partition_data:
-            if produce.is_past(until):
-                return _produce_slowly(call, request, produce, many=False)
-            produce.append(topic, data, found[number], answers, now_ms)
-            number += 1
-    return produce.answer()
-
-
-def produce_rest(
-    services: Services, call: Call, request: ProduceRequest, outcomes: list[Stored | KafkaError]
-) -> Steps[Response]:
-    """Serve a request that the pass has begun and counted for the quota. `outcomes` are those of its first batches."""
-    produce = _Produce(services, call, request)
-    number = 0
-    for position, topic in enumerate(request.topic_data):
-        answers = produce.answers_of(position, topic)
-        for data in topic.partition_data[: len(outcomes) - number]:
-            answers.append(produce.adopt(topic, data, outcomes[number]))
-            data.records = None
-            number += 1
-    return _produce_slowly(call, request, produce, many=False)
-
-
-def _is_slow(partition: Partition | None, records: memoryview) -> bool:
-    """Tell whether the loop should serve others while a batch is appended."""
-    return partition is not None and (partition.is_slow(records) or partition.is_congested(len(records)))
-
-
-def _view(data: PartitionProduceData) -> memoryview:
-    """The records of a decoded request: a view of the frame; nothing where they are null."""
-    records = data.records
-    return EMPTY if records is None else records  # type: ignore[return-value]  # decoded: never a Region
-
-
-EMPTY: Final = memoryview(b"")
-_accepted: Final = compile_builder(
-    PartitionProduceResponse, "index", "base_offset", "log_append_time_ms", "log_start_offset"
-)
-
-
-def _produce_slowly(call: Call, request: ProduceRequest, produce: _Produce, *, many: bool) -> Steps[Response]:
-    """Append the batches that have no answer yet, with pauses."""
-    pause = call.pause(DECODED_TIMES if many else 1)
-    if not pause.keeps_frame:  # its buffer is reused after this step
-        for topic in request.topic_data:
-            for data in topic.partition_data:
-                if data.records is not None:
-                    data.records = memoryview(bytearray(_view(data)))
-    if produce.permits is not None:
-        yield from _until_permitted(request, produce, produce.permits)
-    yield from _append_rest(request, produce)
-    if not is_large(produce.refusals):  # else their answers take the memory that is counted with the frame
-        pause.drop_frame()
-    return (yield from produce.answer_in_steps())
-
-
-def _until_permitted(request: ProduceRequest, produce: _Produce, permits: ProducePermits) -> Steps[None]:
-    """Wait for the coordinator of the transaction. Unless it has been asked, ask it about one slice after the other."""
-    if permits.is_asked:
-        return (yield from permits.answered)
-    for some in slices([(topic, data) for topic in request.topic_data for data in topic.partition_data]):
-        for topic, data in some:
-            produce.want_permit(topic, data)
-            yield 1
-        if produce.refused is None and not produce.ask_for_permits():
-            yield from permits.answered
-        yield 0
-    return None
-
-
-def _append_rest(request: ProduceRequest, produce: _Produce) -> Steps[None]:
-    step_bytes = 0
-    for position, topic in enumerate(request.topic_data):
-        answers = produce.answers_of(position, topic)
-        yield 1
-        for data in topic.partition_data[len(answers) :]:
-            if step_bytes >= STEP_BYTES:
-                step_bytes = 0
-                yield PAUSE
-            step_bytes += len(_view(data)) + WRITE_BYTES
-            partition = produce.find(topic, data)
-            if _is_slow(partition, _view(data)):
-                yield from produce.until_room(topic, data)
-                yield from produce.append_in_slices(topic, data, answers)
-            else:
-                produce.append(topic, data, partition, answers)
+            produce.batches.append(Batch(key, data.index, cast(memoryview, data.records or _EMPTY)))
             data.records = None  # a view of the frame, which must be let go before it is given back
             yield 1
+        yield 1
 
 
-class _Produce:
-    """One request while its batches are appended."""
+class Topic:
+    """One topic of a request, which has the next `count` batches."""
+
+    __slots__ = ("count", "heading", "key")
+
+    def __init__(self, key: str | bytes, count: int, heading: bytes = b"") -> None:
+        self.key = key  # name or id
+        self.count = count
+        self.heading = heading  # for the `Encoder`: the bytes of the response before the topic's first answer
+
+
+class Batch:
+    """One batch of a request, and its outcome. Its partition calls it when the wait for it has ended."""
+
+    __slots__ = ("appended", "failure", "index", "log_start", "partition", "records", "request", "topic")
+
+    # set by the append
+    partition: Partition
+    appended: Appended
+
+    def __init__(self, topic: str | bytes, index: int, records: memoryview) -> None:
+        self.topic = topic
+        self.index = index
+        self.records = records  # a view of the frame, until the batch is appended or refused
+        self.log_start = -1
+        self.failure: PartitionProduceResponse | None = None
+        self.request: Produce | None = None  # while it waits
+
+    def __call__(self, error: ErrorCode) -> None:
+        request, self.request = self.request, None  # no cycle stays for the garbage collector
+        assert request is not None
+        if error:
+            request.fail(self, error)
+        request.wait_ended()
+
+
+class Encoder(Protocol):
+    """The fast path, which encodes a response without message objects."""
+
+    __slots__ = ()
+
+    def encode(self, topics: list[Topic], batches: list[Batch], correlation_id: int) -> bytes:
+        """Return the frame of a response without an error and without a throttle time."""
+
+
+class ProduceContext:
+    """The services that the requests of one version use, looked up once: `Services` is not compiled."""
+
+    __slots__ = ("encoder", "monotonic", "open_partitions", "quotas", "services", "turn", "wall_ms")
+
+    def __init__(self, services: Services, version: int, encoder: Encoder | None = None) -> None:
+        self.services = services
+        self.encoder = encoder
+        by_id = version >= FIRST_WITH_TOPIC_IDS
+        self.open_partitions: dict[Any, Partition] = services.partitions.open_partitions(by_id=by_id)
+        self.quotas = services.quotas
+        self.turn = services.turn
+        self.monotonic: Callable[[], float] = services.clock.monotonic
+        self.wall_ms: Callable[[], int] = services.clock.wall_ms
+
+
+class Produce:
+    """One request. Its decoder fills `topics` and `batches`, and then it is served."""
 
     __slots__ = (
-        "_access",
-        "_acks",
+        "_asked",
         "_call",
-        "_clock",
-        "_deadline",
-        "_failed",
-        "_internal",
-        "_partitions",
-        "_services",
-        "_timeout_ms",
-        "_topics",
-        "_trace",
+        "_congestion_deadline",
+        "_context",
+        "_done",
+        "_done_before_pause",
+        "_durable",
+        "_failures",
+        "_permits",
+        "_refusal",
+        "_slot",
+        "_slow",
+        "_step_bytes",
         "_waiting",
-        "_with_ids",
-        "permits",
-        "refusals",
-        "refused",
+        "acks",
+        "batches",
+        "timeout_ms",
+        "topics",
     )
 
-    def __init__(self, services: Services, call: Call, request: ProduceRequest) -> None:
-        self._services = services
-        self._call = call
-        self._access = call.access
-        self._partitions = services.partitions
-        self._timeout_ms = request.timeout_ms
-        self._clock = services.clock
-        self._deadline = 0.0  # of the waits for congested logs, from the first one on
-        self._acks = request.acks
-        self._with_ids = call.version >= FIRST_WITH_TOPIC_IDS
-        self._trace = call.trace
-        self._internal = call.client_id == ADMIN_CLIENT_ID  # may write to internal topics
-        self._topics: list[TopicProduceResponse] = []
-        self._waiting: list[_Wait] = []
-        self._failed: PartitionProduceResponse | None = None  # the first that was refused
-        self.refusals = 0  # batches
-        self.refused: KafkaError | None = None  # why nothing more of the request is appended
-        self.permits: ProducePermits | None = None  # None: the request names no transactional id
+    _slot: Slot  # gets the response when no batch waits any more
 
-    def within_a_step(
-        self, topics: list[TopicProduceData], items: int, until: float
-    ) -> list[Partition | None] | None:
-        """Return what `find` does for each batch, or None if the request needs pauses or has to wait.
-
-        `until` is the end of the step, or 0 for a request that is not timed.
-        """
-        if is_large(items) or items * WRITE_BYTES > STEP_BYTES or not self._is_permitted(topics, until):
-            return None
-        size_before = 0
-        found: list[Partition | None] = []
-        for topic in topics:
-            for data in topic.partition_data:
-                partition, records = self.find(topic, data), _view(data)
-                if size_before >= STEP_BYTES or _is_slow(partition, records) or self.is_past(until):
-                    return None
-                size_before += len(records)
-                found.append(partition)
-        return found
-
-    def _is_permitted(self, topics: list[TopicProduceData], until: float) -> bool:
-        """Tell whether the request needs no answer of a transaction's coordinator, or has it within the step."""
-        if self.permits is None:
-            return True
-        for topic in topics:
-            for data in topic.partition_data:
-                if self.is_past(until):
-                    return False
-                self.want_permit(topic, data)
-        return self.ask_for_permits()
-
-    def is_past(self, until: float) -> bool:
-        """Tell whether the time of a step is over."""
-        return until > 0.0 and self._clock.monotonic() > until
-
-    def want_permit(self, topic: TopicProduceData, data: PartitionProduceData) -> None:
-        """Take note of a batch that the transaction's coordinator may have to be asked about."""
-        assert self.permits is not None
-        self.permits.want(self.find(topic, data), _view(data))
-
-    def ask_for_permits(self) -> bool:
-        """Ask the transaction's coordinator. Return whether the answer is there."""
-        assert self.permits is not None
-        try:
-            return self.permits.ask(self._services)
-        except KafkaError as denial:
-            self.refused = denial
-            return True
-
-    def answers_of(self, position: int, topic: TopicProduceData) -> list[PartitionProduceResponse]:
-        """The list that the answers for a topic of the request go to, one for each batch."""
-        if position < len(self._topics):
-            return self._topics[position].partition_responses
-        answers: list[PartitionProduceResponse] = []
-        self._topics.append(
-            TopicProduceResponse(topic_id=topic.topic_id, partition_responses=answers)
-            if self._with_ids
-            else TopicProduceResponse(name=topic.name, partition_responses=answers)
-        )
-        return answers
-
-    def find(self, topic: TopicProduceData, data: PartitionProduceData) -> Partition | None:
-        """Return the partition that a batch goes to. None: `append` will say why there is none."""
-        try:
-            return self._partition(topic, data)
-        except KafkaError:
-            return None
-
-    def append(
+    def __init__(
         self,
-        topic: TopicProduceData,
-        data: PartitionProduceData,
-        partition: Partition | None,
-        answers: list[PartitionProduceResponse],
-        now_ms: int = 0,
+        context: ProduceContext,
+        call: Call,
+        acks: int,
+        timeout_ms: int,
+        topics: list[Topic],
+        transactional_id: str | None = None,
     ) -> None:
-        """Append one partition's batch, or note why not. `partition` is what `find` has returned in this step.
+        self._context = context
+        self._call = call
+        self.acks = acks
+        self.timeout_ms = timeout_ms
+        self.topics = topics
+        self.batches: list[Batch] = []
+        self._refusal: KafkaError | None = None  # why nothing more of the request is appended
+        self._permits: ProducePermits | None = None
+        if not COMMITTED <= acks <= WRITTEN:
+            self._refusal = KafkaError(ErrorCode.INVALID_REQUIRED_ACKS)
+        elif transactional_id is not None:
+            self._permits = ProducePermits(call, transactional_id)
+        # numbers of batches
+        self._asked = 0  # that the transaction's coordinator was asked about
+        self._done = 0  # that are appended or refused
+        self._done_before_pause = 0
+        self._failures = 0
+        self._waiting = 0  # that are not yet as durable as `acks` asks
+        self._slow: Partition | None = None  # of the next batch, if the loop is suspended for that batch
+        self._durable: Awaited[None] | None = None  # a large request waits here, and has no slot
+        self._step_bytes = 0
+        self._congestion_deadline = 0.0  # from the first wait for a congested log on
 
-        `now_ms`: the time, if the caller has read it for all batches.
-        """
-        try:
-            if partition is None:
-                partition = self._partition(topic, data, True)
-            if self._trace is not None:
-                self._trace.append_begins()
-            records = _view(data)
-            permit = None if self.permits is None else self.permits.of(partition, records)
-            appended = partition.append(records, self._acks, permit, now_ms)
-            answers.append(self._accept(data, partition, appended, partition.log.start))
-        except KafkaError as error:
-            answers.append(self._refuse(topic, data, error))
+    def serve(self) -> Answer | Steps[Answer | Filler]:
+        """Append the batches, and return what a handler returns. A usual request needs no pause."""
+        self._count_for_quota()
+        self._step()
+        return self._answer() if self._done == len(self.batches) else self._serve_rest()
 
-    def adopt(
-        self, topic: TopicProduceData, data: PartitionProduceData, outcome: Stored | KafkaError
-    ) -> PartitionProduceResponse:
-        """Return the answer for a batch that the pass has appended, or tried to."""
-        if isinstance(outcome, KafkaError):
-            return self._refuse(topic, data, outcome)
-        return self._accept(data, outcome.partition, outcome.appended, outcome.log_start)
+    def _serve_rest(self) -> Steps[Answer | Filler]:
+        yield from self._append_rest()
+        if self._context.encoder is not None and self._done_before_pause and self.acks != ACKS_NONE:
+            return self._answer_in  # an encoded response needs the connection's own slot
+        return self._answer()
 
-    def append_in_slices(
-        self, topic: TopicProduceData, data: PartitionProduceData, answers: list[PartitionProduceResponse]
-    ) -> Steps[None]:
-        """Append one partition's batch as `append` does, with pauses."""
-        partition = self.find(topic, data)
-        if partition is None or not _is_slow(partition, _view(data)):
-            return self.append(topic, data, partition, answers)
-        try:
-            if self._trace is not None:
-                self._trace.append_begins()
-            permit = None if self.permits is None else self.permits.of(partition, _view(data))
-            appended = yield from partition.append_in_slices(
-                _view(data), self._acks, self._services.background, permit
-            )
-            answers.append(self._accept(data, partition, appended, partition.log.start))
-        except KafkaError as error:
-            answers.append(self._refuse(topic, data, error))
+    def serve_large(self, listing: Work[None]) -> Steps[Answer | Filler]:
+        """Serve a request of so many batches that their `listing`, their waits and their answers need pauses too."""
+        if self._call.pause(DECODED_TIMES).keeps_frame:
+            yield from listing
+        else:
+            run_now(listing)
+        self._count_for_quota()
+        yield from self._append_rest()
+        if self.acks == ACKS_NONE:
+            return self._answer()
+        durable = self._durable = Awaited()
+        deadline = self._begin_waits()
+        for number in range(len(self.batches)):
+            self._wait_for(number, deadline)
+            yield 1
+        self.wait_ended()
+        yield from durable
+        return (yield from self._response())
 
-    def until_room(self, topic: TopicProduceData, data: PartitionProduceData) -> Steps[None]:
-        """Wait while the batch's log is congested. When the request's time is over, the rest of it is refused."""
-        partition = self.find(topic, data)
-        if partition is None:
+    def _count_for_quota(self) -> None:
+        quotas = self._context.quotas
+        if quotas.active:
+            quotas.produced(self._call, sum(len(batch.records) for batch in self.batches))
+
+    # -- the loop
+
+    def _append_rest(self) -> Steps[None]:
+        """Take the further steps. Between them, wait for whatever has ended the last one."""
+        pause, permits = self._call.pause(1), self._permits
+        if not pause.keeps_frame:  # its buffer is reused after this step
+            for batch in self.batches[self._done :]:
+                batch.records = memoryview(bytearray(batch.records))
+        while self._done < len(self.batches):
+            if self._slow is not None:
+                yield from self._append_slowly(self.batches[self._done], self._slow)
+            elif permits is not None and permits.is_waiting:
+                yield from permits.answered
+            else:
+                yield PAUSE
+                self._step_bytes, self._done_before_pause = 0, self._done
+            self._step()
+        if not is_large(self._failures):  # else their answers take the memory that is counted with the frame
+            pause.drop_frame()
+
+    def _step(self) -> None:
+        """Go on until the step's bytes or time are spent, or the next batch must wait."""
+        turn, is_single = self._context.turn, len(self.batches) == 1
+        # Opening a log or checking its batch may take milliseconds. A step of one batch cannot be shortened.
+        until = 0.0 if is_single else self._context.monotonic() + STEP_SECONDS
+        if self._permits is not None and not self._has_permits(self._permits, until):
             return
-        while partition.is_congested(len(_view(data))):
-            now = self._clock.monotonic()
-            timeout_ms = max(self._timeout_ms, CONGESTED_MS_MIN)
-            self._deadline = self._deadline or now + timeout_ms / 1000
-            if now >= self._deadline:
+        if is_single or turn.borrowers is not None:
+            return self._append_some(until)
+        turn.lend()  # the writes follow all appends: between them, each would drive the others out of the CPU's caches
+        try:
+            self._append_some(until)
+        finally:
+            turn.take_back()
+
+    def _append_some(self, until: float) -> None:
+        context, batches = self._context, self.batches
+        now_ms = context.wall_ms()
+        while self._done < len(batches) and self._step_bytes < STEP_BYTES:
+            batch = batches[self._done]
+            size = len(batch.records)
+            self._step_bytes += size + WRITE_BYTES
+            try:
+                partition = self._partition_of(batch, True)
+                if partition.is_slow(batch.records) or partition.is_congested(size):
+                    self._slow = partition
+                    return
+                permit = self._begin_append(batch, partition)
+                self._accept(batch, partition, partition.append(batch.records, self.acks, permit, now_ms))
+            except KafkaError as error:
+                self._refuse(batch, error)
+            if self._done < len(batches) and context.monotonic() > until:
+                return
+
+    def _append_slowly(self, batch: Batch, partition: Partition) -> Steps[None]:
+        """Append the batch that has suspended the loop: its log is congested, or its check needs pauses."""
+        self._slow = None
+        yield from self._until_room(partition, len(batch.records))
+        try:
+            partition = self._partition_of(batch, True)  # ACLs and leaders may have changed meanwhile
+            permit, threads = self._begin_append(batch, partition), self._context.services.background
+            if partition.is_slow(batch.records):
+                appended = yield from partition.append_in_slices(batch.records, self.acks, threads, permit)
+            else:
+                appended = partition.append(batch.records, self.acks, permit)
+            self._accept(batch, partition, appended)
+        except KafkaError as error:
+            self._refuse(batch, error)
+
+    def _until_room(self, partition: Partition, size: int) -> Steps[None]:
+        """Wait while a log is congested. When the request's time is over, the rest of it is refused."""
+        clock, timeout_ms = self._context.services.clock, max(self.timeout_ms, CONGESTED_MS_MIN)
+        while partition.is_congested(size):
+            now = clock.monotonic()
+            deadline = self._congestion_deadline = self._congestion_deadline or now + timeout_ms / 1000
+            if now >= deadline:
                 why = f"the broker's disk is behind with the writes of {partition.tp}: send the batch again"
-                self.refused = KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
+                self._refusal = KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
                 return
             moved: Awaited[ErrorCode] = Awaited()
-            timer = self._clock.call_at(self._deadline, partial(moved, ErrorCode.REQUEST_TIMED_OUT))
+            timer = clock.call_at(deadline, partial(moved, ErrorCode.REQUEST_TIMED_OUT))
             partition.when_less_congested(timeout_ms, moved)
             yield from moved
             timer.cancel()
 
-    def _partition(
-        self, topic: TopicProduceData, data: PartitionProduceData, report: bool = False
-    ) -> Partition:
+    def _has_permits(self, permits: ProducePermits, until: float) -> bool:
+        """Ask the transaction's coordinator about the batches of one step. Tell whether it has answered for all."""
+        first, count = self._asked, len(self.batches)
+        if first == count or self._refusal is not None:
+            return True
+        while self._asked < count and not is_large(self._asked + 1 - first):
+            batch = self.batches[self._asked]
+            self._asked += 1
+            try:
+                permits.want(self._partition_of(batch, False), batch.records)
+            except KafkaError:  # the append will say so
+                permits.want(None, batch.records)
+            if self._asked < count and self._context.monotonic() > until:
+                break
+        try:
+            return permits.ask(self._context.services) and self._asked == count
+        except KafkaError as denial:
+            self._refusal = denial.with_traceback(None)
+            return True
+
+    # -- one batch
+
+    def _partition_of(self, batch: Batch, report: bool) -> Partition:
         """Return the partition to append to; KafkaError where nothing may be appended. `report`: audit a denial."""
-        if self.refused is not None:
-            raise self.refused
-        index = data.index
-        access = self._access
-        if access is not None:
-            named: str | bytes = topic.topic_id if self._with_ids else topic.name
-            if named not in access.topics and not access.allows(Resource.TOPIC, named, report):
-                raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-        if self._with_ids:
-            found = self._partitions.by_id(topic.topic_id, index)
-        else:
-            found = self._partitions.get(topic.name, index)
-        if found is None:
-            key = topic.topic_id if self._with_ids else topic.name
-            raise KafkaError(self._partitions.why_not_hosted(key, index))
-        if found.internal and not self._internal:
+        if self._refusal is not None:
+            raise KafkaError(self._refusal.code, self._refusal.message)
+        topic, access = batch.topic, self._call.access
+        if (
+            access is not None
+            and topic not in access.topics
+            and not access.allows(Resource.TOPIC, topic, report)
+        ):
+            raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+        partition = self._context.open_partitions.get((topic, batch.index))
+        if partition is None or not partition.is_leader:
+            partition = self._context.services.partitions.hosted(topic, batch.index)
+        if partition.internal and self._call.client_id != ADMIN_CLIENT_ID:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
-        return found
+        return partition
 
-    def _accept(
-        self, data: PartitionProduceData, partition: Partition, appended: Appended, log_start: int
-    ) -> PartitionProduceResponse:
-        answer = _accepted(data.index, appended.base, appended.append_time_ms, log_start)
-        self._waiting.append(_Wait(partition, appended, answer))
-        if self._trace is not None:
-            self._trace.appended(partition, appended)
-        return answer
+    def _begin_append(self, batch: Batch, partition: Partition) -> Permit | None:
+        """Begin the append's span, and return the permit that a transactional batch needs."""
+        if self._call.trace is not None:
+            self._call.trace.append_begins()
+        return None if self._permits is None else self._permits.of(partition, batch.records)
 
-    def _refuse(
-        self, topic: TopicProduceData, data: PartitionProduceData, error: KafkaError
-    ) -> PartitionProduceResponse:
-        self._partitions.refused_batches.note(
-            topic.name or topic.topic_id, data.index, _view(data), error.code
+    def _accept(self, batch: Batch, partition: Partition, appended: Appended) -> None:
+        batch.partition, batch.appended, batch.log_start = partition, appended, partition.log.start
+        batch.records = _EMPTY
+        self._done += 1
+        if self._call.trace is not None:
+            self._call.trace.appended(partition, appended)
+
+    def _refuse(self, batch: Batch, error: KafkaError) -> None:
+        self._context.services.partitions.refused_batches.note(
+            batch.topic, batch.index, batch.records, error.code
         )
-        self.refusals += 1
-        answer = PartitionProduceResponse(index=data.index)
-        if self._failed is None:
-            self._failed = answer
-        _fill_refusal(answer, error)
-        return answer
+        batch.records = _EMPTY
+        self._done += 1
+        answer = self.fail(batch, error.code)
+        answer.error_message = error.message
+        if isinstance(error, RecordsRejected):
+            answer.record_errors = [
+                BatchIndexAndErrorMessage(batch_index=index, batch_index_error_message=why)
+                for index, why in error.record_errors
+            ]
 
-    def answer(self) -> Response:
-        """Return what leaves: nothing, the response, or the response once the batches are durable."""
-        acks = self._acks
-        if acks == ACKS_NONE:
-            if self._failed is not None:
-                code = ErrorCode(self._failed.error_code)
-                raise KafkaError(
-                    code, self._failed.error_message or f"partition {self._failed.index}, acks=0"
-                )
+    def fail(self, batch: Batch, error: ErrorCode) -> PartitionProduceResponse:
+        """Answer a batch with an error: it was refused, or the wait for it has failed."""
+        self._failures += 1
+        batch.failure = PartitionProduceResponse(index=batch.index, error_code=error, base_offset=-1)
+        return batch.failure
+
+    # -- the response
+
+    def _answer(self) -> Answer:
+        """Return what leaves: nothing, the response, or a slot for the response once the batches are durable."""
+        if self.acks == ACKS_NONE:
+            for batch in self.batches:
+                if batch.failure is not None:
+                    why = batch.failure.error_message or f"partition {batch.index}, acks=0"
+                    raise KafkaError(ErrorCode(batch.failure.error_code), why)
             return NO_RESPONSE
-        response = self._response()
-        if not self._waiting:
-            return response
-        later = Slot()
-        self._wait(_Answer(self, later, response, len(self._waiting)), self._waiting)
-        return later
+        if self._failures == len(self.batches):
+            return run_now(self._response())
+        slot = Slot()
+        self._answer_in(slot)
+        return slot
 
-    def _response(self) -> ProduceResponse:
-        response = ProduceResponse(responses=self._topics)
-        if self._failed is not None:
-            self.name_leaders(response)
+    def _answer_in(self, slot: Slot) -> None:
+        self._slot = slot
+        deadline = self._begin_waits()
+        for number in range(len(self.batches)):
+            self._wait_for(number, deadline)
+        self.wait_ended()
+
+    def _begin_waits(self) -> float:
+        """Return the deadline of the waits. The caller counts as one of them, so that all can begin before the response."""
+        self._waiting = 1
+        return self._context.monotonic() + self.timeout_ms * 0.001
+
+    def _wait_for(self, number: int, deadline: float) -> None:
+        batch = self.batches[number]
+        if batch.failure is None and not (
+            number < self._done_before_pause and batch.partition.has_reached(batch.appended, self.acks)
+        ):
+            self._waiting += 1
+            batch.request = self
+            batch.partition.when_before(batch.appended, self.acks, deadline, batch)
+
+    def wait_ended(self) -> None:
+        """Count one wait as over, and give the response after the last."""
+        self._waiting -= 1
+        if self._waiting:
+            return
+        if self._durable is not None:
+            return self._durable(None)
+        slot, encoder = self._slot, self._context.encoder
+        if encoder is not None and not self._failures and slot.takes_encoded():
+            slot.fill_encoded(encoder.encode(self.topics, self.batches, slot.correlation_id))
+        else:
+            slot.fill(run_now(self._response()))
+
+    def _response(self) -> Work[ProduceResponse]:
+        """Return the response as a message, which can take errors and a throttle time."""
+        response, first = ProduceResponse(responses=[]), 0
+        for topic in self.topics:
+            answers: list[PartitionProduceResponse] = []
+            for batch in self.batches[first : first + topic.count]:
+                answers.append(
+                    batch.failure
+                    or _accepted(
+                        batch.index, batch.appended.base, batch.appended.append_time_ms, batch.log_start
+                    )
+                )
+                yield 1
+            first += topic.count
+            response.responses.append(
+                TopicProduceResponse(name=topic.key, partition_responses=answers)
+                if isinstance(topic.key, str)
+                else TopicProduceResponse(topic_id=topic.key, partition_responses=answers)
+            )
+            yield 1
+        if self._failures:
+            LeaderHints(self._context.services, self._call.listener).add_to_produce(
+                response, self._call.version
+            )
         return response
-
-    def name_leaders(self, response: ProduceResponse) -> None:
-        """Name the leaders of the partitions that are led elsewhere."""
-        LeaderHints(self._services, self._call.listener).add_to_produce(response, self._call.version)
-
-    def _wait(self, whole: _Answer, waits: list[_Wait]) -> None:
-        """Fill in the response when these batches are as durable as the request wants them."""
-        durability = COMMITTED if self._acks == ACKS_ALL else WRITTEN
-        timeout_ms = self._timeout_ms
-        for wait in waits:
-            wait.begin(whole, durability, timeout_ms)
-
-    def answer_in_steps(self) -> Work[Response]:
-        """Return what `answer` does, with pauses."""
-        if self._acks == ACKS_NONE or not self._waiting:
-            return self.answer()
-        later = Slot()
-        whole = _Answer(self, later, self._response(), len(self._waiting))
-        for wait in self._waiting:
-            self._wait(whole, [wait])
-            yield 0
-        return later
-
-
-def fill_late_error(answer: PartitionProduceResponse, error: ErrorCode) -> None:
-    """Say in `answer` why the wait for an appended batch has ended."""
-    answer.error_code = error
-    answer.base_offset = answer.log_append_time_ms = answer.log_start_offset = -1
-
-
-def _fill_refusal(answer: PartitionProduceResponse, error: KafkaError) -> None:
-    """Say in `answer` why nothing was appended."""
-    answer.error_code = error.code
-    answer.error_message = error.message
-    answer.base_offset = -1
-    if isinstance(error, RecordsRejected):
-        answer.record_errors = [
-            BatchIndexAndErrorMessage(batch_index=index, batch_index_error_message=why)
-            for index, why in error.record_errors
-        ]
-
-
-class _Answer:
-    """A response that waits for its partitions."""
-
-    __slots__ = ("failed", "later", "left", "produce", "response")
-
-    def __init__(self, produce: _Produce, later: Slot, response: ProduceResponse, left: int) -> None:
-        self.produce = produce
-        self.failed = False  # a wait has ended with an error
-        self.later = later
-        self.response = response
-        self.left = left
-
-    def one_less(self) -> None:
-        """Count one partition as answered, and fill the slot after the last."""
-        self.left -= 1
-        if not self.left:
-            if self.failed:
-                self.produce.name_leaders(self.response)
-            self.later.fill(self.response)
-
-
-class _Wait:
-    """One partition's part of a response, while it is open; called once with NONE or the error that ended the wait."""
-
-    __slots__ = ("_answer", "_appended", "_partition", "_whole")
-
-    def __init__(self, partition: Partition, appended: Appended, answer: PartitionProduceResponse) -> None:
-        self._partition = partition
-        self._appended = appended
-        self._answer = answer
-        self._whole: _Answer | None = None
-
-    def begin(self, whole: _Answer, durability: int, timeout_ms: int) -> None:
-        """Wait until the batch is that durable."""
-        self._whole = whole
-        self._partition.when(self._appended, durability, timeout_ms, self)
-
-    def __call__(self, error: ErrorCode) -> None:
-        whole, self._whole = self._whole, None  # no cycle stays for the garbage collector
-        assert whole is not None
-        if error:
-            fill_late_error(self._answer, error)
-            whole.failed = True
-        whole.one_less()

@@ -31,8 +31,13 @@ class ProducePermits:
         self._applicant: Applicant | None = None
         self._wanted: dict[Partition, None] = {}
         self._granted: Granted = {}
-        self.is_asked = False
+        self._is_asked = False
         self.answered: Awaited[None] = Awaited()  # the last call of `ask`
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the answer to the last `ask` is still to come."""
+        return self._is_asked and not self.answered.ended
 
     def want(self, partition: Partition | None, records: memoryview) -> None:
         """Take note of a batch, and of its partition unless that is refused. Only a transactional batch needs a permit."""
@@ -51,9 +56,9 @@ class ProducePermits:
         KafkaError without WRITE on the transactional id. As in Kafka, that refuses the whole request, whatever its topics.
         """
         wanted, self._wanted = list(self._wanted), {}
-        if self.is_asked:
+        if self._is_asked:
             self.answered = Awaited()
-        self.is_asked = True
+        self._is_asked = True
         if self._applicant is not None and not self._call.holds(
             Operation.WRITE, Resource.TRANSACTIONAL_ID, self._transactional_id, report=True
         ):

@@ -125,7 +125,7 @@ def test_waiting_and_later_requests_name_the_new_leader(house):
     wire = Stand(house).wire()
     request = pieces(producing(house, "shared", acks=-1), 12)
     wire.arrive(*request, *request)
-    assert 1 == passed(wire.connection)  # the first one has opened the log
+    assert 2 == passed(wire.connection)
 
     fence(house, NODE)
     wire.arrive(*request)
