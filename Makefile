@@ -176,7 +176,7 @@ fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, pa
 		--timeout 0 --show-capture=no $(PYTEST_ARGS)
 
 MUTATED ?= kbroker/storage/log_writer.py kbroker/storage/flushing kbroker/storage/journal kbroker/replication/partition.py
-MUTANT_TESTS ?= tests/storage tests/replication tests/node/test_slow_logs.py tests/server/test_produce_pass.py
+MUTANT_TESTS ?= tests/storage tests/replication tests/transactions tests/node/test_slow_logs.py tests/server/test_produce_pass.py
 mutants: $(DEV_STAMP)  ## the statements of MUTATED that can be deleted or inverted while MUTANT_TESTS pass (ARGS="--count 150 --seconds 5")
 	$(BIN)/python -m tools.mutants $(MUTATED) $(ARGS) -- $(MUTANT_TESTS) -m 'not long' --hypothesis-profile=short $(PYTEST_ARGS)
 

@@ -13,9 +13,10 @@ from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
 from kbroker.replication.partition import COMMITTED, WRITTEN, Appended, Partition
 from kbroker.replication.roles import RESIGNED
+from kbroker.replication.transaction_rules import EndMarker
 from tests.support.batches import with_fields, writable
 from tests.support.partitions import NODE, Bell, Stand
-from tests.support.storage import config
+from tests.support.storage import batch, config
 
 NONE = ErrorCode.NONE
 TIMED_OUT = ErrorCode.REQUEST_TIMED_OUT
@@ -907,3 +908,55 @@ def test_a_log_start_left_by_a_killed_process_is_synced_before_it_is_reported(th
 
     assert [(2, None)] == done
     assert 2 == again.crash(epoch=2).log.start
+
+
+def test_a_follower_takes_no_marker_and_nothing_of_a_restore(stand):
+    partition = stand.partition
+    partition.follow(2, 5)
+    marker = EndMarker(producer_id=7, producer_epoch=0, coordinator_epoch=0, commit=True, raises_epoch=False)
+
+    assert NOT_LEADER == refused(partition.append_marker, marker)
+    assert NOT_LEADER == refused(partition.restart_restored, 10)
+    assert 0 == stand.log.end
+
+
+def test_a_restored_batch_keeps_its_offset_and_gets_the_leaders_epoch(stand):
+    stand.partition.lead(NODE, 5)
+    stand.partition.restart_restored(10)
+    saved = batch(b"a")
+    saved.stamp(10, 2)
+
+    stand.partition.append_restored(saved)
+
+    assert (11, 5) == (stand.log.end, stand.partition.epoch_at(10))
+
+
+def test_a_wait_for_the_present_end_is_over_once_that_is_committed(stand):
+    ended = []
+    stand.send("a")
+    stand.partition.when_readable(1000, ended.append)
+    stand.turn()
+    assert [] == ended
+
+    stand.settle()
+
+    assert [NONE] == ended
+
+
+def test_a_stopped_partition_logs_its_error(stand, caplog):
+    stand.partition.failed(AssertionError("a promise"))
+
+    assert "partition stopped" in caplog.text
+
+
+def test_a_duplicate_that_waited_behind_a_batch_is_answered_when_that_batch_is_taken_back(stand):
+    stand.send("first", **producer(0))
+    stand.broker.make_journal()
+    stand.send("second", **producer(1))
+    stand.send("first again", **producer(0))
+    stand.turn()
+    stand.broker.disk.fail = lambda what, path: errno.EIO
+
+    stand.settle()
+
+    assert {"first": NONE, "second": STORAGE, "first again": NONE} == stand.answers

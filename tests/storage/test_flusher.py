@@ -8,7 +8,7 @@ from kbroker.storage.flushing.flusher import FLUSH_THREADS_MAX, Flusher
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.turn import Turn
 from tests.support.memory_disk import MemoryDisk
-from tests.support.storage import Broker, ManualClock, ManualThreads
+from tests.support.storage import TOPIC_ID, TP, Broker, ManualClock, ManualThreads, batch, config
 
 CONTEXT = Broker(MemoryDisk()).directory.context
 
@@ -162,6 +162,35 @@ def test_hanging_flushes_hold_up_a_large_one_for_a_limited_time():
     house.turn.run()
 
     assert 1 == second.begun
+
+
+def test_one_timer_at_a_time_ends_each_wait_behind_hanging_flushes():
+    house, second, third = House(), Log(5 << 20), Log(5 << 20)
+    house.flush([Log(), Log(5 << 20), second])
+    house.flush([third])
+    assert 1 == len(house.clock.timers)
+
+    begun = []
+    for _ in range(2):
+        house.clock.advance(31)
+        house.turn.run()
+        begun.append((second.begun, third.begun))
+
+    assert [(1, 0), (1, 1)] == begun
+
+
+def test_a_flush_in_progress_follows_the_folder_of_a_deleted_log():
+    broker = Broker(MemoryDisk())
+    broker.directory.open(0, "cluster")
+    log = broker.directory.log(TP, TOPIC_ID, config())
+    log.append(batch(b"a"), 0)
+    broker.turn.run()
+
+    broker.directory.delete(TP)
+    broker.settle()
+
+    assert log.folder.endswith("-delete")
+    assert ("sync", f"{log.folder}/partition.metadata") in broker.disk.log
 
 
 def test_a_failed_sync_fails_its_log_and_waiting_logs_but_not_synced_ones():

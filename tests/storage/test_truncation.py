@@ -234,3 +234,14 @@ def test_truncations_of_many_logs_share_their_checkpoint_and_sync_nothing_on_the
     follower.until_cut(len(logs))
 
     assert ["truncate"] * 50 == [name for name, _ in operations]
+
+
+def test_an_append_behind_a_truncation_syncs_it_without_waiting_for_the_flush():
+    follower = Follower()
+    follower.truncate(4)
+    follower.until_cut()
+    assert follower.log.writer.is_syncing_truncation
+
+    follower.log.append(numbered(b"new", 4), 1)
+
+    assert not follower.log.writer.is_syncing_truncation

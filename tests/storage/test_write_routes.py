@@ -110,6 +110,8 @@ def route(broker: str, batches: str, acks: str, buffer: str, disk: str) -> str:
     logs.settle()
     recorder.note("later")
 
+    if broker != "no fsync":
+        logs.power_cut()
     assert logs.appended[0] == logs.values(0)
     return "; ".join(recorder.stages)
 

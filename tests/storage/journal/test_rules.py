@@ -11,7 +11,8 @@ from kbroker.errors import StartError
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.storage import log_writer
 from kbroker.storage.files.text_files import read_properties
-from kbroker.storage.journal import files, format
+from kbroker.storage.journal import files, format, journal
+from kbroker.storage.journal.files import JournalFiles
 from tests.support.compacting import compact, records
 from tests.support.journalled import JOURNAL_BYTES, JOURNAL_FILES, LARGE, Logs, segment, tp
 from tests.support.memory_disk import MemoryDisk, MemoryFile
@@ -798,3 +799,68 @@ def test_a_nearly_full_disk_gets_no_journal_and_takes_writes_all_the_same():
     assert (None, [2, 2, 2]) == (logs.directory.health.failed, logs.acknowledged)
     logs.power_cut()
     logs.check()
+
+
+def test_the_limit_of_copies_counts_for_each_group_anew(logs, monkeypatch):
+    monkeypatch.setattr(journal, "COPIES_BYTES_MAX", 300)
+    before = logs.directory.flusher.own_syncs
+
+    for _ in range(3):
+        logs.write()
+
+    assert before == logs.directory.flusher.own_syncs
+
+
+def test_logs_that_do_not_fit_into_a_group_together_sync_their_own_segments(logs):
+    before = logs.disk.operations
+
+    logs.write(size=7000)
+
+    assert [segment(2)] == [path for path in logs.syncs(before) if path.endswith(".log")]
+
+
+def test_the_journal_does_not_grow_into_the_last_bytes_of_a_disk(logs):
+    logs.disk.capacity = logs.disk.used() + (1 << 20)
+    before = logs.disk.operations
+
+    logs.write(0)
+
+    assert segment(0) in logs.syncs(before)
+    assert [format.BLOCK_BYTES] * 2 == [logs.disk.size(path) for path in JOURNAL_FILES]
+
+
+def test_a_retirement_reports_a_segment_that_another_program_has_removed(logs):
+    logs.write()
+    logs.logs[0].segments[-1].file.close()
+    logs.lose(segment(0))
+
+    logs.journal.retire(lambda error: None)
+    logs.settle()
+
+    assert f"{segment(0)} was removed" in str(logs.directory.health.failed)
+
+
+def test_a_replay_is_logged_and_hands_the_disk_the_segments_that_it_has_written(logs, caplog):
+    caplog.set_level("INFO")
+    logs.write(0, 1)
+    logs.logs[1].segments[-1].file.sync()
+    before = len(logs.disk.log)
+
+    logs.power_cut()
+
+    assert "journal replayed" in caplog.text
+    assert [segment(0)] == [path for what, path in logs.disk.log[before:] if what == "write_back"]
+
+
+def test_a_header_that_the_disk_cannot_read_is_written_first(logs, monkeypatch):
+    def read_into(file, view, at, read=MemoryFile.read_into):
+        if file.path == JOURNAL_FILES[1]:
+            raise OSError(errno.EIO, "a bad sector")
+        return read(file, view, at)
+
+    monkeypatch.setattr(MemoryFile, "read_into", read_into)
+    directory, before = logs.directory, logs.disk.operations
+
+    JournalFiles(logs.disk, "/data", directory.identity.journal_id, directory.health.reserve).begin(1)
+
+    assert JOURNAL_FILES[::-1] == logs.syncs(before)[:2]

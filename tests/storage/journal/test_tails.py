@@ -18,7 +18,7 @@ from kbroker.protocol.records import RecordBatch
 from kbroker.storage.checks.log_check import LogCheck
 from kbroker.storage.checks.verification import verify
 from kbroker.storage.flushing import tail_reserve
-from kbroker.storage.flushing.tails import TAIL_SECONDS_MAX, Tails
+from kbroker.storage.flushing.tails import TAIL_DUE_BYTES, TAIL_SECONDS_MAX, Tails
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.journal import journal, replay
 from kbroker.storage.log import PartitionLog
@@ -77,6 +77,34 @@ def test_many_small_batches_cost_their_segment_one_write(logs):
     assert [segment(0), segment(1), segment(2)] == appends(logs, before)
     wait(logs)
     assert (0, []) == (logs.directory.tails.size, logs.broker.clock.timers)
+
+
+def test_a_large_tail_is_written_before_its_second_is_over():
+    logs = Logs(partitions=1).start(journal_bytes=8 << 20)
+    logs.directory.tails.reserve.note_journalled(1 << 20)
+    logs.settle()
+    for _ in range(TAIL_DUE_BYTES // 30_000 + 1):
+        held = lacks(logs, 0)
+        logs.write(size=30_000)
+
+    assert (True, 0) == (held > TAIL_DUE_BYTES - 30_000, lacks(logs, 0))
+
+
+def test_a_released_directory_leaves_no_timer_for_its_tails(logs):
+    logs.directory.abandon()
+
+    assert [] == logs.broker.clock.timers
+
+
+def test_a_batch_counts_as_written_once_a_roll_has_written_its_tail(logs):
+    log = logs.logs[0]
+    logs.append(0)
+    log.writer.write_out()
+    assert (3, 4) == (log.written, log.readable)
+
+    log.roll()
+
+    assert (3, 4) == (log.flushed, log.written)
 
 
 def test_a_large_batch_goes_behind_the_tail_in_the_same_write(logs):
