@@ -52,6 +52,12 @@ _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
     metavar="NAME",
     help="Answer to this host name beside localhost; may be repeated [default: beyond loopback, to any].",
 )
+@click.option(
+    "--audit-log",
+    metavar="FILE",
+    help="Write a line for each change and denial to this absolute path, to stderr, or off [default: beyond loopback, "
+    "stderr].",
+)
 @click.option("--socket-fd", type=int, hidden=True)  # a listening socket of the parent
 @remote
 async def registry(
@@ -64,6 +70,7 @@ async def registry(
     behind_proxy: bool,
     insecure: bool,
     host_names: tuple[str, ...],
+    audit_log: str | None,
     socket_fd: int | None,
 ) -> None:
     """Serve Avro, Protobuf and JSON schemas by Confluent's REST API.
@@ -79,9 +86,8 @@ async def registry(
         raise click.UsageError(
             "--host-name takes a name such as schemas.example.com, without a scheme or a port"
         )
-    site = Site(
-        host, tuple(name.lower() for name in host_names), behind_proxy, https_cert, https_key, insecure
-    )
+    names = tuple(name.lower() for name in host_names)
+    site = Site(host, names, behind_proxy, https_cert, https_key, insecure, audit_log)
     to_stderr()
     with (
         listen(host, port, "the registry")

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from kbroker.client.cluster import TOPIC_IDS_FROM, Cluster
 from kbroker.client.connection import Connection
@@ -61,6 +61,8 @@ class Need(Enum):
 class Rights(Protocol):
     """The rights of one user. The subject None stands for the whole registry."""
 
+    principal: str
+
     async def allowed(self, need: Need, subjects: Iterable[str | None]) -> set[str | None]:
         """Return those of the subjects that the user has this right on."""
 
@@ -70,6 +72,8 @@ class Rights(Protocol):
 
 class AllRights:
     """The rights of everybody where the registry asks for no login."""
+
+    principal = "User:ANONYMOUS"
 
     async def allowed(self, need: Need, subjects: Iterable[str | None]) -> set[str | None]:
         """Return all subjects."""
@@ -264,11 +268,18 @@ class _SentToken:
         return self.text
 
     def seconds_left(self) -> float:
-        """Return the time until a JWT expires. The brokers have checked its signature."""
+        """Return the time until a JWT expires."""
         try:
-            return float(json.loads(urlsafe_b64decode(self.text.split(".")[1] + "=="))["exp"]) - time.time()
-        except (ValueError, LookupError, TypeError):
+            return float(self.claim("exp")) - time.time()
+        except (ValueError, TypeError):
             return SESSION_SECONDS
+
+    def claim(self, name: str) -> Any:
+        """Return a claim of a JWT; None if it has none. The brokers have checked its signature."""
+        try:
+            return json.loads(urlsafe_b64decode(self.text.split(".")[1] + "=="))[name]
+        except (ValueError, LookupError, TypeError):
+            return None
 
 
 class _Session:
@@ -276,6 +287,9 @@ class _Session:
 
     def __init__(self, logins: Logins, credentials: Credentials, on_cluster: int) -> None:
         self._logins, self._credentials, self._on_cluster = logins, credentials, on_cluster
+        token = credentials.tokens
+        user = token.claim("sub") if isinstance(token, _SentToken) else credentials.user
+        self.principal = f"User:{user or ''}"
         self._on_topics: dict[str, int] = {}
         self._is_producer: bool | None = None
 

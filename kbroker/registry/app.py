@@ -13,6 +13,7 @@ import msgspec
 
 from kbroker.observe.logs import get_logger
 from kbroker.registry.access import AllRights, Logins, Rights
+from kbroker.registry.audit import Auditor
 from kbroker.registry.errors import Code, Refusal, invalid_schema
 from kbroker.registry.metrics import METRICS_TYPE, metrics_text
 from kbroker.registry.requests import Request
@@ -20,6 +21,7 @@ from kbroker.registry.routes import ROUTES, Call, Handler
 from kbroker.registry.service import Registry
 from kbroker.registry.site import Site
 from kbroker.schemas import InvalidSchema, SchemaError, SchemaTooLarge
+from kbroker.security.audit import AuditLog
 from kbroker.web.guard import API_HEADERS, Guard, Offence, Response
 
 if TYPE_CHECKING:
@@ -49,10 +51,10 @@ _PATTERNS = [
 logger = get_logger("registry")
 
 
-def build_app(site: Site, registry: Registry, logins: Logins | None) -> ASGIApp:
+def build_app(site: Site, registry: Registry, logins: Logins | None, audit: AuditLog) -> ASGIApp:
     """Return the application behind its guard. Without `logins` everybody has all rights."""
     return Guard(
-        App(registry, logins),
+        App(registry, logins, audit),
         headers=API_HEADERS,
         answers_to=site.answers_to,
         refusal=lambda offence: _response_of(Refusal(Code.FOREIGN_SITE, _OFFENCES[offence])),
@@ -62,8 +64,8 @@ def build_app(site: Site, registry: Registry, logins: Logins | None) -> ASGIApp:
 class App:
     """Answers the requests that the guard lets through."""
 
-    def __init__(self, registry: Registry, logins: Logins | None) -> None:
-        self._registry, self._logins = registry, logins
+    def __init__(self, registry: Registry, logins: Logins | None, audit: AuditLog) -> None:
+        self._registry, self._logins, self._audit = registry, logins, audit
         self._statuses: Counter[int] = Counter()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -93,13 +95,20 @@ class App:
             return Response(200, METRICS_TYPE, metrics_text(store, self._statuses).encode())
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}
         rights: Rights = AllRights()
+        source = scope["client"][0] if scope.get("client") else ""
         if self._logins is not None:
-            source = scope["client"][0] if scope.get("client") else ""
             rights = await self._logins.rights_of(headers.get(b"authorization", ""), source)
         handler, variables = _route(scope["method"], path.rstrip("/"))
         body = await _read_body(headers, receive) if scope["method"] in ("POST", "PUT") else b""
         query = parse_qs(scope["query_string"].decode("latin-1")) if scope["query_string"] else {}
-        result = await handler(Call(Request(variables, query, body), rights, self._registry))
+        api = f"{scope['method']} {path}"
+        auditor = Auditor(self._audit, api, rights.principal, source, headers.get(b"user-agent"))
+        try:
+            result = await handler(Call(Request(variables, query, body), rights, self._registry, auditor))
+        except Refusal as refusal:
+            if refusal.code is Code.NOT_AUTHORIZED:
+                auditor.denied(refusal)
+            raise
         return Response(200, MEDIA_TYPE, result) if isinstance(result, bytes) else _json(result)
 
 

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from kbroker.registry import changes
 from kbroker.registry.access import Need, Rights, denial, require, topic_of
+from kbroker.registry.audit import Auditor
 from kbroker.registry.errors import Code, Refusal, no_subject
 from kbroker.registry.model import Content, Document, Version
 from kbroker.registry.records import CONFIG, MODE, Key
@@ -30,6 +31,7 @@ class Call:
     request: Request
     rights: Rights
     registry: Registry
+    auditor: Auditor
 
     async def latest_state(self) -> State:
         """Return the state after a read to the topic's end."""
@@ -229,7 +231,9 @@ async def register(call: Call) -> Document:
     if submission.id:  # all subjects share the ids
         await require(call.rights, Need.REGISTER, None)
     if await call.rights.allowed(Need.REGISTER, [subject]):
-        return await call.document(await call.registry.register(subject, submission), submission)
+        return await call.document(
+            await call.registry.register(subject, submission, call.auditor), submission
+        )
     try:
         version = await call.registry.look_up(subject, submission, deleted=False)
     except Refusal as refusal:
@@ -238,7 +242,7 @@ async def register(call: Call) -> Document:
         if not (refusal.code is Code.NO_SUBJECT and await _may_begin_import(call, subject, submission)):
             raise denial(Need.REGISTER, subject) from None
         # As version 1 it changes nothing that another user has registered, also in a race.
-        version = await call.registry.register(subject, submission._replace(number=1))
+        version = await call.registry.register(subject, submission._replace(number=1), call.auditor)
     return await call.document(version, submission)
 
 
@@ -271,7 +275,12 @@ async def check_compatibility(call: Call) -> Document:
 async def delete_subject(call: Call) -> list[int]:
     """Delete a subject, softly or permanently."""
     subject, permanent = await call.subject(Need.DELETE), call.request.flag("permanent")
-    return await _write(call, lambda state: changes.delete_subject(state, subject, permanent=permanent))
+    return await _write(
+        call,
+        subject,
+        lambda deleted: {"versions": deleted, "permanent": permanent},
+        lambda state: changes.delete_subject(state, subject, permanent=permanent),
+    )
 
 
 async def delete_version(call: Call) -> int:
@@ -282,7 +291,10 @@ async def delete_version(call: Call) -> int:
         call.request.flag("permanent"),
     )
     return await _write(
-        call, lambda state: changes.delete_version(state, subject, number, permanent=permanent)
+        call,
+        subject,
+        lambda deleted: {"versions": [deleted], "permanent": permanent},
+        lambda state: changes.delete_version(state, subject, number, permanent=permanent),
     )
 
 
@@ -314,14 +326,16 @@ async def set_config(call: Call) -> Document:
     fields = {
         "compatibilityLevel" if name == "compatibility" else name: value for name, value in given.items()
     }
-    await _write(call, lambda state: changes.set_config(state, subject, fields))
+    # Rules and metadata may be long, and may hold keys.
+    shown = {name: "[hidden]" if isinstance(value, dict) else value for name, value in given.items()}
+    await _write(call, subject, lambda _: shown, lambda state: changes.set_config(state, subject, fields))
     return {name: value for name, value in given.items() if value is not None}
 
 
 async def delete_config(call: Call) -> Document:
     """Remove a config."""
     subject = await call.scope(Need.CONFIGURE)
-    return await _write(call, lambda state: changes.delete_config(state, subject))
+    return await _write(call, subject, lambda _: {}, lambda state: changes.delete_config(state, subject))
 
 
 async def get_mode(call: Call) -> Document:
@@ -333,14 +347,21 @@ async def get_mode(call: Call) -> Document:
 async def set_mode(call: Call) -> Document:
     """Change a mode."""
     subject, mode, force = await call.scope(Need.CONFIGURE), call.request.mode(), call.request.flag("force")
-    await _write(call, lambda state: changes.set_mode(state, subject, mode, force=force))
+    await _write(
+        call,
+        subject,
+        lambda _: {"mode": mode},
+        lambda state: changes.set_mode(state, subject, mode, force=force),
+    )
     return {"mode": mode}
 
 
 async def delete_mode(call: Call) -> Document:
     """Remove a mode."""
     subject = await call.scope(Need.CONFIGURE)
-    return {"mode": await _write(call, lambda state: changes.delete_mode(state, subject))}
+    return {
+        "mode": await _write(call, subject, lambda _: {}, lambda state: changes.delete_mode(state, subject))
+    }
 
 
 # -- the floor of ids, which Confluent's API lacks
@@ -356,12 +377,20 @@ async def set_id_floor(call: Call) -> Document:
     """Have new ids begin above a number."""
     await require(call.rights, Need.REGISTER, None)  # all subjects share the ids
     floor = call.request.floor()
-    return {"floor": await _write(call, lambda state: changes.set_id_floor(state, floor)), "needed": False}
+    highest = await _write(
+        call, None, lambda id: {"floor": id}, lambda state: changes.set_id_floor(state, floor)
+    )
+    return {"floor": highest, "needed": False}
 
 
-async def _write(call: Call, decide: Callable[[State], changes.Change[T]]) -> T:
+async def _write(
+    call: Call,
+    subject: str | None,
+    details_of: Callable[[T], Document],
+    decide: Callable[[State], changes.Change[T]],
+) -> T:
     await call.latest_state()
-    return await call.registry.store.write(decide)
+    return await call.auditor.write(call.registry.store, subject, details_of, decide)
 
 
 # A handler returns a value for JSON, or the bytes of the body.

@@ -12,6 +12,8 @@ from contextlib import aclosing, asynccontextmanager, closing
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.client.settings import ClientSettings
+from kbroker.errors import StartError
+from kbroker.net.loop import LoopClock
 from kbroker.registry.access import Logins
 from kbroker.registry.app import build_app
 from kbroker.registry.service import Registry
@@ -19,6 +21,7 @@ from kbroker.registry.site import DEFAULT_TOPIC, Site
 from kbroker.registry.store import Store
 from kbroker.registry.topic import CLIENT_ID, SchemaTopic
 from kbroker.schemas import MissingLibrary, require_libraries
+from kbroker.security.audit import AuditLog, writer_of
 from kbroker.web.server import WebServer, until_signal
 
 # Further connections get the status 503. Each serializer keeps one for a few seconds.
@@ -55,15 +58,17 @@ async def serving(
     """
     try:
         require_libraries()
-    except MissingLibrary as error:
+        write_line = writer_of(site.audit_log or ("stderr" if site.is_shared else "off"), "--audit-log")
+    except (MissingLibrary, StartError) as error:
         raise ClientError(str(error)) from None
+    audit = AuditLog(write_line, node_id=None, clock=LoopClock(asyncio.get_running_loop()))
     cluster = Cluster(settings.bootstrap, settings.context(), sasl=settings.sasl, client_id=CLIENT_ID)
     store = Store(SchemaTopic(cluster, topic))
     logins = Logins(cluster) if site.has_logins else None
     async with aclosing(cluster):
         with closing(Registry(store)) as registry:
             server = WebServer(
-                build_app(site, registry, logins),
+                build_app(site, registry, logins, audit),
                 certificate=site.certificate,
                 key=site.key,
                 connections_max=CONNECTIONS_MAX,

@@ -12,9 +12,10 @@ from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from kbroker.registry import judging, registration
+from kbroker.registry.audit import Auditor
 from kbroker.registry.changes import Change
 from kbroker.registry.errors import Code, Refusal
-from kbroker.registry.model import IMPORT, LATEST, Content, Version
+from kbroker.registry.model import IMPORT, LATEST, Content, Document, Version
 from kbroker.registry.registration import Case, Source, Submission, Verdict
 from kbroker.registry.state import State
 from kbroker.registry.store import Store
@@ -65,7 +66,7 @@ class Registry:
         for threads in (*self._parsing.pools, *self._comparing.pools, self._serializing):
             threads.shutdown(wait=False, cancel_futures=True)
 
-    async def register(self, subject: str, submission: Submission) -> Version:
+    async def register(self, subject: str, submission: Submission, auditor: Auditor) -> Version:
         """Return the subject's version with this schema, which is a new one unless the subject has it."""
         case = registration.case_of(await self.store.catch_up(), subject, submission)
         found = _with_same_text(case, submission)
@@ -87,7 +88,7 @@ class Registry:
                     reasons = await self._compare(case, registration.predecessors(case), deadline)
                     verdict = verdict._replace(reasons=tuple(reasons))
                 decide = partial(_decide, subject, submission, case, verdict, await self.store.histories())
-                if version := await self.store.write(decide):
+                if version := await auditor.write(self.store, subject, _details_of, decide):
                     return version
 
     async def look_up(self, subject: str, submission: Submission, *, deleted: bool) -> Version:
@@ -157,6 +158,11 @@ def _decide(
         return Change([], None)
     change = registration.register(state, subject, submission, verdict, histories)
     return Change(change.records, change.result)
+
+
+def _details_of(version: Version | None) -> Document:
+    assert version is not None
+    return {"version": version.number, "id": version.id}
 
 
 def _with_same_text(case: Case, submission: Submission) -> Version | None:

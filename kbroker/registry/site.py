@@ -23,6 +23,7 @@ class Site:
     certificate: Path | None = None
     key: Path | None = None
     insecure: bool = False
+    audit_log: str | None = None  # None: stderr if the registry is shared, else off
 
     def __post_init__(self) -> None:
         if self.key is not None and self.certificate is None:

@@ -26,7 +26,8 @@ REFUSALS_PER_SECOND_MAX = 100
 # Characters of a name in a line. Clients choose names, of up to 32,767 bytes.
 TEXT_MAX = 512
 
-_CURE = "name a file in a folder that the broker may write to"
+_CURE = "name a file in a folder that this process may write to"
+_OPTION = "kbroker.audit.log"
 
 
 class Client(Protocol):
@@ -39,9 +40,9 @@ class Client(Protocol):
 
 
 class AuditLog:
-    """The audit lines of one broker."""
+    """The audit lines of one broker, or of a registry, which has no `node_id`."""
 
-    def __init__(self, write: Callable[[str], None], *, node_id: int, clock: Clock) -> None:
+    def __init__(self, write: Callable[[str], None], *, node_id: int | None, clock: Clock) -> None:
         self._write = write
         self._node_id = node_id
         self._clock = clock
@@ -85,20 +86,20 @@ class AuditLog:
         self._write(json.dumps(row) + "\n")
 
 
-def writer_of(destination: str) -> Callable[[str], None]:
-    """Return the function that writes lines where `kbroker.audit.log` says. StartError if they cannot go there."""
+def writer_of(destination: str, option: str = _OPTION) -> Callable[[str], None]:
+    """Return the function that writes lines where an option says. StartError if they cannot go there."""
     if destination.lower() == "off":
         return lambda line: None
     if destination.lower() == "stderr":
         return _to_stderr
-    return _AuditFile(_path_of(destination)).write
+    return _AuditFile(_path_of(destination, option), option).write
 
 
 def check_destination(destination: str, *, data_folder: str) -> None:
     """Raise StartError where `writer_of` would, but create no file. A start makes `data_folder` before it."""
     if destination.lower() in ("off", "stderr"):
         return
-    path = _path_of(destination)
+    path = _path_of(destination, _OPTION)
     folder = os.path.dirname(path)
     if os.path.exists(path):
         is_writable = not os.path.isdir(path) and os.access(path, os.W_OK)
@@ -107,15 +108,13 @@ def check_destination(destination: str, *, data_folder: str) -> None:
     else:
         is_writable = f"{os.path.abspath(data_folder)}/".startswith(f"{folder}/")
     if not is_writable:
-        raise StartError(f"kbroker.audit.log={path} cannot be written: {_CURE}")
+        raise StartError(f"{_OPTION}={path} cannot be written: {_CURE}")
 
 
-def _path_of(destination: str) -> str:
+def _path_of(destination: str, option: str) -> str:
     path = os.path.expanduser(destination)
     if not os.path.isabs(path):
-        raise StartError(
-            f"kbroker.audit.log={destination}: write stderr, off, or the absolute path of a file"
-        )
+        raise StartError(f"{option}={destination}: write stderr, off, or the absolute path of a file")
     return path
 
 
@@ -128,13 +127,13 @@ def _to_stderr(line: str) -> None:
 class _AuditFile:
     """A file that is opened for each line, so that it can be rotated by renaming it."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, option: str) -> None:
         self._path = path
         self._failing = False
         try:
             self._append("")
         except OSError as error:
-            raise StartError(f"kbroker.audit.log={path}: {error.strerror}: {_CURE}") from None
+            raise StartError(f"{option}={path}: {error.strerror}: {_CURE}") from None
 
     def write(self, line: str) -> None:
         """Append a line. It goes to stderr while the file cannot be written."""

@@ -33,7 +33,7 @@ WRONG = {
     f"{SASL}PLAIN kbroker.sasl.users.file={{folder}}/users": "kbroker.sasl.users.file",
     f"{SASL}OAUTHBEARER sasl.oauthbearer.jwks.endpoint.url=file:{{folder}}/keys": "keys cannot be read",
     f"{ACLS} super.users=anne": "super.users has anne",
-    "kbroker.audit.log={folder}/nowhere/audit": "a folder that the broker may write to",
+    "kbroker.audit.log={folder}/nowhere/audit": "a folder that this process may write to",
     "kbroker.tracing.endpoint=collector": "kbroker.tracing.endpoint",
 }
 

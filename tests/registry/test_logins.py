@@ -1,7 +1,9 @@
 """Bearer tokens at the registry, and the own password of the registry and the console when it changes."""
 
+import json
 import subprocess
 import time
+from base64 import b64encode
 
 import pytest
 
@@ -26,7 +28,12 @@ def provider():
 
 
 @pytest.fixture(scope="module")
-def api(provider):
+def audit_log(tmp_path_factory):
+    return tmp_path_factory.mktemp("registry") / "audit.log"
+
+
+@pytest.fixture(scope="module")
+def api(provider, audit_log):
     options = {
         "sasl.enabled.mechanisms": "SCRAM-SHA-512,PLAIN,OAUTHBEARER",
         "sasl.oauthbearer.clock.skew.seconds": 0,
@@ -36,7 +43,7 @@ def api(provider):
     with Broker(SASL | AUTHORIZER | provider.options | options) as broker:
         with logged_in(address_of(broker.bootstrap_servers), "admin") as admin:
             set_acls(admin, allow("WRITE", "TOPIC", "orders", user="ann"))
-        own = ("--behind-proxy", "--sasl-user", "admin")
+        own = ("--behind-proxy", "--sasl-user", "admin", "--audit-log", str(audit_log))
         with RegistryProcess(broker.bootstrap_servers, *own, KBROKER_PASSWORD=PASSWORD) as registry:
             yield registry.api
 
@@ -56,6 +63,65 @@ def test_a_token_has_the_rights_of_its_subject(api, provider):
         status("ann", "other-value"),
         status("bob", "orders-value"),
     ]
+
+
+def test_each_change_and_denial_leaves_one_audit_line_with_its_user(api, provider, audit_log):
+    ann = bearer(token_of(provider.key, "ann"))
+    admin = {"Authorization": "Basic " + b64encode(f"admin:{PASSWORD}".encode()).decode()}
+    proto = {"schemaType": "PROTOBUF", "schema": 'syntax = "proto3"; message Money {}'}
+    config = {"compatibility": "NONE", "defaultMetadata": {"properties": {"key": "secret"}}}
+    audit_log.unlink()
+
+    [id] = {
+        api.send("POST", "/subjects/a.proto/versions", proto, each).body["id"] for each in (ann, ann, admin)
+    }
+    api.send("GET", "/subjects", headers=ann)
+    api.send("DELETE", "/subjects/a.proto", headers=ann)
+    api.send("PUT", "/config/a.proto", config, admin)
+    api.send("DELETE", "/config/a.proto", headers=admin)
+    api.send("PUT", "/mode", {"mode": "READONLY"}, admin)
+    assert 422 == api.send("DELETE", "/subjects/a.proto", headers=admin).status
+    api.send("DELETE", "/mode", headers=admin)
+    api.send("DELETE", "/subjects/a.proto/versions/1", headers=admin)
+    api.send("DELETE", "/subjects/a.proto?permanent=true", headers=admin)
+    api.send("PUT", "/id-floor", {"floor": 90}, admin)
+
+    first, denial, *others = map(json.loads, audit_log.read_text().splitlines())
+    assert ["changed", "User:ann", "127.0.0.1", "a.proto", {"version": 1, "id": id}] == [
+        first[name] for name in ("audit", "principal", "host", "resource", "details")
+    ]
+    assert ("denied", "User:ann") == (denial["audit"], denial["principal"])
+    assert "Alter on the cluster" in denial["reason"]
+    assert {("changed", "User:admin")} == {(each["audit"], each["principal"]) for each in others}
+    assert [
+        ("PUT /config/a.proto", {"compatibility": "NONE", "defaultMetadata": "[hidden]"}),
+        ("DELETE /config/a.proto", {}),
+        ("PUT /mode", {"mode": "READONLY"}),
+        ("DELETE /mode", {}),
+        ("DELETE /subjects/a.proto/versions/1", {"versions": [1], "permanent": False}),
+        ("DELETE /subjects/a.proto", {"versions": [1], "permanent": True}),
+        ("PUT /id-floor", {"floor": 90}),
+    ] == [(each["api"], each["details"]) for each in others]
+
+
+def test_an_audit_log_that_cannot_be_written_is_named(tmp_path):
+    path = str(tmp_path / "gone" / "audit.log")
+
+    assert f"--audit-log={path}: No such file" in failed_start("127.0.0.1:1", "--audit-log", path)
+
+
+def test_confluents_python_client_sends_a_token_with_the_manuals_options(api, provider):
+    client = pytest.importorskip("confluent_kafka.schema_registry").SchemaRegistryClient(
+        {
+            "url": api.url,
+            "bearer.auth.credentials.source": "STATIC_TOKEN",
+            "bearer.auth.token": token_of(provider.key),
+            "bearer.auth.logical.cluster": "any",
+        }
+    )
+
+    with client:
+        assert "BACKWARD" == client.get_compatibility()
 
 
 def test_tokens_that_the_brokers_refuse_get_a_challenge_and_lock_nobody_out(api, provider):
