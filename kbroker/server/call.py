@@ -111,6 +111,8 @@ class Access(Protocol):
 
     def changed(self, kind: str, name: str | None, code: int, details: object) -> None: ...
 
+    def is_first_change(self, key: object) -> bool: ...
+
 
 class Call:
     """One request's context: version, client and connection."""
@@ -172,6 +174,10 @@ class Call:
         """Write the outcome of an administrative change to the audit log, if there is one."""
         if self.access is not None:
             self.access.changed(kind, name, code, details)
+
+    def is_first_change(self, key: object) -> bool:
+        """Tell whether this connection changes something for the first time by this API; False without an audit log."""
+        return self.access is not None and self.access.is_first_change(key)
 
     @property
     def listener(self) -> str:

@@ -173,12 +173,18 @@ class LostOffsets(Struct):
     end: int = int64()  # the offset after the last
 
 
+class Right(Struct):
+    operation: int = int8()
+    resource_type: int = int8()
+    name: str = string()
+
+
 class RestoreRecordsRequest(Message, key=27506, valid="0", flexible=0):
     """Batches for a partition that is being restored or mirrored. Without any it asks how far the partition is."""
 
     topic: str = string()
     topic_id: bytes = uuid()
-    partition: int = int32()  # -1: only check the permissions and the feature level
+    partition: int = int32()  # -1: check the permissions and the feature level, and write no records
     source: str = string()  # the topic's kbroker.restore.source or kbroker.mirror.source
     start_offset: int = int64()  # of the log in the backup
     end_offset: int = int64()  # likewise
@@ -187,6 +193,8 @@ class RestoreRecordsRequest(Message, key=27506, valid="0", flexible=0):
     records: Records | None = records(nullable="0+")
     is_last: bool = boolean()  # the log is to reach its end, and no transaction is to stay open
     committed_producer_ids: list[int] = array(INT64)  # the open transactions of others are aborted then
+    rights: list[Right] = array(Right, tag=0)  # further ones that the client will need
+    leader_epoch_min: int = int32(tag=1)  # with the partition -1: raise all the topic's epochs to this one
 
 
 class RestoredGap(Struct):
@@ -205,6 +213,7 @@ class RestoreRecordsResponse(Message, key=27506, valid="0", flexible=0):
     end_offset: int = int64()
     open_producer_ids: list[int] = array(INT64)  # as in the backup
     gaps: list[RestoredGap] = array(RestoredGap)  # only for the last request
+    missing_rights: list[Right] = array(Right, tag=0)
 
 
 class DescribeDeadLettersRequest(Message, key=27510, valid="0", flexible=0):

@@ -28,6 +28,9 @@ _ENTRY_BYTES = 64  # of a set, for each name
 
 Names = set[str | bytes]
 
+# Changed things that one connection remembers. Beyond it, each gets another audit line.
+CHANGED_KEYS_MAX = 50_000
+
 
 class Authorizer:
     """The authorization of one broker's clients. With an audit log alone, everything is allowed."""
@@ -93,7 +96,7 @@ class Authorizer:
 class ApiAccess:
     """The `Access` of one connection to one API."""
 
-    __slots__ = ("_api", "_authorizer", "_caller", "_needs", "groups", "principal", "topics")
+    __slots__ = ("_api", "_authorizer", "_caller", "_changed", "_needs", "groups", "principal", "topics")
 
     def __init__(self, authorizer: Authorizer, caller: Caller, api: str, needs: Needs) -> None:
         self._authorizer = authorizer
@@ -103,6 +106,7 @@ class ApiAccess:
         self.principal = caller.principal
         self.topics: Names = set()
         self.groups: Names = set()
+        self._changed: set[object] | None = None
 
     def allows(self, resource: Resource, key: str | bytes, report: bool, remember: bool = True) -> bool:
         """Tell whether the API's operation is allowed. An unknown topic id is: the handler finds no topic for it.
@@ -162,6 +166,14 @@ class ApiAccess:
             audit.record("perhaps changed", self._caller, **fields, details=details)
         elif code not in DENIAL_CODES.values():
             audit.record_refusal("not changed", self._caller, **fields, error=ErrorCode(code).name)
+
+    def is_first_change(self, key: object) -> bool:
+        """Tell whether this method gets a key for the first time."""
+        if self._changed is None or len(self._changed) >= CHANGED_KEYS_MAX:
+            self._changed = set()
+        is_first = key not in self._changed
+        self._changed.add(key)
+        return is_first
 
     def _has_cluster_wide(self, *, report: bool = False) -> bool:
         operation = self._needs.or_cluster

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from uuid import UUID
 
 from kbroker.bucket.restore import losses
 from kbroker.bucket.restore.filling import emptied
 from kbroker.cluster import features
-from kbroker.cluster.commands import Loss, NoteLosses
+from kbroker.cluster.commands import EpochFloor, Loss, NoteLosses, RaiseEpochs
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.topic_state import TopicState, closing_mark
 from kbroker.config.topics import TopicConfig
@@ -21,18 +22,22 @@ from kbroker.protocol.messages.own import (
     RestoredGap,
     RestoreRecordsRequest,
     RestoreRecordsResponse,
+    Right,
 )
 from kbroker.protocol.records import RecordBatch, split_batches
 from kbroker.replication.partition import Partition, Waiter
-from kbroker.security.acls import Operation, Resource
+from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
+from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX
 
 OFFSET_MAX = 1 << 62
+# A restore raises no leader epoch above this one, which leaves half of all epochs for elections.
+LEADER_EPOCH_MAX = 1 << 30
 # Emptied batches for one gap. Each may need a segment of its own, and a longer gap stays partly open.
 BRIDGES_MAX = 8
 # Longest wait for the disk or the followers. The client then sends the request again.
@@ -49,22 +54,83 @@ def handle_restore_records(
     its source only up to `reached_offset`. Answers once the in-sync set has the whole log.
     """
     try:
+        if request.rights and (missing := (yield from _missing_rights(call, request.rights))):
+            code = denial(Resource(missing[0].resource_type)).code
+            return RestoreRecordsResponse(error_code=code, missing_rights=missing)
         if not call.holds(Operation.WRITE, Resource.TOPIC, request.topic, report=True):
             raise denial(Resource.TOPIC)
         services.gate.check(features.TOPIC_RESTORE)
         if request.partition < 0:
+            if request.leader_epoch_min:
+                yield from _raise_epochs(services, call, request)
             return RestoreRecordsResponse()
         batches = _batches_of(call, request)
-        restoring = _Restoring(services, request, (yield from _partition_of(services, request)))
-        yield from restoring.note_losses()
-        yield from restoring.append(batches)
-        if request.is_last:
-            yield from restoring.finish()
-        elif restoring.state is TopicState.FOLLOWING:
-            yield from restoring.follow_source()
+        yield from _await_mark(services, request)
+        partition = services.partitions.hosted(request.topic_id, request.partition)
+        restoring = _Restoring(services, request, partition)
+        with _audited(call, request, partition.log):
+            yield from restoring.note_losses()
+            yield from restoring.append(batches)
+            if request.is_last:
+                yield from restoring.finish()
+            elif restoring.state is TopicState.FOLLOWING:
+                yield from restoring.follow_source()
         return restoring.answer()
     except KafkaError as error:
         return RestoreRecordsResponse(error_code=error.code, error_message=error.message)
+
+
+def _missing_rights(call: Call, rights: list[Right]) -> Steps[list[Right]]:
+    missing = []
+    for right in rights:
+        if right.resource_type not in (Resource.TOPIC, Resource.GROUP) or right.operation not in tuple(
+            Operation
+        ):
+            raise KafkaError(ErrorCode.INVALID_REQUEST, "A right is an operation on a topic or on a group.")
+        operation, resource = Operation(right.operation), Resource(right.resource_type)
+        is_cluster_wide = (
+            resource is Resource.TOPIC
+            and operation in (Operation.CREATE, Operation.DELETE)
+            and call.holds(operation, Resource.CLUSTER, CLUSTER_NAME)
+        )
+        if not (is_cluster_wide or call.holds(operation, resource, right.name, report=True)):
+            missing.append(right)
+        yield 1
+    return missing
+
+
+def _raise_epochs(services: Services, call: Call, request: RestoreRecordsRequest) -> Steps[None]:
+    yield from _await_mark(services, request)
+    topic, epoch = (
+        services.cluster.state.topics[request.topic],
+        min(request.leader_epoch_min, LEADER_EPOCH_MAX),
+    )
+    floors = [EpochFloor(topic.id, index, epoch) for index in range(len(topic.partitions))]
+    error = yield from outcome_of(services, RaiseEpochs(floors))
+    call.changed("TOPIC", topic.name, error.code if error else ErrorCode.NONE, {"leader_epoch_min": epoch})
+    if error:
+        raise error
+
+
+@contextmanager
+def _audited(call: Call, request: RestoreRecordsRequest, log: PartitionLog) -> Iterator[None]:
+    """Audit a moved start, a last request, and a connection's first append to a log: a mirror appends without end."""
+    start, end = log.start, log.end
+    is_finished = False
+    try:
+        yield
+        is_finished = request.is_last
+    finally:
+        is_first = log.end > end and call.is_first_change((request.topic_id, request.partition))
+        if is_first or is_finished or log.start > start:
+            details = {
+                "partition": request.partition,
+                "source": request.source,
+                "offsets_before": [start, end],
+                "offsets": [log.start, log.end],
+                "finished": is_finished,
+            }
+            call.changed("TOPIC", request.topic, ErrorCode.NONE, details)
 
 
 def _batches_of(call: Call, request: RestoreRecordsRequest) -> list[RecordBatch]:
@@ -83,11 +149,10 @@ def _batches_of(call: Call, request: RestoreRecordsRequest) -> list[RecordBatch]
         raise KafkaError(ErrorCode.INVALID_RECORD, str(error)) from None
 
 
-def _partition_of(services: Services, request: RestoreRecordsRequest) -> Steps[Partition]:
+def _await_mark(services: Services, request: RestoreRecordsRequest) -> Steps[None]:
     if not _is_restored_by(services, request) and (behind := (yield from catch_up(services))) is not None:
         raise behind
     _check_restored_by(services, request)
-    return services.partitions.hosted(request.topic_id, request.partition)
 
 
 def _is_restored_by(services: Services, request: RestoreRecordsRequest) -> bool:
