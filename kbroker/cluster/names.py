@@ -29,6 +29,12 @@ def check_topic_name(name: str) -> None:
         raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Topic name is invalid: {why}")
 
 
+def restored_name(name: str) -> str:
+    """Return the name that messages propose for a topic's copy from a backup."""
+    suffix = "-restored"
+    return name[: TOPIC_NAME_LENGTH_MAX - len(suffix)] + suffix
+
+
 def collision_key(name: str) -> str | None:
     """Return the key that colliding names share: metrics write '.' as '_'. None if the name collides with none."""
     return name.replace(".", "_") if "." in name or "_" in name else None

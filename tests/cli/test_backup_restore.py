@@ -1,5 +1,6 @@
 """`kbroker backup restore`, from points that are written by hand into one broker. tests/faults has a whole cluster."""
 
+import json
 import re
 import shlex
 from contextlib import ExitStack
@@ -16,13 +17,14 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import restored_state
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config import Settings
+from kbroker.coordination.shards import spread
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import Offset
 from kbroker.groups.records import OffsetKeys, offset_value
 from kbroker.model import TopicPartition, uuid_text
 from kbroker.protocol.markers import ABORT, COMMIT
 from kbroker.protocol.messages.configs import AlterConfigsRequest, AlterConfigsResource
-from kbroker.protocol.messages.own import LostOffsets, RestoreRecordsRequest
+from kbroker.protocol.messages.own import LostOffsets, RestoreRecordsRequest, Right
 from kbroker.protocol.records import build_batch, record
 from kbroker.share import records as share_records
 from kbroker.share.stored import ShareKey, StoredState
@@ -368,8 +370,9 @@ def test_a_living_topic_is_copied_as_of_a_time_and_its_deletion_is_not_proposed(
 
 
 def test_the_last_whole_point_before_the_deletion_is_found_among_empty_successors(broker, backup, restore):
-    for count in range(1, 8):
-        backup.point(backup.row(batch_at(0, count)), flaw="broker 1 was away" * (count == 7))
+    for count in range(1, 7):
+        backup.point(backup.row(batch_at(0, count)))
+    backup.point(backup.row(batch_at(0, 6), lack="it was deleted"), flaw="t-0 lacks records")
     for number in (2, 3):
         backup.create("t", number)
         backup.point()
@@ -446,6 +449,98 @@ def test_a_damaged_topic_is_refused_and_then_restored_without_what_is_named(brok
     assert [[0, 6], [1, 3, 4]] == [offsets(broker, each, isolation="read_committed") for each in range(2)]
 
 
+AWAY = "it has no leader"
+
+
+def test_another_topics_offline_partition_does_not_age_a_restore(broker, backup, restore):
+    scratch = backup.row(topic_id=backup.create("scratch", 2), lack=AWAY)
+    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.row(batch_at(0, 3)), scratch, flaw="scratch-0 lacks records", is_consistent=False)
+
+    assert "partial" not in restore().err
+
+    assert [0, 1, 2] == offsets(broker)
+
+
+def test_newer_records_in_a_point_that_is_partial_for_the_topic_leave_the_choice_to_the_user(
+    broker, backup, restore
+):
+    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.row(batch_at(0, 3)), backup.row(partition=1, lack=AWAY), flaw="some lack records")
+
+    assert re.search("t-1 lacks records.*--allow-partial.*--point 1", restore(code=1).err)
+    assert "--allow-partial" in restore("--point", "2", code=1).err
+    assert "point 3 is gone" in restore("--point", "3", code=1).err
+    assert [] == broker.topics()
+
+    restore("--allow-partial")
+    restore("--point", "1", "--as", "first")
+    assert "--allow-partial" in restore("--at", "2027-01-15T09:00:00Z", "--as", "timed").err
+    assert [[0, 1, 2], [0], [0]] == [offsets(broker, topic=each) for each in ("t", "first", "timed")]
+
+
+@pytest.mark.parametrize("lack, is_consistent, code", [("", True, 0), (AWAY, True, 1), ("", False, 1)])
+def test_only_a_topic_with_transactions_needs_their_coordinators_and_a_consistent_cut(
+    broker, backup, restore, lack, is_consistent, code
+):
+    rows = (
+        backup.row(in_transaction(0, 1) + marker_at(1, 1, COMMIT), batch_at(2)),
+        backup.row(batch_at(0), topic_id=backup.create("plain", 2)),
+        backup.row(topic_id=backup.create(TRANSACTIONS_TOPIC, 9), lack=lack),
+    )
+    backup.point(*rows, flaw="broker 1 was away", is_consistent=is_consistent)
+
+    restore("--topic", "plain")
+    said = restore(code=code).err
+
+    assert bool(code) == bool(re.search("may be torn.*--allow-partial", said)) == ("t" not in broker.topics())
+
+
+def test_offsets_need_only_the_coordinators_of_their_groups(broker, backup, restore):
+    id, (key, value), own = backup.create(GROUPS_TOPIC, 8, 2), commit("g", 1), spread("g") % 2
+    backup.point(
+        backup.row(batch_at(0)),
+        backup.row(build_batch([record(value, key=key)], epoch=0), topic_id=id, partition=own),
+        backup.row(topic_id=id, partition=1 - own, lack=AWAY),
+        flaw="broker 1 was away",
+    )
+
+    assert f"{GROUPS_TOPIC}-{1 - own} lacks records" in restore("--offsets", code=1).err
+    restore("--group", "g")
+
+    assert {("t", 0): 1} == broker.committed_offsets("g")
+
+
+def test_leader_epochs_go_on_above_those_of_later_points_also_after_an_interruption(broker, backup, restore):
+    row = backup.row(batch_at(0, 3))
+    backup.point(row)
+    backup.scene.apply(c.RaiseEpochs([c.EpochFloor(TOPIC_ID, 1, 5000)]))
+    backup.point(row)
+    refuse_reads_of(backup, row.extents[0].name)
+    restore("--point", "1", code=1)
+    refuse_reads_of(backup, None)
+    assert "unfinished restore of another point" in restore("--point", "2", code=1).err
+
+    restore()
+
+    partitions = broker.call(lambda node: node.cluster.state.topics["t"].partitions)
+    assert [6000, 6000] == [each.leader_epoch for each in partitions]
+
+
+def test_the_printed_commands_work_for_a_name_that_looks_like_an_option(cli, broker, backup, restore):
+    backup.point(backup.row(batch_at(0)))
+    resume = restore("--as", "-pay", "--suspend-retention").out.partition("suspended until: kbroker ")[2]
+    cli(*shlex.split(resume))
+    assert NEVER_DELETED == overrides(broker, "-pay")
+    backup.point(backup.row(batch_at(0, 2)))
+
+    *_, deletion, again = commands_in(restore("--as", "-pay", code=1))
+    cli(*deletion)
+    cli(*again)
+
+    assert [0, 1] == offsets(broker, topic="-pay")
+
+
 def test_a_partial_or_damaged_point_is_taken_or_passed_over_only_on_request(broker, backup, restore):
     backup.point(backup.row(batch_at(0), lack="it has no leader"), flaw="t-0 lacks records")
     backup.flip(backup.point(backup.row(batch_at(0, 2))))
@@ -483,6 +578,8 @@ def test_a_broker_takes_batches_only_in_order_for_a_topic_that_is_being_restored
         error_of(batch_at(3), topic_id=ids["open"]),
         error_of(batch_at(3), source="elsewhere"),
         error_of(start_offset=10),
+        error_of(topic="open", partition=-1, leader_epoch_min=5),
+        error_of(rights=[Right(operation=99, resource_type=2)]),
         error_of(lost=[LostOffsets(base=5, end=4)]),
     }
     wrong = [batch_at(2, 2), batch_at(3)[:-1], batch_at(3)[:-1] + b"!"]
@@ -495,13 +592,13 @@ def test_a_broker_takes_batches_only_in_order_for_a_topic_that_is_being_restored
 
 class TestWithAcls:
     @pytest.fixture
-    def broker(self):
+    def broker(self, tmp_path):
         options = {
             "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
             "sasl.enabled.mechanisms": "SCRAM-SHA-512",
             "kbroker.sasl.users": f"admin={PASSWORD},anne={PASSWORD}",
             "super.users": "User:admin",
-            "kbroker.audit.log": "off",
+            "kbroker.audit.log": str(tmp_path / "audit"),
         }
         with Broker(config=AUTHORIZER | options) as running:
             yield running
@@ -513,23 +610,50 @@ class TestWithAcls:
         monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
         backup.point(backup.row(batch_at(0)), coordinator_row(backup, GROUPS_TOPIC, 8, commit("g", 1)))
 
-        def allow(*words):
-            cli("acl", "allow", "anne", *words, "--sasl-user", "admin")
-
         def restored(**expected):
             return restore("--offsets", "--sasl-user", "anne", **expected)
 
-        allow("create,alter-configs", "--topic", "t")
-        assert "CLUSTER_AUTHORIZATION_FAILED" in restored(code=1).err
-        allow("alter", "--cluster")
-        assert "TOPIC_AUTHORIZATION_FAILED" in restored(code=1).err
-        allow("read,write", "--topic", "t")
-        assert "GROUP_AUTHORIZATION_FAILED" in restored(code=1).err
-        assert [] == broker.topics()
-        allow("read", "--group", "g")
+        def topic_id():
+            return broker.call(lambda node: node.cluster.state.topics["t"].id)
+
+        broker.create_topic("t")
+        empty = topic_id()
+        for lacking in (
+            "ALTER on the cluster (CLUSTER_AUTHORIZATION_FAILED)",
+            "WRITE on the topic t, ALTER_CONFIGS on the topic t, CREATE on the topic t, READ on the topic t (TOPIC_",
+            "READ on the group g (GROUP_AUTHORIZATION_FAILED)",
+            "DELETE on the topic t (TOPIC_AUTHORIZATION_FAILED)",
+        ):
+            denied = restored(code=1)
+            assert f"the user lacks {lacking}" in denied.err
+            assert (empty, {}) == (topic_id(), overrides(broker))
+            for grant in commands_in(denied):
+                cli(*grant, "--sasl-user", "admin")
 
         restored()
 
         assert ([0], {("t", 0): 1}) == (offsets(broker), broker.committed_offsets("g"))
         backup.point(backup.row(batch_at(0, 9)))
         assert "--sasl-user anne" in restored(code=1).err
+
+    def test_a_denied_restore_creates_nothing_and_an_allowed_one_is_audited_by_partition(
+        self, cli, broker, backup, restore, monkeypatch, tmp_path
+    ):
+        monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
+        backup.point(backup.row(*map(batch_at, range(5))), backup.row(partition=1, start=10, end=10))
+        cli("acl", "allow", "anne", "alter,create", "--cluster", "--sasl-user", "admin")
+        cli("acl", "allow", "anne", "write,describe-configs", "--topic", "t", "--sasl-user", "admin")
+        [grant] = commands_in(restore("--sasl-user", "anne", code=1))
+        assert [] == broker.topics()
+        cli(*grant, "--sasl-user", "admin")
+
+        restore("--sasl-user", "anne")
+
+        lines = map(json.loads, (tmp_path / "audit").read_text().splitlines())
+        denial, *logs, epochs = (each for each in lines if each["api"] == "RestoreRecords")
+        assert ("denied", "ALTER_CONFIGS") == (denial["audit"], denial["operation"])
+        assert {("User:anne", "t")} == {(each["principal"], each["resource"]) for each in logs}
+        assert [[0, [0, 1], False], [0, [0, 5], True], [1, [10, 10], True]] == sorted(
+            [each["details"][name] for name in ("partition", "offsets", "finished")] for each in logs
+        )
+        assert {"leader_epoch_min": 1000} == epochs["details"]

@@ -80,7 +80,7 @@ class HandMade:
         self.scene.apply(c.CreateTopics([c.NewTopic(name, UUID(int=number), [(0,)] * partitions, configs)]))
         return UUID(int=number)
 
-    def point(self, *rows, flaw=""):
+    def point(self, *rows, flaw="", is_consistent=True):
         """Write the next point, and return its name."""
         summary = Summary(
             number=self.number,
@@ -94,6 +94,7 @@ class HandMade:
             data_bytes=sum(each.data_bytes for each in rows),
             brokers=3,
             kbroker_version=__version__,
+            is_consistent=is_consistent,
         )
         name = layout.point_name(self.number)
         state = snapshot.encode(replace(self.scene.state.saved(), topic_defaults=self.topic_defaults))

@@ -12,7 +12,7 @@ from kbroker.bucket.layout import Point, Row
 from kbroker.bucket.restore import reads
 from kbroker.bucket.restore.reads import Fault, Part, Plan
 from kbroker.bucket.restore.source import Source
-from kbroker.bucket.restore.topics import SavedTopic, topic_in
+from kbroker.bucket.restore.topics import SavedTopic, rows_of
 from kbroker.bucket.store import ObjectDamaged
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.snapshot import Snapshot
@@ -90,12 +90,7 @@ class Coordinators:
         return {each.producer_id: each.partitions for each in decided if each.status is Status.PREPARE_COMMIT}
 
     async def _committed(self, topic: SavedTopic, groups: Collection[str]) -> dict[str, GroupOffsets]:
-        rows = self._rows(GROUPS_TOPIC)
-        if groups and rows:
-            rows = [
-                rows[at]
-                for at in {spread(each) % (self._state.group_partitions or len(rows)) for each in groups}
-            ]
+        rows = group_rows(self._point, self._state, groups)
         entries = []
         for key, value, producer_id in await self._newest(GROUPS_TOPIC, rows, group_records.KEY_RULES):
             entry = group_records.read_record(key, value) if key.startswith(_OFFSET_KEY) else None
@@ -139,8 +134,17 @@ class Coordinators:
         return plan
 
     def _rows(self, name: str) -> list[Row]:
-        topic = topic_in(self._point, self._state, name)
-        return [] if topic is None else topic.rows
+        return rows_of(self._point, self._state, name)
+
+
+def group_rows(point: Point, state: Snapshot, groups: Collection[str]) -> list[Row]:
+    """Return the rows with the offsets of these groups; without any, those of all groups."""
+    rows = rows_of(point, state, GROUPS_TOPIC)
+    if not (groups and rows):
+        return rows
+    return [
+        rows[at] for at in sorted({spread(each) % (state.group_partitions or len(rows)) for each in groups})
+    ]
 
 
 def _states_in(view: memoryview) -> Iterator[tuple[int, Transaction]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_right
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import cache, partial
 from itertools import islice
@@ -87,13 +87,24 @@ def state_of(point: Point) -> Snapshot:
     return saved
 
 
+def _flaw_for_cluster(summary: Summary) -> str:
+    return summary.flaw
+
+
 def read_chosen(
-    bucket: Bucket, at_ms: int | None, *, allow_partial: bool, among: list[int] | None = None
+    bucket: Bucket,
+    at_ms: int | None,
+    *,
+    allow_partial: bool,
+    among: list[int] | None = None,
+    flaw_of: Callable[[Summary], str] = _flaw_for_cluster,
 ) -> tuple[Choice, Point]:
     """Choose as `choose` does, and read the point. One whose damage lies behind its summary counts as damaged too."""
     damaged: dict[int, ObjectDamaged] = {}
     while True:
-        choice = choose(bucket, at_ms, allow_partial=allow_partial, among=among, damaged=damaged)
+        choice = choose(
+            bucket, at_ms, allow_partial=allow_partial, among=among, damaged=damaged, flaw_of=flaw_of
+        )
         try:
             return choice, read_point(bucket, choice.summary.number)
         except ObjectDamaged as damage:
@@ -107,6 +118,7 @@ def choose(
     allow_partial: bool = False,
     among: list[int] | None = None,
     damaged: Mapping[int, ObjectDamaged] | None = None,
+    flaw_of: Callable[[Summary], str] = _flaw_for_cluster,
 ) -> Choice:
     """Return the newest whole point, or the newest one of a time up to `at_ms`. `among`: the numbers to choose from.
 
@@ -132,9 +144,9 @@ def choose(
             continue
         elif at_ms is not None and found.time_ms > at_ms:
             passed_over.clear()  # damaged points behind it are too new as well
-        elif not (found.is_whole or allow_partial):
+        elif not allow_partial and (flaw := flaw_of(found)):
             has_partial = True
-            passed_over.append(f"point {found.number} of {time_text(found.time_ms)} is partial: {found.flaw}")
+            passed_over.append(f"point {found.number} of {time_text(found.time_ms)} is partial: {flaw}")
         elif damage is not None and at_ms is None and not allow_partial:
             raise BucketRefused(
                 f"{bucket.url}: {damage}; --at {time_text(found.time_ms)} takes an earlier point, "

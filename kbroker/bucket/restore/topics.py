@@ -24,6 +24,7 @@ class SavedTopic(NamedTuple):
     id: UUID
     replication_factor: int
     rows: list[Row]  # of all its partitions
+    leader_epoch: int  # the highest
 
     @property
     def data_bytes(self) -> int:
@@ -37,6 +38,7 @@ class Held(NamedTuple):
     summary: Summary
     topic_id: UUID
     data_bytes: int
+    leader_epoch: int
 
 
 class Life(NamedTuple):
@@ -63,8 +65,15 @@ def topic_in(point: Point, state: Snapshot, name: str) -> SavedTopic | None:
                 topic_id,
                 len(next(moved, partitions[0][3])),
                 [rows.get(index) or Row(topic_id, index) for index in range(len(partitions))],
+                max(epoch for _, epoch, *_ in partitions),
             )
     return None
+
+
+def rows_of(point: Point, state: Snapshot, name: str) -> list[Row]:
+    """Return the rows of a topic in a point; none if it lacks the topic."""
+    topic = topic_in(point, state, name)
+    return [] if topic is None else topic.rows
 
 
 def held_in(bucket: Bucket, name: str, number: int) -> Held | ObjectDamaged | None:
@@ -76,7 +85,7 @@ def held_in(bucket: Bucket, name: str, number: int) -> Held | ObjectDamaged | No
         return None
     except ObjectDamaged as damage:
         return damage
-    return None if topic is None else Held(point.summary, topic.id, topic.data_bytes)
+    return None if topic is None else Held(point.summary, topic.id, topic.data_bytes, topic.leader_epoch)
 
 
 async def lives_of(source: Source, name: str, on_read: Callable[[int], None]) -> list[Life]:

@@ -9,7 +9,8 @@ import click
 
 from kbroker.bucket.store import Bucket
 from kbroker.cli.buckets import time_of, url_argument
-from kbroker.cli.common import CONNECTION_OPTIONS, Session, remote
+from kbroker.cli.common import Session, remote
+from kbroker.cli.proposals import connection_words
 from kbroker.cli.restore.wish import Wish
 from kbroker.cluster.names import INTERNAL_TOPICS, check_topic_name
 from kbroker.errors import KafkaError
@@ -52,8 +53,9 @@ def _topic_id(ctx: click.Context, param: click.Parameter, text: str | None) -> U
     "at_ms",
     metavar="TIME",
     callback=time_of,
-    help="Take the topic as it was at this time [default: its last whole point].",
+    help="Take the topic as it was at this time [default: its newest saved records].",
 )
+@click.option("--point", type=click.IntRange(1), metavar="NUMBER", help="Take the topic from this point.")
 @click.option("--offsets", is_flag=True, help="Restore the offsets of all groups in the topic too.")
 @click.option(
     "-g",
@@ -91,26 +93,16 @@ async def restore(
     """
     from kbroker.cli.restore.run import run
 
+    if options["point"] and options["at_ms"] is not None:
+        raise click.UsageError("give either --at or --point")
     wish = Wish(
         url=bucket.url,
         topic=topic,
         target=target or topic,
         offsets=offsets or bool(groups),
         groups=groups,
-        connection=_connection_words(click.get_current_context()),
+        connection=connection_words(),
+        user=session.reach.sasl.user if session.reach.sasl else "",
         **options,
     )
     await run(session, bucket, wish)
-
-
-def _connection_words(ctx: click.Context) -> tuple[str, ...]:
-    words: list[str] = []
-    for param in ctx.command.params:
-        name = param.name or ""
-        if (
-            name in CONNECTION_OPTIONS
-            and ctx.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
-        ):
-            value = ctx.params[name]
-            words += [param.opts[0]] if value is True else [param.opts[0], str(value)]
-    return tuple(words)

@@ -8,15 +8,17 @@ from uuid import UUID
 
 from kbroker.bucket.layout import Point
 from kbroker.bucket.points import read_point
-from kbroker.bucket.restore import points, topics
+from kbroker.bucket.restore import points, topic_points, topics
 from kbroker.bucket.restore.source import Source
 from kbroker.bucket.restore.topics import Life, SavedTopic
 from kbroker.bucket.store import ObjectMissing
 from kbroker.cli.common import Failure
 from kbroker.cli.output import printable
 from kbroker.cli.progress import Progress
+from kbroker.cli.proposals import command_line
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.cluster.snapshot import Snapshot
+from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.model import uuid_text
 from kbroker.sizes import size_text
 
@@ -27,6 +29,7 @@ class Origin(NamedTuple):
     point: Point
     state: Snapshot
     topic: SavedTopic
+    next_leader_epoch: int  # above all that clients have seen under the name, also after the last point
 
     @property
     def mark(self) -> str:
@@ -41,17 +44,16 @@ class Origin(NamedTuple):
 
 async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
     """Return the last point of the topic that is meant. `living_id`: of the cluster's topic of that name."""
-    with Progress("searching") as progress:
-        lives = await topics.lives_of(
-            source, wish.topic, lambda count: progress.tell(f"{count:,} points read")
-        )
+    lives = await _lives(source, wish)
     if not lives:
         raise Failure(
             f"no point of {wish.url} has a topic {wish.topic}: check the name. A deleted topic stays there for "
             "kbroker.bucket.keep.ms"
         )
     meant = [each for each in lives if each.topic_id == wish.topic_id]
-    if wish.topic_id is None:
+    if wish.point is not None:
+        meant = [_life_at_point(lives if wish.topic_id is None else meant, wish)]
+    elif wish.topic_id is None:
         meant = topics.meant(lives, living_id, wish.at_ms)
     if len(meant) != 1:
         why = (
@@ -66,13 +68,20 @@ async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
         raise Failure("\n".join([why, *ways]))
     [life] = meant
     choice, point = await source.call(
-        partial(points.read_chosen, at_ms=wish.at_ms, allow_partial=wish.allow_partial, among=life.numbers)
+        partial(
+            topic_points.read_chosen,
+            wanted=topic_points.Wanted(wish.topic, wish.groups if wish.offsets else None),
+            numbers=life.numbers if wish.point is None else [wish.point],
+            at_ms=wish.at_ms,
+            allow_partial=wish.allow_partial,
+        )
     )
     if passed := choice.passed_over:
-        notice(f"newer points passed over: {len(passed)}; {passed[0]}")
+        fix = "" if wish.allow_partial else "; --allow-partial takes partial points too"
+        notice(f"newer points passed over: {len(passed)}; {passed[0]}{fix}")
     for other in (each for each in lives if each is not life and wish.topic_id is None):
         notice(f"not taken: the topic {uuid_text(other.topic_id)} of the same name, {_described(other)}")
-    origin = _origin(point, wish)
+    origin = _origin(point, wish, lives)
     assert origin is not None
     return origin
 
@@ -82,26 +91,47 @@ async def resumed(source: Source, wish: Wish, mark: str) -> Origin:
     number, origin = mark.partition("/")[0], None
     try:
         if number.isascii() and number.isdigit():
-            origin = _origin(await source.call(partial(read_point, number=int(number))), wish)
+            point = await source.call(partial(read_point, number=int(number)))
+            origin = _origin(point, wish, await _lives(source, wish))
     except ObjectMissing:
         pass  # swept since, or of another bucket
     if (
         origin is None
         or origin.mark != mark
         or wish.topic_id not in (None, origin.topic.id)
+        or wish.point not in (None, origin.point.summary.number)
         or (wish.at_ms is not None and wish.at_ms < origin.point.summary.time_ms)
     ):
         raise Failure(
             f"{wish.target} is an unfinished restore of another point or topic ({printable(mark)}), or its point is "
-            f"gone. Go on with the first command, or begin anew after: {wish.other('topic', 'delete', wish.target)}"
+            f"gone. Go on with the first command, or begin anew after: {wish.on_target('topic delete')}"
         )
     return origin
 
 
-def _origin(point: Point, wish: Wish) -> Origin | None:
+async def _lives(source: Source, wish: Wish) -> list[Life]:
+    with Progress("searching") as progress:
+        return await topics.lives_of(
+            source, wish.topic, lambda count: progress.tell(f"{count:,} points read")
+        )
+
+
+def _life_at_point(lives: list[Life], wish: Wish) -> Life:
+    for life in lives:
+        if wish.point in life.numbers:
+            return life
+    listing = command_line("backup", "list", wish.url, "--topic", wish.topic)
+    raise Failure(f"point {wish.point} is gone, or does not have this topic: `{listing}` shows those that do")
+
+
+def _origin(point: Point, wish: Wish, lives: list[Life]) -> Origin | None:
     state = points.state_of(point)
     topic = topics.topic_in(point, state, wish.topic)
-    return None if topic is None else Origin(point, state, topic)
+    if topic is None:
+        return None
+    replaced = topics.topic_in(point, state, wish.target) or topic
+    epoch = max(topic.leader_epoch, replaced.leader_epoch, *(each.last.leader_epoch for each in lives))
+    return Origin(point, state, topic, epoch + LEADER_EPOCHS_SKIPPED)
 
 
 def _described(life: Life) -> str:

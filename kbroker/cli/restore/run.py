@@ -23,6 +23,7 @@ from kbroker.cli.common import Failure, Session
 from kbroker.cli.output import printable, table
 from kbroker.cli.progress import Progress
 from kbroker.cli.restore import origin as origins
+from kbroker.cli.restore import rights
 from kbroker.cli.restore import target as targets
 from kbroker.cli.restore.copying import Copying
 from kbroker.cli.restore.origin import Origin
@@ -47,7 +48,7 @@ async def run(session: Session, bucket: Bucket, wish: Wish) -> None:
     """Restore a topic, or go on with its restore."""
     with _source_of(bucket) as source:
         async with session.cluster() as cluster:
-            await targets.check_allowed(cluster, wish.target)
+            await rights.require_for_start(cluster, wish)
             there = await targets.find(cluster, wish.target)
             if there is not None and targets.is_unfinished(there):
                 origin = await origins.resumed(source, wish, there.mark)
@@ -97,7 +98,9 @@ class _Restore:
             f"{'going on with' if goes_on else 'restoring'} {topic.name} ({uuid_text(topic.id)}) from {origin}: "
             f"{len(topic.rows):,} partition{'s' * (len(topic.rows) > 1)}, {size_text(topic.data_bytes)}"
         )
-        if not origin.point.summary.is_whole:
+        if not origin.point.summary.is_whole and (
+            wish.allow_partial or goes_on
+        ):  # else it is whole for this topic
             notice(f"the point is partial, so transactions may be torn: {origin.point.summary.flaw}")
         if any(row.is_left_out for row in topic.rows):
             notice("the backup has none of its records: the topic had remote.log.copy.disable=true")
@@ -106,13 +109,14 @@ class _Restore:
         try:
             configs = await targets.keep_retention(cluster, target, origin, wish)
             answers = await self._fill(target, configs)
+            await targets.raise_epochs(cluster, target, origin)
             for group, saved in offsets.items():
                 await self._commit(group, saved)
             await target.open_to_clients(cluster)
         except BaseException:
             notice(
                 f"{target.name} is unfinished, and closed to clients. The same command goes on where this one has "
-                f"stopped; {wish.other('topic', 'delete', target.name)} gives it up."
+                f"stopped; {wish.on_target('topic delete')} gives it up."
             )
             raise
         return self._result(
@@ -141,6 +145,7 @@ class _Restore:
                     f"group {unknown[0]} has no offsets in {wish.topic} at {self._origin}: try --offsets"
                 )
             )
+        await rights.require(self._cluster, wish, groups=found)
         for group in found:
             if (obstacle := await obstacle_to_reset(self._cluster, group)) is not None:
                 notice(f"the copy begins, but cannot end while {obstacle}")
@@ -266,7 +271,7 @@ def _print(result: dict[str, Any], wish: Wish) -> None:
             f"groups may have older offsets or none, and open transactions may be aborted: lost are {', '.join(lost)}"
         )
     if result["retention_suspended"]:
-        resume = wish.other("config", "set", "topic", name, "--unset", RETENTION_SUSPENDED)
+        resume = wish.on_target("config set topic", "--unset", RETENTION_SUSPENDED)
         click.echo(f"retention is suspended until: {resume}")
     if missing:
         table([">PARTITION", "MISSING OFFSETS", "TRANSACTIONS ABORTED IN"], map(_cells, missing))

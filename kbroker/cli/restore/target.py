@@ -11,13 +11,15 @@ from kbroker.bucket.restore.reads import Part
 from kbroker.bucket.restore.salvage import salvage
 from kbroker.bucket.restore.source import Source
 from kbroker.cli.common import Failure
+from kbroker.cli.restore import rights
 from kbroker.cli.restore.origin import Origin
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import TooOld, TopicError, raise_error
+from kbroker.client.errors import TopicError, raise_error
 from kbroker.client.topic_writer import TopicWriter
 from kbroker.cluster import restored_state
+from kbroker.cluster.names import restored_name
 from kbroker.config.alter import members_of
 from kbroker.config.topic_state import REPLACED, RESTORE_SOURCE, TopicState, state_of
 from kbroker.config.topics import RETENTION_SUSPENDED
@@ -26,6 +28,7 @@ from kbroker.model import uuid_text
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.messages.own import RestoreRecordsRequest
 from kbroker.protocol.records import RecordBatch, split_batches
+from kbroker.security.acls import Operation
 
 # A client may create the topic again between the deletion of an empty one and the creation. So many tries are made.
 CREATIONS_MAX = 10
@@ -35,16 +38,6 @@ _JUST_CREATED = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 def is_unfinished(there: TopicWriter) -> bool:
     """Tell whether a restore has begun to fill a topic."""
     return state_of({RESTORE_SOURCE: there.mark}) is TopicState.RESTORING
-
-
-async def check_allowed(cluster: Cluster, name: str) -> None:
-    """Raise the error that would stop a restore after it has created its topic."""
-    connection = await cluster.any()
-    if not connection.offers(RestoreRecordsRequest):
-        raise TooOld(
-            f"the broker at {connection.address} restores no topics: that needs kbroker 0.11 or later"
-        )
-    raise_error(await connection.ask(RestoreRecordsRequest(topic=name, partition=-1)))
 
 
 async def find(cluster: Cluster, name: str) -> TopicWriter | None:
@@ -109,6 +102,7 @@ async def create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
             return there
         if there is not None:
             await check_unused(cluster, there, origin, wish)
+            await rights.require(cluster, wish, [Operation.CREATE, Operation.DELETE])
             await _delete_if_empty(cluster, there, origin, wish)
         try:
             return await _create(cluster, origin, wish)
@@ -138,9 +132,28 @@ async def keep_retention(
         notice(f"{origin} lacks the defaults of retention: this cluster's apply")
     if wish.suspend_retention:
         setting[RETENTION_SUSPENDED] = "true"
-    # Also without a change: this shows now whether the user may open the topic at the end.
+    # Also without a change: a broker before 0.12 shows only now whether the user may open the topic at the end.
     await _alter(cluster, target.name, setting or {RESTORE_SOURCE: target.mark})
     return present | setting
+
+
+async def raise_epochs(cluster: Cluster, target: TopicWriter, origin: Origin) -> None:
+    """Let the leader epochs go on above the former ones. A Java consumer accepts no leader of an epoch below its last.
+
+    Call it after the copy. The consumer asks where its last epoch ended, and goes back to that offset if it is beyond.
+    """
+    request = RestoreRecordsRequest(
+        topic=target.name,
+        topic_id=target.id.bytes,
+        partition=-1,
+        source=target.mark,
+        leader_epoch_min=origin.next_leader_epoch,
+    )
+
+    async def ask() -> None:
+        raise_error(await (await cluster.controller()).ask(request))
+
+    await cluster.retry(ask)
 
 
 async def _configs(cluster: Cluster, name: str) -> dict[str, str]:
@@ -194,7 +207,7 @@ async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
 def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) -> Failure:
     topic, name = origin.topic, there.name
     lines = [f"the topic {name} has records, and a restore overwrites none."]
-    beside = f"    {wish.command(topic.id, f'{name}-restored')}"
+    beside = f"    {wish.command(topic.id, restored_name(name))}"
     if there.id == topic.id:
         return Failure("\n".join([*lines, "  Restore the backup under another name:", beside]))
     if len(ends) == len(topic.rows) and all(
@@ -208,7 +221,7 @@ def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) ->
         f"  Or stop the producers of {name}, copy its records to {name}-new, and replace it:",
         f"    {wish.other('backup', 'now')}",
         f"    {wish.other('backup', 'restore', wish.url, *living)}",
-        f"    {wish.other('topic', 'delete', name)}",
+        f"    {wish.on_target('topic delete')}",
         f"    {wish.command(topic.id, name)}",
     ]
     return Failure("\n".join(lines))

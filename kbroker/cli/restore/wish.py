@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import dataclass
 from uuid import UUID
 
@@ -10,6 +9,7 @@ import click
 
 from kbroker.bucket.restore.points import time_text
 from kbroker.cli.output import printable
+from kbroker.cli.proposals import command_line
 from kbroker.model import uuid_text
 
 
@@ -22,12 +22,14 @@ class Wish:
     target: str  # in the cluster
     topic_id: UUID | None
     at_ms: int | None
+    point: int | None
     offsets: bool
     groups: tuple[str, ...]  # empty: all
     replication_factor: int | None
     suspend_retention: bool
     allow_partial: bool
     connection: tuple[str, ...]  # the words that name the cluster and the login
+    user: str  # empty without a password
 
     def command(self, topic_id: UUID, target: str) -> str:
         """Return this command for one of the topics of its name, and perhaps another target."""
@@ -36,6 +38,7 @@ class Wish:
             "--id": uuid_text(topic_id),
             "--as": None if target == self.topic else target,
             "--at": None if self.at_ms is None else time_text(self.at_ms),
+            "--point": self.point,
             "--replication-factor": self.replication_factor,
         }
         flags = {
@@ -49,7 +52,13 @@ class Wish:
 
     def other(self, *words: str) -> str:
         """Return a command for the same cluster."""
-        return printable(shlex.join(["kbroker", *words, *self.connection]))
+        return command_line(*words, *self.connection)
+
+    def on_target(self, verb: str, *options: str) -> str:
+        """Return a command whose argument is the target, which may look like an option."""
+        if self.target.startswith("-"):
+            return command_line(*verb.split(), *options, *self.connection, "--", self.target)
+        return self.other(*verb.split(), self.target, *options)
 
 
 def notice(text: str) -> None:

@@ -1,0 +1,113 @@
+"""Choose the point for the restore of one topic. A point that is partial for the cluster may be whole for the topic.
+
+All functions block, and raise BucketError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from kbroker.bucket.layout import Point, Row, Summary
+from kbroker.bucket.points import read_point
+from kbroker.bucket.restore import points, reads
+from kbroker.bucket.restore.coordinators import group_rows
+from kbroker.bucket.restore.points import Choice
+from kbroker.bucket.restore.salvage import salvage
+from kbroker.bucket.restore.topics import rows_of
+from kbroker.bucket.store import Bucket, BucketRefused, ObjectDamaged
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.protocol.records import split_batches
+
+
+class Wanted(NamedTuple):
+    """The part of a point that a restore takes."""
+
+    topic: str
+    groups: Collection[str] | None  # None: no offsets; empty: those of all groups
+
+
+def read_chosen(
+    bucket: Bucket, wanted: Wanted, numbers: list[int], at_ms: int | None, *, allow_partial: bool
+) -> tuple[Choice, Point]:
+    """Return the newest point that is whole for the topic. Without `at_ms`, refuse if a newer one has more records."""
+    judge = _Judge(bucket, wanted)
+    choice, point = points.read_chosen(
+        bucket, at_ms, allow_partial=allow_partial, among=numbers, flaw_of=judge.flaw_of
+    )
+    if at_ms is None and judge.has_passed_records_beyond(point):
+        raise BucketRefused(
+            f"{choice.passed_over[0]}. The last whole point lacks newer records of {wanted.topic}: --allow-partial "
+            f"restores them too, and --point {point.summary.number} takes that point, of "
+            f"{points.time_text(point.summary.time_ms)}"
+        )
+    return choice, point
+
+
+class _Judge:
+    """Judges points by a topic's rows, and by the coordinators that its restore needs."""
+
+    def __init__(self, bucket: Bucket, wanted: Wanted) -> None:
+        self._bucket = bucket
+        self._wanted = wanted
+        self._passed: dict[int, Row] = {}  # by partition: the newest row with records in the flawed points
+        self._has_met_transaction = False
+
+    def flaw_of(self, summary: Summary) -> str:
+        """Return why a point is partial for this restore; empty if it is whole. Call it for the newest point first."""
+        if summary.is_whole:
+            return ""
+        try:
+            point = read_point(self._bucket, summary.number)
+        except ObjectDamaged:
+            return ""  # the caller reads the point next, and reports the damage
+        if flaw := self._flaw_in(point):
+            self._passed = {row.partition: row for row in self._rows(point) if row.data_bytes} | self._passed
+        return flaw
+
+    def has_passed_records_beyond(self, point: Point) -> bool:
+        """Tell whether the flawed points have records of the topic that this earlier one lacks."""
+        taken = {row.partition: row for row in self._rows(point)}
+        return any(_has_more(row, taken.get(at) or Row(*row.key)) for at, row in self._passed.items())
+
+    def _flaw_in(self, point: Point) -> str:
+        (topic, groups), state = self._wanted, points.state_of(point)
+        rows, transactions = rows_of(point, state, topic), rows_of(point, state, TRANSACTIONS_TOPIC)
+        flaw = _lack(topic, rows)
+        if groups is not None:
+            flaw = (
+                flaw
+                or _lack(GROUPS_TOPIC, group_rows(point, state, groups))
+                or _lack(SHARE_STATE_TOPIC, rows_of(point, state, SHARE_STATE_TOPIC))
+            )
+        if flaw or not transactions:
+            return flaw
+        torn = _lack(TRANSACTIONS_TOPIC, transactions) or (
+            "" if point.summary.is_consistent else point.summary.flaw
+        )
+        # Groups may commit in transactions whatever their topic holds.
+        if torn and (groups is not None or self._may_have_transactions(rows)):
+            return f"{torn}, so transactions may be torn"
+        return ""
+
+    def _rows(self, point: Point) -> list[Row]:
+        return rows_of(point, points.state_of(point), self._wanted.topic)
+
+    def _may_have_transactions(self, rows: list[Row]) -> bool:
+        """Read the topic up to its first transactional batch, the newest first. Older points get the same answer."""
+        if not self._has_met_transaction:
+            plan = reads.plan(self._bucket, [(row, row.start) for row in rows], exact=True)
+            views = (view for read in reversed(plan.reads) for view in salvage(self._bucket, read).views)
+            self._has_met_transaction = any(
+                batch.is_transactional for view in views for batch in split_batches(view)
+            )
+        return self._has_met_transaction
+
+
+def _lack(topic: str, rows: list[Row]) -> str:
+    return next((f"{topic}-{row.partition} lacks records: {row.lack}" for row in rows if row.lack), "")
+
+
+def _has_more(newer: Row, older: Row) -> bool:
+    """After an unclean election, a shorter log has new records too."""
+    return newer.end > older.end or newer.last_epoch > older.last_epoch

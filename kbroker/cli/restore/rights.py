@@ -1,0 +1,62 @@
+"""Ask the cluster for the rights that a restore will need, so that a denial comes before the first change."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kbroker.cli.common import Failure
+from kbroker.cli.output import printable
+from kbroker.cli.proposals import command_line
+from kbroker.cli.restore.wish import Wish
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import TooOld, raise_error
+from kbroker.client.topic_writer import id_of
+from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.own import RestoreRecordsRequest, Right
+from kbroker.security.acls import Operation, Resource
+
+
+async def require_for_start(cluster: Cluster, wish: Wish) -> None:
+    """Refuse a user who lacks one of the rights that are known before the backup is read."""
+    on_topic = [Operation.ALTER_CONFIGS]
+    if await id_of(cluster, wish.target) is None:
+        on_topic.append(Operation.CREATE)
+    if wish.offsets:
+        on_topic.append(Operation.READ)
+    await require(cluster, wish, on_topic, wish.groups)
+
+
+async def require(
+    cluster: Cluster, wish: Wish, on_topic: Iterable[Operation] = (), groups: Iterable[str] = ()
+) -> None:
+    """Refuse unless the user may restore records, has these operations on the target, and may commit for the groups."""
+    connection = await cluster.any()
+    if not connection.offers(RestoreRecordsRequest):
+        raise TooOld(
+            f"the broker at {connection.address} restores no topics: that needs kbroker 0.11 or later"
+        )
+    rights = [
+        Right(operation=each, resource_type=Resource.TOPIC, name=wish.target)
+        for each in (Operation.WRITE, *on_topic)
+    ]
+    rights += [Right(operation=Operation.READ, resource_type=Resource.GROUP, name=each) for each in groups]
+    answer = await connection.ask(RestoreRecordsRequest(topic=wish.target, partition=-1, rights=rights))
+    missing = answer.missing_rights
+    if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+        missing = [Right(operation=Operation.ALTER, resource_type=Resource.CLUSTER)]
+    if missing:
+        lacks = f"the user lacks {', '.join(map(_in_words, missing))} ({ErrorCode(answer.error_code).name})"
+        grants = (f"    {_grant(each, wish.user or 'USER')}" for each in missing)
+        raise Failure("\n".join([printable(f"{lacks}. Nothing is changed. An administrator runs:"), *grants]))
+    raise_error(answer)
+
+
+def _in_words(right: Right) -> str:
+    kind = Resource(right.resource_type).name.lower()
+    return f"{Operation(right.operation).name} on the {kind} {right.name}".rstrip()
+
+
+def _grant(right: Right, user: str) -> str:
+    operation, kind = Operation(right.operation).name.lower().replace("_", "-"), Resource(right.resource_type)
+    place = ["--cluster"] if kind is Resource.CLUSTER else [f"--{kind.name.lower()}", right.name]
+    return command_line("acl", "allow", user, operation, *place)
