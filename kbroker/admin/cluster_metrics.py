@@ -5,12 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kbroker.admin.http import Parts
+from kbroker.cluster.loss_reports import reports_of
 from kbroker.cluster.state import ClusterState
+from kbroker.cluster.weak_topics import some
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import render, render_labelled
 from kbroker.racks import Cause, Copies, named_racks, rack_risks
 from kbroker.replication.roles import ReplicationCounters
 from kbroker.server.services import Services
+
+# Each series of lost partitions becomes an alert. `kbroker cluster status` shows the others.
+LOST_SERIES_MAX = 100
 
 
 def cluster_metrics(services: Services) -> Parts:
@@ -23,6 +28,7 @@ def cluster_metrics(services: Services) -> Parts:
     replaced = [each.is_replaced for each in services.sightings()]
     yield render_labelled(m.OTHER_HISTORY, {"replaced": replaced.count(True), "rival": replaced.count(False)})
     yield from _racks(state, [voter.id for voter in status.voters])
+    yield _lost(state)
     replicator = services.partitions.replicator
     counters = ReplicationCounters() if replicator is None else replicator.counters
     yield render(m.UNREACHED, 0 if replicator is None else len(replicator.unreached()))
@@ -31,6 +37,14 @@ def cluster_metrics(services: Services) -> Parts:
     yield render(m.TRUNCATIONS, counters.truncations)
     yield render(m.REPAIRS, counters.repairs) + render(m.SALVAGED, counters.salvaged_offsets)
     yield render(m.PUT_ASIDE, counters.salvaged_offsets)
+
+
+def _lost(state: ClusterState) -> bytes:
+    series = {
+        (each.topic, some(list(map(str, each.partitions))), each.restore_command): len(each.partitions)
+        for each in reports_of(state.lost_partitions(), state)[:LOST_SERIES_MAX]
+    }
+    return render_labelled(m.LOST, series)
 
 
 def _racks(state: ClusterState, voters: list[int]) -> Parts:

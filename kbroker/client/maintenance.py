@@ -1,4 +1,4 @@
-"""Admin calls on partitions: deleting records, electing leaders."""
+"""Admin calls on partitions: deleting records, electing leaders, accepting a loss."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from functools import partial
 
 from kbroker.client.admin import TIMEOUT_MS, Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import error_about, error_of, raise_error
+from kbroker.client.errors import TooOld, error_about, error_of, raise_error
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.cluster import ElectLeadersRequest, TopicPartitions
+from kbroker.protocol.messages.own import AcceptLossRequest
 from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 
 
@@ -43,6 +44,22 @@ async def delete_records(
 
     await cluster.retry(ask_all)
     return results
+
+
+async def accept_loss(cluster: Cluster, topics: list[str]) -> list[str]:
+    """End the reports of the lost partitions of these topics, or of all. Return the topics that had some."""
+
+    async def ask() -> list[str]:
+        connection = await cluster.controller()
+        if not connection.offers(AcceptLossRequest):
+            raise TooOld(
+                f"the broker at {connection.address} notes no losses: that needs kbroker 0.12 or later"
+            )
+        answer = await connection.ask(AcceptLossRequest(topics=topics))
+        raise_error(answer)
+        return list(answer.topics)
+
+    return await cluster.retry(ask)
 
 
 async def elect(cluster: Cluster, topics: Sequence[str], *, unclean: bool) -> dict[Place, KafkaError | None]:

@@ -32,10 +32,12 @@ from kbroker.protocol.messages.own import (
     DescribeBackupResponse,
     DescribeHistoryRequest,
     DescribeHistoryResponse,
+    DescribeLostPartitionsRequest,
     DescribeMovesRequest,
     DescribeMovesResponse,
     DescribeRefusalsRequest,
     Refusal,
+    TopicLoss,
 )
 
 # A broker that knows no controller is asked again after this time: an election may be under way.
@@ -84,10 +86,11 @@ class Survey:
     plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)  # the controller's
     backups: Sequence[DescribeBackupResponse] = ()  # of the brokers that have a bucket
     histories: Mapping[int, DescribeHistoryResponse] = field(default_factory=dict)  # by broker
+    losses: Sequence[TopicLoss] = ()
 
 
 async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
-    """Ask all brokers. `with_plan`: also for the backup and the history, and the controller for its next moves."""
+    """Ask all brokers. `with_plan`: also for backup, history and losses, and the controller for its next moves."""
     await cluster.metadata([])
     # at the same time, so that a silent broker and a missing controller cost one wait
     quorum, disks = await asyncio.gather(_quorum(cluster), disk_use(cluster, or_nothing=True))
@@ -114,6 +117,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         plan=plan or DescribeMovesResponse(),
         backups=[each for each in backups.values() if each.url],
         histories=histories,
+        losses=await _losses(cluster) if with_plan else (),
     )
 
 
@@ -170,6 +174,13 @@ async def _history(cluster: Cluster, node: int) -> DescribeHistoryResponse:
         return DescribeHistoryResponse()
     answer: DescribeHistoryResponse = await connection.ask(DescribeHistoryRequest())
     return answer
+
+
+async def _losses(cluster: Cluster) -> list[TopicLoss]:
+    connection = await cluster.any()
+    if not connection.offers(DescribeLostPartitionsRequest):
+        return []
+    return list((await connection.ask(DescribeLostPartitionsRequest())).losses)
 
 
 async def _min_in_sync(cluster: Cluster, topics: Sequence[MetadataResponseTopic]) -> dict[str, MinInSync]:

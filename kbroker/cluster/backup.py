@@ -29,6 +29,10 @@ class BackupProgress(Struct, frozen=True, array_like=True):
         """The points up to `floor` that are kept (rule B8c)."""
         return {self.floor, self.spared, min(self.floor, self.whole)} - {0}
 
+    def may_have(self, url: str, number: int) -> bool:
+        """Tell whether a point was made at a URL, and no sweep is known to have deleted it."""
+        return number > 0 and (url != self.url or number >= self.floor or number in self.oldest_kept)
+
     def is_own(self, number: int, token: bytes) -> bool:
         """Tell whether a point is the newest one that was adopted, or the next one."""
         if number == self.newest:

@@ -460,6 +460,31 @@ class NoteLosses(msgspec.Struct, frozen=True, array_like=True, tag="losses"):
     losses: Sequence[Loss]
 
 
+class LostPartition(NamedTuple):
+    """A partition whose only replica came back empty, and the last restore point before that."""
+
+    topic_id: UUID
+    partition: int
+    broker: int
+    url: str
+    point: int  # 0: there is none
+    is_whole: bool
+    recovery_point: int  # of the lost log; 0 if that is lost too
+    is_accepted: bool = False
+
+
+class NoteLostPartitions(msgspec.Struct, frozen=True, array_like=True, tag="lost partitions"):
+    """Remember lost partitions, for the status and the alert. Result: None."""
+
+    partitions: Sequence[LostPartition]
+
+
+class AcceptLoss(msgspec.Struct, frozen=True, array_like=True, tag="accept loss"):
+    """Report the lost partitions of these topics no more. Result: None."""
+
+    topics: Sequence[UUID]
+
+
 class UseLevel(msgspec.Struct, frozen=True, array_like=True, tag="level"):
     """Keep versions out that do not know a feature level. Result: None.
 
@@ -519,6 +544,8 @@ Command = (
     | BeginRestore
     | ReportRestored
     | NoteLosses
+    | NoteLostPartitions
+    | AcceptLoss
     | AdoptTopics
     | AlterInSync
     | ElectLeaders

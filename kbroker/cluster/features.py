@@ -45,6 +45,7 @@ POINTS_ON_DEMAND = TOPIC_RESTORE  # restore points on request and at a stop, and
 MIRRORS = 16  # topics that follow a topic of another cluster
 DRILLS = MIRRORS  # recovered copies, which an older version would let write to the bucket of their original
 RECORD_LIMITS = MIRRORS  # share groups whose fetches acquire no more records than they ask for
+LOST_PARTITIONS = MIRRORS  # the cluster remembers the partitions whose only replica came back empty
 
 LEVEL = MIRRORS  # the highest that this version knows
 
@@ -84,6 +85,7 @@ _LEVELS: dict[type, int] = {
     **dict.fromkeys((c.RemoveOutdated, c.KeepVoters, c.WishVote), VOTER_CHANGES),
     **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints, c.BeginRestore, c.ReportRestored), BACKUP),
     c.NoteLosses: TOPIC_RESTORE,
+    **dict.fromkeys((c.NoteLostPartitions, c.AcceptLoss), LOST_PARTITIONS),
 }
 
 # Configs of groups that an older leader would ignore: it would write no letters, make no pauses, or lock whole batches.

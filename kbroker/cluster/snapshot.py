@@ -54,6 +54,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     # Only in a restore point, from 0.11 on: the retention and the cleanup policy of topics without their own.
     topic_defaults: dict[str, str] = {}
     losses: list[c.Loss] = []
+    lost_partitions: list[c.LostPartition] = []
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

@@ -19,6 +19,7 @@ from kbroker.cluster.parts.backups import Backups
 from kbroker.cluster.parts.brokers import Brokers
 from kbroker.cluster.parts.configs import MIN_INSYNC, NO_CONFIG, Configs
 from kbroker.cluster.parts.ids import Ids
+from kbroker.cluster.parts.lost_partitions import LostPartitions
 from kbroker.cluster.parts.part import Handlers, Part
 from kbroker.cluster.parts.topics import Topics
 from kbroker.cluster.parts.users import Users
@@ -41,6 +42,7 @@ class Parts(NamedTuple):
     configs: Configs  # after the topics: the configs of a deleted topic are no change
     users: Users
     backups: Backups
+    lost_partitions: LostPartitions
 
 
 class ClusterState:
@@ -50,7 +52,7 @@ class ClusterState:
         configs = Configs(self)
         topics = Topics(self, configs)
         brokers, backups = Brokers(self, topics, configs), Backups(self, topics, self._adopt)
-        self.parts = Parts(Ids(), brokers, topics, configs, Users(), backups)
+        self.parts = Parts(Ids(), brokers, topics, configs, Users(), backups, LostPartitions(self, backups))
         self.topics, self.topics_by_id = (
             topics.by_name,
             topics.by_id,
@@ -215,6 +217,10 @@ class ClusterState:
     def losses_of(self, topic_id: UUID, partition: int) -> tuple[c.Loss, ...]:
         """Return the offsets that a partition lacks since its restore from a damaged backup, sorted."""
         return self.parts.backups.losses.get((topic_id, partition), ())
+
+    def lost_partitions(self) -> list[c.LostPartition]:
+        """Return the partitions whose only replica came back empty, unless a user has accepted that."""
+        return [each for each in self.parts.lost_partitions.listed() if not each.is_accepted]
 
     def partitions(self) -> Iterator[tuple[Topic, int, PartitionState]]:
         """Iterate over all partitions, each with its topic and its number."""

@@ -15,6 +15,7 @@ from kbroker.errors import StartError
 from kbroker.model import Endpoint, TopicPartition
 from kbroker.node import arrival, inspection, startup
 from kbroker.node.arrival import Arrival, Facts, Former, Kind, Report
+from kbroker.node.lost_partitions import report_lost_partitions
 from kbroker.observe import logs
 from kbroker.peers.admission import displacing
 from kbroker.peers.refusals import sentence_of
@@ -80,6 +81,14 @@ class Registration:
         arrived = arrival.decide(facts)
         self._settle_directory(arrived.kind, log_removed=facts.log_removed)
         self._directory.begin_writing()
+        await report_lost_partitions(
+            self._log.state,
+            self._directory,
+            opened,
+            self._propose,
+            node_id=self._settings.node_id,
+            is_new_directory=arrived.kind in (Kind.NEW, Kind.OLDER_COPY),
+        )
         # An only replica goes on behind its lost offsets. All others begin empty, and so does a later topic of the name.
         lost = sorted(tp for tp in opened.lost if self._replicas_of(tp) != (self._settings.node_id,))
         named = {(self._log.state.topics[tp.topic].id, tp.partition) for tp in lost if self._replicas_of(tp)}

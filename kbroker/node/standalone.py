@@ -11,6 +11,7 @@ from kbroker.cluster.local import LocalLog
 from kbroker.config import Settings
 from kbroker.node import startup, waiting
 from kbroker.node.changes import Changes
+from kbroker.node.lost_partitions import report_lost_partitions
 from kbroker.node.restore.restoring import Restoring
 from kbroker.node.takeover import metadata
 from kbroker.observe import logs
@@ -81,6 +82,14 @@ class Standalone:
                 from kbroker.node.takeover.steps import take_over
 
                 await take_over(services, opened.partitions)
+        await report_lost_partitions(
+            services.cluster.state,
+            self._directory,
+            opened,
+            partial(waiting.applied, services),
+            node_id=services.node_id,
+            is_new_directory=False,
+        )
         changes.follow()
         changes.load_configs()
         await startup.open_partitions(services, opened.partitions)

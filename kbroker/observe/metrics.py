@@ -178,6 +178,10 @@ PUT_ASIDE = _cluster.add(
     Gauge, "kbroker_put_aside_offsets",
     help="The counter above as a gauge, for alerts: some collectors subtract a counter's first value.",
 )
+LOST = _cluster.add(
+    Gauge, "kbroker_lost_partitions", "topic", "partitions", "restore_command",
+    help="Partitions whose only replica came back empty, until `kbroker cluster accept-loss`. At most 100 series.",
+)
 OFFLINE = _cluster.add(
     Gauge, "kbroker_offline_partitions",
     help="Partitions of this broker that have no leader, cannot be opened, or were stopped after an error.",

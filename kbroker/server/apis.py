@@ -271,6 +271,8 @@ OWN_APIS: dict[int, Api] = {
         "handlers.dead_letters.handle_describe_dead_letters", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)
     ),
     27511: _read("handlers.retries.handle_describe_retries", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)),
+    27520: _read("handlers.lost_partitions.handle_describe_lost_partitions", 0, 0, on_cluster(Op.DESCRIBE)),
+    27521: _api("handlers.lost_partitions.handle_accept_loss", 0, 0, on_cluster(Op.ALTER, audited=True)),
 }
 
 

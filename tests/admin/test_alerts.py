@@ -355,6 +355,21 @@ def test_records_that_an_unclean_leader_lacks_are_put_aside(watched_cluster):
     assert "committed offsets aside" in targets[leader].fired("KbrokerRecordsPutAside")
 
 
+def test_an_only_replica_that_comes_back_empty_is_named(watched_cluster):
+    cluster, clients, targets = watched_cluster
+    cluster.create_topic("ledger", 1, replication_factor=1)
+    leader = cluster.leader_of("ledger")
+    assert ErrorCode.NONE == produce(clients[leader], "ledger", acks=-1)
+    cluster.stop(leader)
+    shutil.rmtree(cluster[leader].data_dir / "ledger-0")
+
+    cluster.start(leader)
+
+    assert "ledger has lost the records of its partitions 0." in targets[leader].fired(
+        "KbrokerPartitionsLost"
+    )
+
+
 def test_a_cluster_in_two_racks_cannot_lose_the_larger_one(stack, unused_targets):
     prometheus = unused_targets.pop()
     options = {node: {"broker.rack": rack} for node, rack in enumerate("aab")}

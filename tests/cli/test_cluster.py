@@ -1,5 +1,6 @@
 """`kbroker cluster status` and `elect-leaders`, and the other subcommands while a broker is away."""
 
+import shlex
 import shutil
 
 import pytest
@@ -29,6 +30,32 @@ def test_a_single_broker_has_a_status_for_people_and_for_scripts(cli, process, t
     assert ("cluster", "0", "0") == (whole[0], whole[2], whole[3])
     assert ["broker", "0", "serving", "yes"] == [broker[at] for at in (0, 1, 4, 5)]
     assert b"reason: the voters" in on_terminal(process, "cluster", "status")
+
+
+def test_status_names_a_lost_partition_with_a_command_that_brings_its_records_back(
+    cli, process, monkeypatch, tmp_path
+):
+    with Cluster(3, {"kbroker.bucket.url": f"file://{tmp_path}/bucket"}) as cluster:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster.bootstrap_servers)
+        cluster.create_topic("ledger", 1, replication_factor=1)
+        cli("produce", "ledger", stdin=b"one\ntwo\n")
+        only = cluster.leader_of("ledger")
+        cluster.stop(only)
+        shutil.rmtree(cluster[only].data_dir)
+        cluster.start(only)
+        cli("backup", "now")
+
+        [loss] = status_when(cli, lambda found: found["ok"] and found["lost_partitions"])["lost_partitions"]
+        assert ["lost", "ledger", "0", str(only)] == cli("cluster", "status").rows[-1][:4]
+        shown = on_terminal(process, "cluster", "status", "-b", cluster.bootstrap_servers).decode()
+        assert f"{loss['restore_command']} -b {cluster.bootstrap_servers}" in shown
+        cli(*shlex.split(loss["restore_command"])[1:])
+        assert ["one", "two"] == cli("consume", "ledger-restored", "-e").out.split()
+
+        assert "no topic typo" in cli("cluster", "accept-loss", "typo", code=1).err
+        assert "no loss to accept" in cli("cluster", "accept-loss", "ledger-restored").out
+        assert "accepted the loss in ledger" in cli("cluster", "accept-loss").out
+        status_when(cli, lambda found: not found["lost_partitions"])
 
 
 def test_status_shows_how_far_the_backup_is_behind_and_why(cli, monkeypatch, tmp_path):

@@ -65,6 +65,8 @@ EXAMPLES = [
     c.AdoptPoint(7, b"token", 1_700_000_000_000, is_whole=True),
     c.SweepPoints("s3://bucket/prefix", 5, 3, 1_700_000_000_000),
     c.NoteLosses([c.Loss(ID, 3, 10, 20)]),
+    c.NoteLostPartitions([c.LostPartition(ID, 3, 1, "s3://bucket/prefix", 7, False, 100)]),
+    c.AcceptLoss([ID]),
     c.RaiseEpochs([c.EpochFloor(ID, 3, 9)]),
     c.RaiseTombstoneBounds([c.TombstoneBound(ID, 3, 9, 100)]),
     c.AdoptTopics(1, [c.AdoptedTopic("t", ID, [0, 5], {})]),

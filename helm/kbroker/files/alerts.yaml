@@ -131,6 +131,20 @@ groups:
           runbook: >-
             `kbroker topic describe` names their replicas. Start these brokers with their data. See docs/broker-down.md.
 
+      - alert: KbrokerPartitionsLost
+        expr: kbroker_lost_partitions > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: An only replica came back empty
+          description: >-
+            Topic {{ $labels.topic }} has lost the records of its partitions {{ $labels.partitions }}.
+            {{ with $labels.restore_command }}Restore them with: {{ . }}{{ end }}
+          runbook: >-
+            Check the broker's volume, or restore the records before their point is deleted. `kbroker cluster accept-loss`
+            ends the alert. See docs/broker-down.md.
+
       - alert: KbrokerUnderReplicated
         expr: kbroker_under_replicated_partitions > 0
         for: 10m

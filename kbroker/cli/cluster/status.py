@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
@@ -10,10 +11,12 @@ import click
 
 from kbroker.cli.cluster.plans import summary
 from kbroker.cli.common import Failure, Session, name_silent_brokers, remote
-from kbroker.cli.output import heading, on_terminal, size_cell, table
+from kbroker.cli.output import heading, on_terminal, printable, size_cell, table
+from kbroker.cli.proposals import command_line, connection_words
 
 if TYPE_CHECKING:
     from kbroker.client.health import BrokerHealth
+    from kbroker.protocol.messages.own import TopicLoss
 
 ROWS_MAX = 20  # of partitions and of moves, on a terminal
 
@@ -21,7 +24,7 @@ ROWS_MAX = 20  # of partitions and of moves, on a terminal
 @click.command()
 @remote
 async def status(session: Session) -> None:
-    """Show brokers, their disks, unhealthy partitions, racks that must not fail, moves, the backup, and other histories.
+    """Show brokers, disks, unhealthy and lost partitions, racks that must not fail, moves, the backup, and other histories.
 
     Changes nothing. The exit code is 1 if a partition refuses reads or writes, or if there is no controller.
     """
@@ -48,6 +51,7 @@ async def status(session: Session) -> None:
         "backup": None if health.backup is None else health.backup._asdict(),
         "lineage": [each._asdict() for each in health.lineage],
         "other_histories": [each._asdict() for each in health.other_histories],
+        "lost_partitions": list(map(_loss_document, found.losses)),
     }
     if session.json:
         session.document(document)
@@ -55,6 +59,17 @@ async def status(session: Session) -> None:
         _show(document, health.brokers)
     if not health.ok:
         raise Failure(health.verdict)
+
+
+def _loss_document(loss: TopicLoss) -> dict[str, Any]:
+    command = " ".join([loss.restore_command, *map(shlex.quote, connection_words())])
+    return {
+        "topic": loss.topic,
+        "partitions": loss.partitions,
+        "broker": loss.broker_id,
+        "backup": loss.backup,
+        "restore_command": command if loss.restore_command else None,
+    }
 
 
 def _show(document: dict[str, Any], brokers: Sequence[BrokerHealth]) -> None:
@@ -133,6 +148,21 @@ def _show(document: dict[str, Any], brokers: Sequence[BrokerHealth]) -> None:
         [">broker of another history", "cluster", "replaced", "met by", "reason"],
         [tuple(each.values()) for each in document["other_histories"]],
     )
+    _show_losses(document["lost_partitions"])
+
+
+def _show_losses(losses: list[dict[str, Any]]) -> None:
+    """Print the lost partitions. On a terminal the commands follow the table, where they are not folded."""
+    columns = ["topic", "lost partitions", ">broker", "backup"]
+    rows = [tuple(each.values()) for each in losses]
+    if not on_terminal():
+        _section("lost", [*columns, "restore command"], rows)
+    elif losses:
+        _section("lost", columns, [row[:-1] for row in rows], rows_max=ROWS_MAX)
+        click.echo("Their only replicas came back empty. Restore what you need, and then end the alert:")
+        accept = command_line("cluster", "accept-loss", *connection_words())
+        for command in filter(None, [*(row[-1] for row in rows[:ROWS_MAX]), accept]):
+            click.echo(f"  {printable(command)}")
 
 
 def _section(

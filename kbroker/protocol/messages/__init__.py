@@ -93,6 +93,8 @@ APIS: dict[int, tuple[str, str]] = {
     27506: ("own", "RestoreRecords"),
     27510: ("own", "DescribeDeadLetters"),
     27511: ("own", "DescribeRetries"),
+    27520: ("own", "DescribeLostPartitions"),
+    27521: ("own", "AcceptLoss"),
 }
 
 

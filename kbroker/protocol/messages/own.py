@@ -269,3 +269,38 @@ class DescribeRetriesResponse(Message, key=27511, valid="0", flexible=0):
     waiting: list[WaitingRetries] = array(WaitingRetries)
     # also of partitions that this broker has led before
     expired_locks: list[PartitionExpiredLocks] = array(PartitionExpiredLocks, tag=0)
+
+
+class DescribeLostPartitionsRequest(Message, key=27520, valid="0", flexible=0):
+    """The partitions whose only replica came back empty."""
+
+
+class TopicLoss(Struct):
+    topic: str = string()
+    partitions: list[int] = array(INT32)
+    broker_id: int = int32()
+    backup: str = string()  # a sentence on the records in the backup
+    restore_command: str = string()  # empty if none can bring them back
+
+
+class DescribeLostPartitionsResponse(Message, key=27520, valid="0", flexible=0):
+    """The losses that no user has accepted."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    losses: list[TopicLoss] = array(TopicLoss)
+
+
+class AcceptLossRequest(Message, key=27521, valid="0", flexible=0):
+    """The topics whose lost partitions are to be reported no more. Without any, all are meant."""
+
+    topics: list[str] = array(STRING)
+
+
+class AcceptLossResponse(Message, key=27521, valid="0", flexible=0):
+    """Those of the topics that had lost partitions."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)
+    topics: list[str] = array(STRING)

@@ -224,6 +224,13 @@ def _create_restore_point(
     yield "CLUSTER", None, response.error_code, {"point": response.point} if response.point else None
 
 
+def _accept_loss(request: own.AcceptLossRequest, response: own.AcceptLossResponse) -> Changes:
+    if response.error_code:
+        yield "CLUSTER", None, response.error_code, None
+    for topic in response.topics:
+        yield "TOPIC", topic, response.error_code, None
+
+
 # By api key, for each API that is declared as `audited`.
 CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     19: _create_topics,
@@ -249,4 +256,5 @@ CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     92: _delete_share_offsets,
     27502: _alter_moves,
     27505: _create_restore_point,
+    27521: _accept_loss,
 }

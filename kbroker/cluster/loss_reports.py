@@ -1,0 +1,50 @@
+"""Describe lost partitions for the log and for `kbroker cluster status`, with the way to get their records back. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from kbroker.cluster.commands import LostPartition
+from kbroker.cluster.names import INTERNAL_TOPICS, restored_name
+from kbroker.cluster.state import ClusterState
+
+
+class LossReport(NamedTuple):
+    """The partitions of one topic that one broker has lost at one start."""
+
+    topic: str
+    partitions: list[int]
+    broker_id: int
+    backup: str  # a sentence on the records in the backup
+    restore_command: str  # empty if none can bring them back
+
+
+def reports_of(lost: Iterable[LostPartition], state: ClusterState) -> list[LossReport]:
+    """Return the reports, sorted by topic."""
+    together: dict[LostPartition, list[int]] = {}
+    for each in lost:
+        together.setdefault(each._replace(partition=0, recovery_point=0), []).append(each.partition)
+    reports = []
+    for each, partitions in together.items():
+        topic = state.topics_by_id[each.topic_id].name
+        reports.append(LossReport(topic, partitions, each.broker, *_way_back(each, topic, state)))
+    return sorted(reports)
+
+
+def _way_back(lost: LostPartition, topic: str, state: ClusterState) -> tuple[str, str]:
+    if not lost.point:
+        return "the cluster had no restore point", ""
+    if not state.backup.may_have(lost.url, lost.point):
+        return (
+            f"point {lost.point} was the last before the loss, and is older than kbroker.bucket.keep.ms",
+            "",
+        )
+    last = f"point {lost.point} is the last before the loss"
+    if topic in INTERNAL_TOPICS:
+        return f"{last}, but an internal topic is restored only with its cluster", ""
+    options = ["--topic", topic, "--point", str(lost.point), "--as", restored_name(topic)]
+    if not lost.is_whole:
+        options.append("--allow-partial")
+    return last, shlex.join(["kbroker", "backup", "restore", lost.url, *options])

@@ -1,0 +1,66 @@
+"""The step of a start that reports the only replicas which this broker no longer has."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.cluster.state import ClusterState
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import TopicPartition
+from kbroker.observe import logs
+from kbroker.storage.directory import LogDirectory, Opened
+
+logger = logs.get_logger("cluster")
+
+
+async def report_lost_partitions(
+    state: ClusterState,
+    directory: LogDirectory,
+    opened: Opened,
+    propose: Callable[[c.Command], Awaitable[object]],
+    *,
+    node_id: int,
+    is_new_directory: bool,
+) -> None:
+    """Log the lost partitions, and have the cluster note them. Precedes the registration, which erases the signs."""
+    if state.is_restoring or not (is_new_directory or opened.lost or opened.missing):
+        return
+    from kbroker.cluster.loss_reports import reports_of
+
+    lost = list(_lost(state, directory, opened, node_id, is_new_directory=is_new_directory))
+    for report in reports_of(lost, state):
+        restore = report.restore_command and f"; else run `{report.restore_command}`"
+        logger.error(
+            "only replicas are lost: their partitions go on without their records",
+            topic=report.topic,
+            partitions=",".join(map(str, report.partitions)),
+            backup=report.backup,
+            cure=f"if the former files exist, stop this broker and start it on them{restore} (docs/broker-down.md)",
+        )
+    if state.feature_level < features.LOST_PARTITIONS:
+        return
+    try:
+        for at in range(0, len(lost), c.REPORTS_MAX):
+            await propose(c.NoteLostPartitions(lost[at : at + c.REPORTS_MAX]))
+    except KafkaError as error:
+        if error.code is not ErrorCode.UNSUPPORTED_VERSION:  # an older broker has just registered
+            raise
+
+
+def _lost(
+    state: ClusterState, directory: LogDirectory, opened: Opened, node_id: int, *, is_new_directory: bool
+) -> Iterator[c.LostPartition]:
+    # The points that were made while this broker was away are partial, and keep the rows that it had uploaded.
+    backup = state.backup
+    point = backup.newest if backup.token else 0
+    for topic, index, view in state.partitions():
+        tp = TopicPartition(topic.name, index)
+        if view.replicas != (node_id,) or opened.partitions.get(tp) == topic.id:
+            continue
+        flushed = directory.checkpoints.recovery.get(tp, 0)
+        lost = c.LostPartition(topic.id, index, node_id, backup.url, point, point == backup.whole, flushed)
+        is_new_loss = is_new_directory or (topic.id, index) in opened.missing
+        if is_new_loss or (tp in opened.lost and not state.parts.lost_partitions.has(lost)):
+            yield lost
