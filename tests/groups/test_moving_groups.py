@@ -58,9 +58,10 @@ def test_offsets_of_a_topic_that_was_deleted_while_no_broker_led_are_gone(house)
 
 
 def test_a_shard_resigns_before_its_writes_fail_and_does_not_load_again(house, caplog):
-    house.commit("g", {T: 6}, settle=False)
+    late = house.commit("g", {T: 6}, settle=False)
     house.broker.turn.run()
-    house.clock.advance(6)  # the commit is answered with a time-out, and its write still waits
+    house.clock.advance(6000)
+    assert [ErrorCode.COORDINATOR_NOT_AVAILABLE] == late  # timed out, and its write still waits
     waiting = house.commit("g", {T: 7}, settle=False)
     house.broker.turn.run()
 

@@ -1,4 +1,4 @@
-"""Connections that a dispatcher serves with a house of services, with a budget. The loop goes round by hand."""
+"""Connections that a dispatcher serves for an `InMemoryBroker`, with a budget. The loop goes round by hand."""
 
 from __future__ import annotations
 
