@@ -70,7 +70,7 @@ class Scrubber:
     def _seconds_left(self, *, before_pass: bool) -> float:
         rate = self._settings.kbroker_scrub_bytes_per_second
         if not rate or self._directory.health.failed is not None:
-            return START_SECONDS
+            return START_SECONDS  # it rests, and then asks again
         when = self._stepped + self._step_bytes / rate
         if before_pass:
             pause = self._settings.kbroker_scrub_interval_ms / 1000
