@@ -25,7 +25,7 @@ from itertools import product
 from pathlib import Path
 from typing import TypeVar
 
-from bench import common, comparison, keyed, keyed_rows, machine, report
+from bench import cloud_disk, common, comparison, keyed, keyed_rows, machine, report
 from bench.brokers import COMPILED, ROOT, Peer, alive, make_certificate
 from bench.builds import build_of
 from bench.cases import (
@@ -41,7 +41,7 @@ from bench.cases import (
     SIDE_BY_SIDE,
 )
 from bench.common import Bench, StallsChoice
-from bench.metrics import BEFORE
+from bench.metrics import BEFORE, CLOUD, DISKS, LOCAL
 from bench.page import plan
 from bench.page import run as page_run
 from bench.page.result import Result
@@ -89,7 +89,7 @@ def options(argv: list[str]) -> argparse.Namespace:
         "--quick", action="store_true", help="one short round of each: to see that all of it runs"
     )
     parser.add_argument(
-        "--seconds", type=float, help="length of a round (3; keyed: as long as its bytes take)"
+        "--seconds", type=float, help="length of a round (3; keyed: 62 at a fixed rate, else 6)"
     )
     parser.add_argument(
         "--rounds",
@@ -135,6 +135,13 @@ def options(argv: list[str]) -> argparse.Namespace:
     parser.add_argument(
         "--data", type=Path, default=ROOT / ".cache" / "bench", help="where brokers keep their data"
     )
+    parser.add_argument(
+        "--disk",
+        choices=DISKS,
+        default=LOCAL,
+        help=f"{LOCAL}: the disk of --data; {CLOUD}: {cloud_disk.TITLE}, in memory (needs root)",
+    )
+    parser.add_argument("--disk-gb", type=int, default=5, help="size of the cloud disk (%(default)s)")
     parser.add_argument("--out", type=Path, help="where the results go (the folder of --data)")
     asked = parser.parse_args(argv)
     seconds = asked.seconds or (QUICK["seconds"] if asked.quick else None)
@@ -145,6 +152,10 @@ def options(argv: list[str]) -> argparse.Namespace:
             setattr(asked, name, value)
     if asked.page and asked.before:
         parser.error("--page compares with Kafka: leave out --before")
+    if asked.page and asked.disk == CLOUD:
+        parser.error("--page measures the machine's own disk: leave out --disk")
+    if asked.disk == CLOUD and not cloud_disk.is_possible():
+        parser.error("--disk cloud needs root, /dev/fuse and loop devices")
     if asked.minutes is not None and not asked.page:
         parser.error("--minutes needs --page")
     if asked.page:
@@ -213,14 +224,18 @@ def main(argv: list[str]) -> int:
         length = (
             f"{asked.keyed.seconds:g} s"
             if asked.keyed.seconds
-            else f"at least {keyed.ROW_BYTES_MIN >> 20} MiB"
+            else f"at least {keyed.ROW_BYTES_MIN >> 20} MiB, and {keyed.LATENCY_S_MIN:g} s at a fixed rate"
         )
         facts["rounds of keyed"] = f"{asked.keyed.rounds} of {length}"
     if not asked.no_touch and asked.only != ["stalls"]:
         say("touching all free memory")
         facts["memory touched first"] = f"{machine.touch_memory() / 1e9:.1f} GB"
     folder = Path(tempfile.mkdtemp(prefix="run-", dir=asked.data))
-    try:
+    with contextlib.ExitStack() as undo:
+        undo.callback(machine.remove, folder)
+        if asked.disk == CLOUD:
+            facts["disk"] = cloud_disk.TITLE
+            folder = undo.enter_context(cloud_disk.mounted(folder, asked.disk_gb << 30))
         bench = Bench(
             seconds=asked.seconds,
             rounds=asked.rounds,
@@ -240,12 +255,10 @@ def main(argv: list[str]) -> int:
                 run(bench, names, asked)
         finally:  # a run that is interrupted keeps its figures
             bench.notes += [f"not measured: {problem}" for problem in bench.failed]
-            write(bench, facts, asked.out or asked.data)
+            write(bench, facts, asked.out or asked.data, asked.disk)
         if asked.page:
             say(f"to write the pages: python -m bench.page {(asked.out or asked.data) / PAGE_RESULT}")
             say("removing the brokers' data, which can take a minute")
-    finally:
-        machine.remove(folder)
     return 1 if bench.failed else 0
 
 
@@ -342,7 +355,7 @@ def run_loaded(bench: Bench, names: list[str], wanted: list[str], asked: argpars
             bench.notes.append(noise + (": NOT A QUIET MACHINE" if others.share() > QUIET else ""))
 
 
-def write(bench: Bench, facts: dict[str, str], folder: Path) -> None:
+def write(bench: Bench, facts: dict[str, str], folder: Path, disk: str) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     stem = time.strftime("bench-%Y%m%d-%H%M%S", time.gmtime())
     as_json, as_markdown = folder / f"{stem}.json", folder / f"{stem}.md"
@@ -352,7 +365,7 @@ def write(bench: Bench, facts: dict[str, str], folder: Path) -> None:
         # Only keyed and deployed have targets for two builds.
         judged = {key: of for key, of in bench.values.items() if key.startswith(tuple(KEYED))}
         tables = [(comparison.HEADINGS, list(comparison.rows(bench.values)))]
-        tables += [(report.HEADINGS, list(report.rows(judged, {})))] if judged else []
+        tables += [(report.HEADINGS, list(report.rows(judged, {}, disk)))] if judged else []
     tables = [table for table in (*tables, *bench.tables) if table[1]]
     as_markdown.write_text(report.markdown(tables, facts, bench.notes))
     for table in tables:

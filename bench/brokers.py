@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from bench import machine
+from bench import machine, segment_syncs
 from bench.client import Address, trusting
 from tools.kafka import Kafka, free_port
 
@@ -194,8 +194,7 @@ class Kbroker:
         probe: str | None = None,
     ) -> None:
         self.name = name
-        # with `probe`, the broker runs under bench/turns.py in that mode
-        self._program = ["-m", "kbroker"] if probe is None else [str(ROOT / "bench" / "turns.py"), probe]
+        self._program = _program_with(probe)
         self._folder = folder / name
         self._certificate = certificate
         self._python = python
@@ -297,6 +296,13 @@ class Kbroker:
             settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": str(both)}
             settings |= {"ssl.enabled.protocols": "TLSv1.3"}
         return settings
+
+
+def _program_with(probe: str | None) -> list[str]:
+    """Return Python's arguments for a broker. A probe is the count of segment syncs, or a mode of bench/turns.py."""
+    if probe == segment_syncs.PROBE:
+        return [segment_syncs.__file__]
+    return ["-m", "kbroker"] if probe is None else [str(ROOT / "bench" / "turns.py"), probe]
 
 
 def _clean_environment() -> dict[str, str]:

@@ -243,14 +243,19 @@ def put_rate(bench: Bench, peer: Peer, key: str, run: Run, meter: Meter) -> None
 
 def put_delays(bench: Bench, peer: Peer, key: str, delays: list[float]) -> None:
     """Remember the median and the 99th percentile of delays in seconds, as milliseconds."""
+    for rank, milliseconds in percentiles(delays).items():
+        bench.put(peer.name, f"{key}_{rank}", milliseconds)
+
+
+def percentiles(delays: list[float]) -> dict[str, float]:
+    """Sort delays in seconds, and return their median and 99th percentile in milliseconds."""
     delays.sort()
-    bench.put(peer.name, f"{key}_p50", delays[len(delays) // 2] * 1e3)
-    bench.put(peer.name, f"{key}_p99", delays[len(delays) * 99 // 100] * 1e3)
+    return {f"p{rank}": delays[len(delays) * rank // 100] * 1e3 for rank in (50, 99)}
 
 
 @contextlib.contextmanager
 def disk_beside(bench: Bench, peer: Peer, key: str, *, fsync: bool) -> Iterator[None]:
-    """Measure a bare `fdatasync` loop during a row with fsync: a tail that both have is the disk's."""
+    """Measure a bare `fdatasync` loop during a row with fsync. It waits behind the broker's writes too."""
     if not fsync:
         yield
         return

@@ -17,10 +17,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
-from bench import client, machine, secured
+from bench import client, machine, secured, segment_syncs
 from bench.brokers import Peer
 from bench.clusters import NODES, Cluster, running_cluster, until
-from bench.common import GB, MB, Bench, disk_beside, franz_program, put_delays, running
+from bench.common import GB, MB, Bench, disk_beside, franz_program, percentiles, put_delays, running
 from bench.keyed_rows import PAUSE_PERIOD_S, PAUSE_S, ROWS, Row, Setup
 from bench.limits import limited
 from tools.kafka import free_port
@@ -28,6 +28,9 @@ from tools.kafka import free_port
 # A row lasts until it has written both. A broker that syncs through a journal reuses its space twice in these bytes.
 ROW_BYTES_MIN = 128 << 20
 ROW_S_MIN = 6.0
+# A row of latency includes a checkpoint, which comes every 60 s.
+LATENCY_S_MIN = 62.0
+CONTROL_S = 3.0
 VALUE_BYTES = 1024  # as in franz/keyed/main.go
 # Kafka's warming, in lengths of the shortest row.
 KAFKA_WARM_ROWS = 12
@@ -44,6 +47,7 @@ class _Usage(NamedTuple):
     loop_s: float  # of all brokers
     write_calls: int  # of all brokers
     disk_writes: int | None
+    segment_syncs: int  # of all brokers, if they count them
 
 
 class _Target(NamedTuple):
@@ -51,6 +55,7 @@ class _Target(NamedTuple):
 
     brokers: Peer | Cluster
     flags: dict[str, object]
+    counts_syncs: bool
 
 
 def keyed(bench: Bench, name: str) -> None:
@@ -74,6 +79,9 @@ def _measure(bench: Bench, name: str, setups: Sequence[Setup], *, secure: bool) 
         rows = [row for row in bench.keyed.rows if setup.has(row)]
         if not rows:
             continue
+        for row in rows:
+            if name == "kbroker" and setup.fsync and row.rate and not row.pauses:
+                _control(bench, name, setup, row)
         with _started(bench, name, setup) as target:
             if name == "kafka":
                 _warm(bench, target, setup)
@@ -83,19 +91,34 @@ def _measure(bench: Bench, name: str, setups: Sequence[Setup], *, secure: bool) 
                     bench.attempt(name, setup.key(row), measure, limit_s=_seconds(bench, row) + SLACK_S)
 
 
+def _control(bench: Bench, name: str, setup: Setup, row: Row) -> None:
+    """Write and sync a row's bytes evenly while no broker runs, once in a run: these delays are the disk's own."""
+    key = f"{setup.key(row)}_control"
+    if f"{key}_p50" in bench.values:
+        return
+    payload = bytes(2 * VALUE_BYTES * setup.brokers)  # a broker writes to its journal and to a segment
+    os.sync()
+    seconds = min(CONTROL_S, _seconds(bench, row))
+    delays = machine.synced_delays(bench.folder, payload, per_second=row.rate, seconds=seconds)
+    for rank, milliseconds in percentiles(delays).items():
+        bench.put(name, f"{key}_{rank}", milliseconds)
+        bench.told(name, f"{key}_{rank}")
+
+
 @contextlib.contextmanager
 def _started(bench: Bench, name: str, setup: Setup) -> Iterator[_Target]:
     assert bench.certificate is not None
     brokers: Peer | Cluster
+    probe = segment_syncs.PROBE if setup.fsync else None
     with contextlib.ExitStack() as stack:
         if setup.brokers > 1:
             brokers = stack.enter_context(
-                running_cluster(bench, name, fsync=setup.fsync, secure=setup.secure)
+                running_cluster(bench, name, fsync=setup.fsync, secure=setup.secure, probe=probe)
             )
             plain, login_ports = brokers.addresses[0], brokers.login_ports
         else:
             config = secured.options(bench.certificate) if setup.secure else None
-            brokers = bench.new_peer(name, fsync=setup.fsync, tls=setup.secure, config=config)
+            brokers = bench.new_peer(name, fsync=setup.fsync, tls=setup.secure, config=config, probe=probe)
             login_ports = [free_port()] if setup.secure else []
             for port in login_ports:
                 brokers.add_listener(secured.LISTENER, secured.PROTOCOL, port)
@@ -107,7 +130,7 @@ def _started(bench: Bench, name: str, setup: Setup) -> Iterator[_Target]:
             secured.allow(plain, [(kind, PREFIX, secured.PREFIXED, secured.USER) for kind in kinds])
             flags |= {"trust": bench.certificate.chain, "user": secured.USER, "password": secured.PASSWORD}
             flags |= {"group": "true"}
-        yield _Target(brokers, flags)
+        yield _Target(brokers, flags, counts_syncs=probe is not None)
 
 
 def _warm(bench: Bench, target: _Target, setup: Setup) -> None:
@@ -120,9 +143,9 @@ def _warm(bench: Bench, target: _Target, setup: Setup) -> None:
 
 
 def _seconds(bench: Bench, row: Row) -> float:
-    """Return the least length of a row. At a fixed rate, that is the time in which its bytes are due."""
-    due_s = ROW_BYTES_MIN / (row.rate * VALUE_BYTES) if row.rate else 0.0
-    return bench.keyed.seconds or row.seconds or max(ROW_S_MIN, due_s)
+    """Return the least length of a row. At a fixed rate, its bytes must be due within it."""
+    least_s = max(LATENCY_S_MIN, ROW_BYTES_MIN / (row.rate * VALUE_BYTES)) if row.rate else ROW_S_MIN
+    return bench.keyed.seconds or row.seconds or least_s
 
 
 def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
@@ -160,8 +183,12 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
         bench.put(name, f"{key}_writes", (after.disk_writes - before.disk_writes) / seconds / setup.brokers)
     elif (note := f"no disk writes: {bench.folder} is not on a block device; see --data") not in bench.notes:
         bench.notes.append(note)
+    if target.counts_syncs:
+        bench.put(
+            name, f"{key}_syncs", (after.segment_syncs - before.segment_syncs) / seconds / setup.brokers
+        )
     _put_costs(bench, brokers, key, result, before, after)
-    figures = ("p50", "p99", "cpu", "writes", "gb_cpu", "batch_cpu", "batch_calls", "bare_p50", "bare_p99")
+    figures = ("p50", "p99", "cpu", "writes", "syncs", "gb_cpu", "batch_cpu", "batch_calls", "bare_p99")
     bench.told(name, key, *(f"{key}_{figure}" for figure in figures))
 
 
@@ -235,7 +262,6 @@ def _load(
     meanwhile: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
 ) -> tuple[dict[str, Any], _Usage, _Usage]:
     """Run the client. Return its result, and the counters at the beginning and the end of the measured time."""
-    pids = _pids(target.brokers)
     flags = target.flags | {
         "topic": topic,
         "partitions": row.partitions,
@@ -250,10 +276,10 @@ def _load(
         assert process.stdout is not None
         try:
             process.stdout.readline()
-            before = _usage(bench, pids)
+            before = _usage(bench, target)
             with meanwhile():
                 process.stdout.readline()
-                after = _usage(bench, pids)
+                after = _usage(bench, target)
             result = process.stdout.read()
         finally:
             process.kill()
@@ -266,11 +292,13 @@ def _pids(brokers: Peer | Cluster) -> list[int]:
     return [each.pid for each in (brokers.brokers if isinstance(brokers, Cluster) else [brokers])]
 
 
-def _usage(bench: Bench, pids: Sequence[int]) -> _Usage:
+def _usage(bench: Bench, target: _Target) -> _Usage:
+    pids = _pids(target.brokers)
     return _Usage(
         time.perf_counter(),
         [machine.cpu_s(pid) for pid in pids],
         sum(machine.cpu_s(pid, first_thread=True) for pid in pids),
         sum(map(machine.write_calls, pids)),
         machine.disk_writes(bench.folder),
+        sum(map(segment_syncs.count_of, pids)) if target.counts_syncs else 0,
     )

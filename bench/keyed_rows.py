@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 PAUSE_S, PAUSE_PERIOD_S = 0.2, 2.0
+# Records per second that three brokers, or one with TLS, carry on a small machine.
+SHARED_RATE_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +50,7 @@ class Setup:
         """Tell whether a row is measured on this set-up."""
         if row.pauses:
             return self.brokers > 1 and self.fsync and not self.secure
-        if row.fills or row.seconds:
+        if row.fills or row.seconds or row.rate > SHARED_RATE_MAX:
             return self.brokers == 1 and not self.secure
         return not self.secure or row.partitions == 100
 
@@ -56,6 +58,7 @@ class Setup:
 ROWS = (
     Row("2k", 100, 2_000),
     Row("10k", 100, 10_000),
+    Row("30k", 100, 30_000),
     Row("wide", 1_000, 5_000),
     Row("full", 100, 0),
     Row("paused", 100, 2_000, pauses=True),

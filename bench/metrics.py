@@ -6,21 +6,24 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from bench.keyed_rows import ROWS, SETUPS, Row, Setup
+from bench.keyed_rows import ROWS, SETUPS, SHARED_RATE_MAX, Row, Setup
 
 # The name of the older build among the brokers; the newer one is "kbroker".
 BEFORE = "before"
 # Disk writes per second that a small cloud disk gives a broker.
 DISK_WRITES_MAX = 2_500.0
-# The CPU of keyed loads, as a ratio to a build that writes each batch to its segment at once, such as 955dba7a.
-CPU_RATIOS_MAX = {
-    "keyed1_fsync_16k": 0.7,
-    "keyed1_16k": 0.9,
-    "keyed1_fsync_10k": 0.8,
-    "keyed3_fsync_10k": 0.8,
-    "deployed3_fsync_full": 0.8,
-    "keyed1_lz4": 0.7,
+LOCAL, CLOUD = DISKS = ("local", "cloud")
+# The musts of keyed loads on each disk, as ratios to a build that does not pace its background writes, such as 427a4603.
+RATIOS_TO_BEFORE = {
+    "keyed1_fsync_10k_p99": {LOCAL: 0.6, CLOUD: 0.4},
+    "keyed1_fsync_10k_gb_cpu": dict.fromkeys(DISKS, 1.2),
+    **{
+        f"keyed1_{fsync}{row}": dict.fromkeys(DISKS, 0.9)
+        for fsync in ("", "fsync_")
+        for row in ("full", "16k", "minute")
+    },
 }
+SEGMENT_SYNCS_MAX = {"keyed1_fsync_30k": 200.0}  # per second
 WRITE_CALLS_MAX = {"keyed1_fsync_16k": 0.3}  # for each batch
 MEMORY_GROWTH_MB_MAX = 32.0
 # Aims of keyed loads: one broker's MB/s without fsync as a ratio to Kafka's, and medians in ms.
@@ -44,6 +47,7 @@ class Metric:
     margin: float | None = None
     peer: str | None = None  # the only broker whose figure is compared with
     repeats: str | None = None  # another metric's key: this line holds its figure against a further target
+    disk: str | None = None  # the only disk on which this line is shown
 
 
 def _more(key: str, title: str, unit: str, ratio: float | None = None, **more: object) -> Metric:
@@ -140,7 +144,7 @@ def _keyed(setup: Setup, row: Row) -> Iterator[Metric]:
         yield from _against_kafka(setup, row, title)
         return
     # Three brokers on one machine have CPU to spare only at the lowest rate.
-    bounded = setup.fsync and row.rate > 0 and (setup.brokers == 1 or row == ROWS[0])
+    bounded = setup.fsync and 0 < row.rate <= SHARED_RATE_MAX and (setup.brokers == 1 or row == ROWS[0])
 
     def further(figure: str, words: str, unit: str, ratio: float, peer: str, **more: object) -> Metric:
         more |= {"digits": 1, "against": unsynced + figure, "peer": peer, "repeats": key + figure}
@@ -164,7 +168,7 @@ def _keyed(setup: Setup, row: Row) -> Iterator[Metric]:
     yield _less(f"{key}_writes", "the same: disk writes of each broker", "writes/s", limit=limit)
     yield from _costs(setup, row)
     if setup.fsync:
-        yield from _bare(key)
+        yield from _syncs(setup, row)
 
 
 def _against_kafka(setup: Setup, row: Row, title: str) -> Iterator[Metric]:
@@ -185,7 +189,34 @@ def _against_kafka(setup: Setup, row: Row, title: str) -> Iterator[Metric]:
     yield _less(f"{key}_writes", "the same: disk writes of each broker", "writes/s")
     yield from _costs(setup, row)
     if setup.fsync:
-        yield from _bare(key)
+        yield from _syncs(setup, row)
+
+
+def _syncs(setup: Setup, row: Row) -> Iterator[Metric]:
+    """Yield the lines that only a keyed load with fsync has."""
+    key = setup.key(row)
+    limit = SEGMENT_SYNCS_MAX.get(key)
+    yield _less(f"{key}_syncs", "the same: segment syncs of each broker", "syncs/s", limit=limit)
+    yield from _bare(key)
+    if row.rate:
+        yield _less(f"{key}_control_p50", "the same bytes evenly, without a broker: median", "ms", digits=1)
+        yield _less(f"{key}_control_p99", "the same: 99th percentile", "ms", digits=1)
+
+
+def _with_musts(metrics: Iterator[Metric]) -> Iterator[Metric]:
+    """Yield each line, and below it its targets against the older build."""
+    for metric in metrics:
+        yield metric
+        for disk, ratio in RATIOS_TO_BEFORE.get(metric.key, {}).items():
+            yield _to_before(metric, ratio=ratio, disk=disk)
+
+
+def _to_before(
+    metric: Metric, *, ratio: float | None = None, margin: float | None = None, disk: str | None = None
+) -> Metric:
+    key, title = f"{metric.key}_to_{BEFORE}_{disk or 'anywhere'}", "  must: against the older build"
+    line = Metric(key, title, metric.unit, metric.more_is_better, ratio, digits=1, margin=margin, disk=disk)
+    return replace(line, against=metric.key, repeats=metric.key, peer=BEFORE)
 
 
 def _unsynced_aim(setup: Setup) -> float | None:
@@ -195,15 +226,8 @@ def _unsynced_aim(setup: Setup) -> float | None:
 def _costs(setup: Setup, row: Row) -> Iterator[Metric]:
     """Yield the lines of what a keyed load costs. Targets are for each GB: a quicker broker is sent smaller batches."""
     key, unsynced = setup.key(row), replace(setup, fsync=False).key(row)
-
-    def to_before(figure: str, unit: str, **target: Any) -> Metric:
-        own = {"against": key + figure, "repeats": key + figure, "peer": BEFORE, "digits": 1}
-        return _less(f"{key}{figure}_to_{BEFORE}", "  must: against the older build", unit, **own, **target)
-
     to_kafka = {"ratio": 0.9, "against": f"{unsynced}_gb_cpu", "peer": "kafka"} if setup.brokers == 1 else {}
     yield _less(f"{key}_gb_cpu", "the same: CPU of all brokers", "s/GB", digits=1, **to_kafka)
-    if key in CPU_RATIOS_MAX:
-        yield to_before("_gb_cpu", "s/GB", ratio=CPU_RATIOS_MAX[key])
     yield _more(f"{key}_batch_kb", "the same: values in a batch", "KiB", digits=1)
     yield _less(f"{key}_batch_cpu", "the same: CPU of all brokers", "us/batch", digits=1)
     yield _less(f"{key}_batch_loop", "  on the loop's thread", "us/batch", digits=1)
@@ -212,12 +236,13 @@ def _costs(setup: Setup, row: Row) -> Iterator[Metric]:
     yield _less(
         f"{key}_batch_calls", "the same: write calls of each broker", "calls/batch", limit=limit, digits=2
     )
-    yield _less(f"{key}_memory", "the same: memory of the largest broker afterwards", "MB")
-    yield to_before("_memory", "MB", margin=MEMORY_GROWTH_MB_MAX)
+    memory = _less(f"{key}_memory", "the same: memory of the largest broker afterwards", "MB")
+    yield memory
+    yield _to_before(memory, margin=MEMORY_GROWTH_MB_MAX)
 
 
 def _bare(key: str) -> Iterator[Metric]:
-    """Yield the lines of the disk's own delays during a row with fsync."""
+    """Yield the lines of another writer's delays during a row with fsync."""
     yield _less(f"{key}_bare_p50", "meanwhile a bare append with fdatasync: median", "ms", digits=1)
     yield _less(f"{key}_bare_p99", "the same: 99th percentile", "ms", digits=1)
 
@@ -331,7 +356,7 @@ METRICS = (
         metric
         for setup in (*SETUPS, *(replace(each, secure=True) for each in SETUPS))
         for row in filter(setup.has, ROWS)
-        for metric in _keyed(setup, row)
+        for metric in _with_musts(_keyed(setup, row))
     ),
     _less(
         "wide_first_cpu",

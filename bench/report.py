@@ -7,7 +7,7 @@ import statistics
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from bench.metrics import BY_KEY, METRICS, Metric
+from bench.metrics import BEFORE, BY_KEY, LOCAL, METRICS, Metric
 
 Values = Mapping[str, Mapping[str, Sequence[float]]]
 
@@ -36,11 +36,13 @@ def as_json(values: Values, client_busy: Mapping[str, Mapping[str, float]], fact
     return json.dumps({"facts": dict(facts), "metrics": metrics}, indent=1) + "\n"
 
 
-def rows(values: Values, client_busy: Mapping[str, Mapping[str, float]]) -> Iterator[tuple[str, ...]]:
+def rows(
+    values: Values, client_busy: Mapping[str, Mapping[str, float]], disk: str = LOCAL
+) -> Iterator[tuple[str, ...]]:
     """(what, unit, Kafka, kbroker, ratio, target, verdict) per metric that was measured."""
     found = medians(values)
     for metric in METRICS:
-        if (figures := found.get(metric.repeats or metric.key)) is None:
+        if (figures := found.get(metric.repeats or metric.key)) is None or metric.disk not in (None, disk):
             continue
         ours, theirs = figures.get("kbroker"), figures.get("kafka")
         reference = theirs
@@ -50,6 +52,9 @@ def rows(values: Values, client_busy: Mapping[str, Mapping[str, float]]) -> Iter
         if metric.repeats and (ours is None or reference is None):
             continue
         ratio = ours / reference if ours is not None and reference else None
+        if ratio is not None and metric.peer == BEFORE and metric.repeats:
+            pairs = zip(values[metric.repeats][BEFORE], values[metric.repeats]["kbroker"], strict=False)
+            ratio = statistics.median(new / old for old, new in pairs)
         busy = max(client_busy.get(metric.key, {}).values(), default=0.0)
         yield (
             metric.title,

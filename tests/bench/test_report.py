@@ -10,7 +10,16 @@ from bench import report
 from bench.__main__ import options, run
 from bench.cases import FRESH, KBROKER_ONLY, LOADED
 from bench.common import Bench
-from bench.metrics import BEFORE, BY_KEY, CPU_RATIOS_MAX, METRICS, WRITE_CALLS_MAX
+from bench.metrics import (
+    BEFORE,
+    BY_KEY,
+    CLOUD,
+    LOCAL,
+    METRICS,
+    RATIOS_TO_BEFORE,
+    SEGMENT_SYNCS_MAX,
+    WRITE_CALLS_MAX,
+)
 
 
 def row(key: str, values: dict[str, dict[str, list[float]]], busy: dict[str, dict[str, float]] | None = None):
@@ -62,15 +71,25 @@ def test_a_keyed_median_with_fsync_is_held_against_kbroker_without_it_and_agains
     ] == verdicts(values)
 
 
-@pytest.mark.parametrize(("ours", "verdict"), [(7.0, "reached"), (7.1, "missed")])
+@pytest.mark.parametrize(("ours", "verdict"), [(12.0, "reached"), (12.1, "missed")])
 def test_the_cpu_of_a_keyed_load_is_held_against_the_older_build(ours, verdict):
-    values = {"keyed1_lz4_gb_cpu": {BEFORE: [10.0], "kbroker": [ours]}}
+    values = {"keyed1_fsync_10k_gb_cpu": {BEFORE: [10.0], "kbroker": [ours]}}
 
-    assert [("must: against the older build", "<= 0.7x", verdict)] == verdicts(values)
+    assert [("must: against the older build", "<= 1.2x", verdict)] == verdicts(values)
+
+
+@pytest.mark.parametrize(
+    ("disk", "target", "verdict"), [(LOCAL, "<= 0.6x", "reached"), (CLOUD, "<= 0.4x", "missed")]
+)
+def test_the_99th_percentile_has_a_target_for_each_disk_and_the_median_pair_counts(disk, target, verdict):
+    values = {"keyed1_fsync_10k_p99": {BEFORE: [10.0, 40.0, 100.0], "kbroker": [5.0, 4.0, 60.0]}}
+
+    assert [("0.50x", target, verdict)] == [found[4:] for found in report.rows(values, {}, disk) if found[-1]]
 
 
 def test_each_target_of_a_keyed_load_names_a_row_that_is_measured():
-    assert {f"{key}_gb_cpu" for key in CPU_RATIOS_MAX | WRITE_CALLS_MAX} <= BY_KEY.keys()
+    assert {f"{key}_gb_cpu" for key in SEGMENT_SYNCS_MAX | WRITE_CALLS_MAX} <= BY_KEY.keys()
+    assert RATIOS_TO_BEFORE.keys() <= BY_KEY.keys()
 
 
 def test_two_builds_take_turns_at_each_keyed_row(monkeypatch, tmp_path):
