@@ -398,16 +398,16 @@ class FetchSession:
                     self.unsent_changes[entry] = None
                     found.answers.append((entry, data))
 
-    def split_ready(self) -> tuple[int, list[SessionPartition]]:
-        """Return the bytes that a waiting request has found in partitions that have not moved since, and the others."""
-        size = 0
+    def split_ready(self) -> tuple[ReadResult, list[SessionPartition]]:
+        """Sum up the last reads of the partitions that have not moved. Return that size as a result, and the others."""
+        found = ReadResult()
         moved: list[SessionPartition] = []
         for entry in self.ready:
             if entry.watched and entry.size_read:
-                size += entry.size_read
+                found.size += entry.size_read
             else:
                 moved.append(entry)
-        return size, moved
+        return found, moved
 
     def add_unsent_changes(self, found: ReadResult, partitions: Replicas) -> None:
         """Add partitions whose offsets changed while the request waited: KIP-227 wants every change in the response."""

@@ -198,8 +198,7 @@ class _Fetch(WaitingRequest, Reader):
         """
         if self._min_bytes <= 1:
             return False
-        found = ReadResult()
-        found.size, moved = self._session.split_ready()
+        found, moved = self._session.split_ready()
         if not found.size or len(moved) > READ_AT_ONCE:
             return False
         self._read_some(moved, found, wait=False)
