@@ -356,6 +356,7 @@ class Node:
 
         After a failure of the disk nothing more is written or marked.
         """
+        self.directory.pacer.stop()
         if (backup := self.services.backup) is not None and self.failure is None:
             await self._await_last_point(backup)
         self._before_flush.close()

@@ -40,6 +40,7 @@ from kbroker.storage.identity import (
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.journal.journal import JOURNAL_BYTES, Journal
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.pacing.pacer import Pacer
 from kbroker.storage.partition_folders import PartitionFolders
 from kbroker.storage.recovery.gaps import Gaps
 from kbroker.storage.recovery.last_run import LastRun
@@ -103,6 +104,7 @@ class LogDirectory:
         self.logs: dict[TopicPartition, PartitionLog] = {}
         self.indexes = IndexCache()
         self.health = DirectoryHealth(path, disk=disk, clock=clock, fsync=fsync)
+        self.pacer = Pacer(clock)
         self.removals = Removals(disk=disk, clock=clock, threads=threads, reserve=self.health.reserve)
         self.journal = Journal(
             path,
@@ -110,13 +112,20 @@ class LogDirectory:
             clock=clock,
             threads=threads,
             queue=queue,
+            pacer=self.pacer,
             random=random,
             health=self.health,
             size_bytes=journal_bytes,
             mark=lambda journal_id: self._identify(lambda old: old._replace(journal_id=journal_id)),
         )
         tail_reserve = TailReserve(
-            path, disk=disk, threads=threads, health=self.health, journal_bytes=journal_bytes
+            path,
+            disk=disk,
+            threads=threads,
+            queue=queue,
+            pacer=self.pacer,
+            health=self.health,
+            journal_bytes=journal_bytes,
         )
         self.tails = Tails(tail_reserve, clock=clock, threads=threads, health=self.health)
         self.flusher = Flusher(
@@ -449,6 +458,7 @@ class LogDirectory:
         self.folders.release()
         self.removals.release()
         self.health.reserve.resize(0)
+        self.pacer.release()
         for each in self.logs.values():
             each.release()
         if self._lock is not None:

@@ -50,6 +50,9 @@ if TYPE_CHECKING:
 COPIED_BATCH_BYTES_MAX: Final = 8 * 1024
 # A larger batch is written once: its flush syncs the segment, not the journal.
 JOURNALLED_BATCH_BYTES_MAX: Final = 32 << 10
+# That limit while 8 or more logs wait for a sync. After a stall, producers send larger batches. If each of them needed a
+# sync of its own, the disk would stay so slow that they stay large.
+SHARED_BATCH_BYTES_MAX: Final = 128 << 10
 # A batch of this size is written by a thread. A smaller one takes the loop little longer than the hand-over would.
 THREAD_BATCH_BYTES_MIN: Final = 256 << 10
 # A write that took this long has waited for the disk. Threads write for its log until so many writes in a row were quicker.
@@ -166,7 +169,8 @@ class LogWriter(Writer, Borrower):
             return _SEGMENT
         if not batches:  # a thread's write of 128 KiB or more keeps none
             return _SEGMENT
-        if size > JOURNALLED_BATCH_BYTES_MAX and max(map(len, batches)) > JOURNALLED_BATCH_BYTES_MAX:
+        batch_max = SHARED_BATCH_BYTES_MAX if self._journal.is_shared else JOURNALLED_BATCH_BYTES_MAX
+        if size > batch_max and max(map(len, batches)) > batch_max:
             return _SEGMENT
         # 128 KiB are worth a sync of their own, unless many logs wait for one.
         if self._unsynced.size + size >= LARGE_BYTES_MIN and not self._journal.is_shared:

@@ -47,6 +47,7 @@ from kbroker.storage.checks import spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
 from kbroker.storage.flushing.unsynced import Unsynced
+from kbroker.storage.journal.segment_syncs import SegmentSyncs
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.recovery import last_run
 from kbroker.storage.segments.region import Region
@@ -137,6 +138,11 @@ def _count_a_flush_when_it_begins(begin, unsynced):
     log.flushed = log.readable
     log.observer.log_moved()
     return steps
+
+
+@_wraps("retirement-ends-with-its-pace", SegmentSyncs, "sync_all")
+def _forget_the_segments_behind_the_last_step(sync_all, syncs, segments, has_time, arising):
+    return syncs.sync_paced(list(segments.items()), has_time, arising)
 
 
 _returns("tail-never-written", SegmentFile, "write_tail", None)

@@ -22,6 +22,7 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
         ("vote-before-fsync", "sent before its fsync: Vote"),
         ("answer-before-fsync", "not on a majority of disks"),
         ("tail-never-written", "not on a majority of disks|record lost"),
+        ("retirement-ends-with-its-pace", "not on a majority of disks|record lost"),
         ("election-outside-the-set", "record lost"),
         ("marker-before-decision", "marker before its decision"),
         ("acceptance-not-stored", "delivered after its acceptance"),

@@ -5,6 +5,7 @@ The file shrinks only by what such a write lacks, so that records cannot take th
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -45,7 +46,7 @@ class Reserve:
         except OSError:
             return self._size
 
-    def refill(self) -> None:
+    def refill(self, bytes_max: int = sys.maxsize) -> None:
         """Write what the file lacks, as far as the disk has room. Blocks; errors are left to the writes that matter."""
         with suppress(OSError):
             if not self._room():
@@ -54,7 +55,8 @@ class Reserve:
 
             # zeros take no space where files are compressed
             chunk = memoryview(Random(0).randbytes(CHUNK_BYTES))
-            while size := self._room():
+            while size := min(self._room(), bytes_max, CHUNK_BYTES):
+                bytes_max -= size
                 with self._mutex, closing(self._disk.open(self._path, create=True)) as file:
                     file.append([chunk[:size]])
             if self._fsync:

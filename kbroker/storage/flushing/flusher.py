@@ -293,6 +293,7 @@ class Flusher(Syncer):
     def _begin_own(self, now: float) -> None:
         # A log leaves its queue last: where its flush cannot begin, it is told as all that wait.
         small, large = self._small, self._large
+        self._journal.note_own_syncs(len(small) + len(large))
         in_flight_max = FLUSH_THREADS_MAX + min(len(small) // QUEUED_PART, BEGUN_PER_TURN_MAX)
         if self._in_group:
             in_flight_max += 1

@@ -7,10 +7,12 @@ broker has none.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from kbroker.cooperative import Job, Queue, Steps, in_thread
 from kbroker.storage.files.failures import FULL
 from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.journal.files import FREE_BYTES_MIN
@@ -18,6 +20,7 @@ from kbroker.storage.journal.files import FREE_BYTES_MIN
 if TYPE_CHECKING:
     from kbroker.seams import Disk, Threads
     from kbroker.storage.health import DirectoryHealth
+    from kbroker.storage.pacing.pacer import Pacer
 
 T = TypeVar("T")
 
@@ -34,19 +37,30 @@ class TailReserve:
     """The file, and the bytes that tails may have because of it."""
 
     def __init__(
-        self, path: str, *, disk: Disk, threads: Threads, health: DirectoryHealth, journal_bytes: int
+        self,
+        path: str,
+        *,
+        disk: Disk,
+        threads: Threads,
+        queue: Queue,
+        pacer: Pacer,
+        health: DirectoryHealth,
+        journal_bytes: int,
     ) -> None:
         self._folder = path
         self._path = f"{path}/{TAIL_RESERVE_FILE}"
         self._disk = disk
         self._threads = threads
+        self._queue = queue
+        self._pacer = pacer
         self._health = health
-        self._reserve = Reserve(disk, self._path, fsync=False)  # a power cut frees what it loses of the file
+        self._reserve = Reserve(disk, self._path)  # synced, or the system would write all of it at once
         self._bytes_max = min(TAILS_BYTES_MAX, journal_bytes)
         self._begins_at = journal_bytes // BEGINS_AT_PART
         self._wanted = 0  # the allowance that the file was last written for
         self._journalled = 0  # bytes since the last checkpoint
         self._allowance = 0
+        self._unfilled = 0  # bytes that the file is still to grow by
         self._suspended = False  # no tail may grow until the file is made anew; any thread sets this
         self.idle = True  # no thread writes or removes the file
 
@@ -63,21 +77,34 @@ class TailReserve:
 
     def _grow(self) -> None:
         if self.idle and not self._suspended:
+            before = self._wanted
             wanted = self._wanted = min(self._bytes_max, max(2 * self._journalled, TAILS_BYTES_MIN))
             self._reserve.resize(wanted + wanted // 4)  # a full disk takes it in portions, and some get lost
-            self._threads.run(self._fill, partial(self._filled, wanted))
-            self.idle = False
+            self._unfilled, self.idle = wanted - before + (wanted - before) // 4, False
+            Job(self._growth(wanted), self._queue, partial(self._grown, wanted)).start()
 
-    def _fill(self) -> bool:
-        if self._disk.free_bytes(self._folder) >= self._reserve.missing + FREE_BYTES_MIN:
-            self._reserve.refill()
-        return not self._reserve.missing
-
-    def _filled(self, wanted: int, is_whole: bool | None, error: BaseException | None) -> None:
-        self.idle = True
+    def _growth(self, wanted: int) -> Steps[None]:
+        yield from self._pacer.run(self._fill_some, self._is_unfilled)
+        is_whole = yield in_thread(self._threads, self._fill, sys.maxsize)
         if is_whole and wanted == self._wanted:
             self._allowance = wanted
-        elif wanted == self._wanted:  # until the next checkpoint
+
+    def _is_unfilled(self) -> bool:
+        return self._unfilled > 0 and not self._suspended
+
+    def _fill_some(self, step_bytes: int) -> Steps[int]:
+        self._unfilled -= step_bytes
+        yield in_thread(self._threads, self._fill, step_bytes)
+        return step_bytes
+
+    def _fill(self, bytes_max: int) -> bool:
+        if self._disk.free_bytes(self._folder) >= self._reserve.missing + FREE_BYTES_MIN:
+            self._reserve.refill(bytes_max)
+        return not self._reserve.missing
+
+    def _grown(self, wanted: int, error: BaseException | None) -> None:
+        self.idle = True
+        if self._allowance != wanted:  # until the next checkpoint
             self._suspended = True
 
     def spend(self, write: Callable[[], None]) -> None:

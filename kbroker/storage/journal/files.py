@@ -54,7 +54,8 @@ class JournalFiles:
             ]
             self._order.sort(key=lambda number: self._has_header(self._files[number]))
             self._write_headers(first)
-            self._erase()
+            for number in range(len(FILES)):
+                self.erase(number)
         self._disk.sync_dir(self._folder)
 
     def write(
@@ -83,13 +84,11 @@ class JournalFiles:
         if self._disk.free_bytes(self._folder) < FREE_BYTES_MIN:
             raise NotWritten(errno.ENOSPC, "the disk is nearly full")
 
-    def void(self, first: int, *, erase: bool) -> None:
-        """Make the groups below sequence number `first` void, durably. `erase` also gives their space back."""
+    def void(self, first: int) -> None:
+        """Make the groups below sequence number `first` void, durably."""
         with self._header_lock:
             if first > self._first:
                 self._write_headers(first)
-            if erase:
-                self._erase()
 
     def _write_headers(self, first: int) -> None:
         """Write both headers: one alone could be lost, and void groups be replayed.
@@ -117,15 +116,19 @@ class JournalFiles:
         header = decode_header(bytes(start[:count]))
         return header is not None and header.journal_id == self.journal_id
 
-    def _erase(self) -> None:
-        for number, file in enumerate(self._files):
-            with self._locks[number]:
-                self._check_held()
-                sequence, end = self._newest[number]
-                size = end if sequence >= self._first else BLOCK_BYTES
-                if file.size > size:
-                    file.truncate(size)
-                    file.sync()
+    def erase(self, number: int, bytes_max: int = 0) -> None:
+        """Truncate a file behind its live groups; by `bytes_max` at most, unless that is 0. Its writer would wait."""
+        file = self._files[number]
+        with self._locks[number]:
+            self._check_held()
+            if size := self.void_bytes(number):
+                file.truncate(file.size - min(size, bytes_max or size))
+                file.sync()
+
+    def void_bytes(self, number: int) -> int:
+        """Return the bytes that `erase` can remove from a file. Does not block."""
+        sequence, end = self._newest[number]
+        return max(0, self._files[number].size - (end if sequence >= self._first else BLOCK_BYTES))
 
     def _check_held(self) -> None:
         if self._released:

@@ -1,7 +1,9 @@
 """`Journal`: the live entries of a log directory's journal, and the place of the next group. Runs on the loop.
 
 Groups go to one of two files. When that one is full they go to the other, and the first is *retired*: threads sync the
-segments that its entries stand in for, and then make the entries void. Knows files as `JournalFiles`.
+segments that its entries stand in for, and then make the entries void. The `Pacer` spreads that work, unless somebody
+waits for it or the journal is nearly full. Only the file that takes no groups is ever truncated.
+Knows files as `JournalFiles`.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
-from kbroker.cooperative import Queue
+from kbroker.cooperative import Job, Queue, Steps, in_thread
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
 from kbroker.storage.files.failures import NotWritten, passes
@@ -25,11 +27,13 @@ from kbroker.storage.journal.format import (
     PLACED_ENTRY,
     whole_blocks,
 )
-from kbroker.storage.journal.segment_syncs import JournalledLog, sync_in_threads, sync_now
+from kbroker.storage.journal.segment_syncs import JournalledLog, SegmentSyncs, with_backlog
+from kbroker.storage.pacing.pace import arising_rate
 
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Disk, Random, Threads
     from kbroker.storage.health import DirectoryHealth
+    from kbroker.storage.pacing.pacer import Pacer
     from kbroker.storage.segments.segment import Segment
 
 logger = logs.get_logger("storage")
@@ -40,7 +44,9 @@ JOURNAL_BYTES: Final = 256 << 20
 # size and these bytes, and was in use for this time. So only a load that needs the rest makes it grow further.
 RETIRED_BYTES_MIN = 32 << 20
 RETIRED_SECONDS_MIN: Final = 1.0
-# While groups have so many logs, a log stays in the journal although its flush is large: each would need a sync.
+# The disk frees so many bytes of a file in the time in which it writes one.
+ERASED_PER_WRITTEN_BYTE: Final = 4
+# While so many logs wait for a sync, a log stays in the journal although its flush is large: each would need a sync.
 SHARED_ENTRIES_MIN: Final = 8
 # Bytes of batches that logs keep for the next group. Beyond them logs sync their own files.
 COPIES_BYTES_MAX = 8 << 20
@@ -117,6 +123,7 @@ class Journal:
         clock: Clock,
         threads: Threads,
         queue: Queue,
+        pacer: Pacer,
         random: Random,
         health: DirectoryHealth,
         size_bytes: int,
@@ -127,6 +134,8 @@ class Journal:
         self._clock = clock
         self._threads = threads
         self._queue = queue
+        self._pacer = pacer
+        self._segment_syncs = SegmentSyncs(disk, threads, queue, pacer)
         self._random = random
         self._health = health
         self._mark = mark  # writes the journal's id into meta.properties, durably; 0: there is no journal
@@ -137,7 +146,8 @@ class Journal:
         self._making = False
         self._sequence = 1  # of the next group
         self._first = 1  # the groups before are void
-        self._erased_to = 1  # the groups before are not in the files any more
+        self._oldest: dict[int, int] = {}  # by file: its first group since it was erased
+        self._urgent_to = 0  # somebody waits for the groups before to be void
         self._active = _Generation(0, clock.monotonic())
         self._retiring: _Generation | None = None
         self._stalled = False  # its retirement has failed, and may be tried again
@@ -148,13 +158,15 @@ class Journal:
         self._inherited: tuple[int, int, Collection[tuple[UUID, int]]] | None = None
         self._after_take_over: list[Callable[[], None]] = []
         self._copies_bytes = 0  # that logs have kept since the last group began
-        self.is_shared = False  # the last group had many logs
+        self._backlog_search_in = 0  # journalled bytes
+        self._is_syncing_backlog = False
+        self.is_shared = False  # many logs have waited for a sync lately
         self.syncs = 0  # of groups, since the start
 
     @property
     def idle(self) -> bool:
-        """Whether no thread makes the files or retires one."""
-        return not self._making and (self._retiring is None or self._stalled)
+        """Whether no thread makes the files, retires one, or syncs segments."""
+        return not (self._making or self._is_syncing_backlog) and (self._retiring is None or self._stalled)
 
     @property
     def live_bytes(self) -> int:
@@ -233,7 +245,7 @@ class Journal:
             files.release()
             raise
         self._made, self._inherited = True, None
-        self._sequence = self._first = self._erased_to = sequence
+        self._sequence = self._first = sequence
         while self._after_take_over:
             self._after_take_over.pop(0)()
 
@@ -267,6 +279,11 @@ class Journal:
         """Take note that the next group gets all copies so far."""
         self._copies_bytes = 0
 
+    def note_own_syncs(self, waiting: int) -> None:
+        """Take note of the logs that wait to sync their own files. Many of them are served sooner by the journal."""
+        if waiting >= SHARED_ENTRIES_MIN:
+            self.is_shared = True
+
     def new_group(self, entries: int, size: int) -> NewGroup:
         """Begin a group for so many entries with `size` bytes of batches. It may have room for fewer, or for none."""
         if self._state != _READY:
@@ -291,6 +308,9 @@ class Journal:
         work = partial(
             files.write, active.number, active.end, self._sequence, group.parts, group.size, self._file_bytes
         )
+        self._oldest.setdefault(active.number, self._sequence)
+        self._pacer.note_group(group.size)
+        self._backlog_search_in -= group.size
         self._sequence += 1
         active.end += whole_blocks(GROUP_HEAD_BYTES + group.size)
         return work
@@ -302,6 +322,8 @@ class Journal:
         """
         if error is None:
             self.syncs += 1
+            if self._backlog_search_in <= 0 and not self._is_syncing_backlog:
+                self._sync_backlog()
             return None
         if not _passes(error):
             return error
@@ -311,11 +333,34 @@ class Journal:
         self.retire(_nobody_waits, erase=True)
         return None
 
+    def _sync_backlog(self) -> None:
+        busy, self._backlog_search_in = with_backlog(self._active.segments)
+        if busy:
+            self._is_syncing_backlog = True
+            Job(
+                self._segment_syncs.sync_paced(busy, self._has_time), self._queue, self._backlog_synced
+            ).start()
+
+    def _backlog_synced(self, error: BaseException | None) -> None:
+        self._is_syncing_backlog = False
+        if error is not None and not _passes(error):
+            self._health.fsync_failed(error)
+
+    def _has_time(self) -> bool:
+        """Tell whether background work may be paced: nobody waits for it, and the journal is far from full."""
+        fullest = max(self._active.end, 0 if self._retiring is None else self._retiring.end)
+        return (
+            self._state == _READY
+            and self._health.failed is None
+            and self._urgent_to <= self._first
+            and fullest <= self._file_bytes * 3 // 4
+        )
+
     # -- retiring
 
     def checkpoint(self, done: Done) -> None:
         """Retire and erase all entries so far, which bounds their age (rule J10). A paused journal is tried again then."""
-        self.retire(partial(self._checkpointed, self._sequence, done), erase=True)
+        self._wait(partial(self._checkpointed, self._sequence, done), erase=True)
 
     def _checkpointed(self, sequence: int, done: Done, error: BaseException | None) -> None:
         if error is None and self._state == _PAUSED and not self._making and sequence == self._sequence:
@@ -324,6 +369,11 @@ class Journal:
 
     def retire(self, done: Done, *, erase: bool = False) -> None:
         """Call `done` once all entries so far are void, and with `erase` gone from the files; or with an error."""
+        self._urgent_to = self._sequence
+        self._wait(done, erase=erase)
+        self._pacer.wake()
+
+    def _wait(self, done: Done, *, erase: bool) -> None:
         if self._health.failed is not None or self._is_over(self._sequence, erase):
             done(self._health.failed)
         else:
@@ -331,7 +381,9 @@ class Journal:
             self._retire()
 
     def _is_over(self, sequence: int, erase: bool) -> bool:
-        return sequence <= (self._erased_to if erase else self._first)
+        return sequence <= self._first and not (
+            erase and any(each < sequence for each in self._oldest.values())
+        )
 
     def _serve_waiters(self, error: BaseException | None = None) -> None:
         failure, waiters, self._waiters = self._health.failed or error, self._waiters, []
@@ -355,36 +407,64 @@ class Journal:
                 logger.exception("a wait for the journal failed", raised)
 
     def _retire(self) -> None:
-        """Go on in the other file and retire this one, unless the other one is not free yet."""
-        if self._retiring is None:
-            old = self._retiring = self._active
-            self._retiring_to = self._sequence
-            self._active = _Generation(1 - old.number, self._clock.monotonic())
-            self._sync_segments(old)
+        """Go on in the other file and retire this one, unless the other one is not free yet, or must be erased first."""
+        if self._retiring is not None:
+            return
+        other = _Generation(1 - self._active.number, self._clock.monotonic())
+        if self._must_erase(other.number):
+            self._retiring, self._retiring_to = other, self._first
+        else:
+            self._retiring, self._retiring_to, self._active = self._active, self._sequence, other
+        self._begin_retirement(self._retiring)
 
-    def _sync_segments(self, old: _Generation) -> None:
+    def _must_erase(self, number: int) -> bool:
+        oldest = self._oldest.get(number, self._sequence)
+        return any(erase and oldest < sequence for sequence, erase, _ in self._waiters)
+
+    def _begin_retirement(self, old: _Generation) -> None:
         if old is self._retiring:
             self._stalled = False
-            sync_in_threads(
-                old.segments, self._disk, self._threads, self._queue, partial(self._segments_synced, old)
+            Job(
+                self._retirement(old),
+                self._queue,
+                partial(self._retirement_ended, old),
+                expected=(Exception,),
+            ).start()
+
+    def _retirement(self, old: _Generation) -> Steps[None]:
+        """Sync a file's segments, make its entries void, and erase it on request. `retire_now` may overtake it."""
+        files, has_time = self._files, partial(self._may_pace, old)
+        assert files is not None
+        arising = arising_rate(old.end, len(old.segments), self._active.began - old.began)
+        yield from self._segment_syncs.sync_all(old.segments, has_time, arising)
+        if old is not self._retiring or self._health.failed is not None:  # rule J8: the entries stay
+            return
+        yield in_thread(self._threads, files.void, self._retiring_to)
+        if old is self._retiring and self._must_erase(old.number):
+            yield from self._pacer.run(
+                partial(self._erase_some, files, old), partial(self._is_erasing, files, old)
             )
+            yield in_thread(self._threads, files.erase, old.number)
+            if old is self._retiring:
+                del self._oldest[old.number]
 
-    def _segments_synced(self, old: _Generation, error: BaseException | None) -> None:
-        if error is not None or self._health.failed is not None:  # rule J8: the entries stay
-            self._not_retired(old, error)
-        elif old is self._retiring:
-            assert self._files is not None
-            erase = any(erase for _, erase, _ in self._waiters)
-            work = partial(self._files.void, self._retiring_to, erase=erase)
-            self._threads.run(work, partial(self._voided, old, erase))
+    def _may_pace(self, old: _Generation) -> bool:
+        return old is self._retiring and self._has_time()
 
-    def _voided(self, old: _Generation, erased: bool, _: None, error: BaseException | None) -> None:
-        if error is not None:
+    def _is_erasing(self, files: JournalFiles, old: _Generation) -> bool:
+        return self._may_pace(old) and files.void_bytes(old.number) > 0
+
+    def _erase_some(self, files: JournalFiles, old: _Generation, step_bytes: int) -> Steps[int]:
+        yield in_thread(
+            self._threads, files.erase, old.number, whole_blocks(ERASED_PER_WRITTEN_BYTE * step_bytes)
+        )
+        return step_bytes
+
+    def _retirement_ended(self, old: _Generation, error: BaseException | None) -> None:
+        if error is not None or self._health.failed is not None:
             self._not_retired(old, error)
         elif old is self._retiring:
             self._retiring, self._first = None, self._retiring_to
-            if erased:
-                self._erased_to = self._first
             self._serve_waiters()
 
     def _not_retired(self, old: _Generation, error: BaseException | None) -> None:
@@ -397,7 +477,7 @@ class Journal:
         if self._health.failed is not None:
             self._state = _PAUSED
         elif error is not None and not _is_released(error):
-            self._health.try_again("journal not retired", partial(self._sync_segments, old), error)
+            self._health.try_again("journal not retired", partial(self._begin_retirement, old), error)
         self._serve_waiters(error)
 
     def retire_entries_of(self, topic_id: UUID, partition: int, done: Done) -> None:
@@ -425,10 +505,13 @@ class Journal:
             return
         try:
             active = self._active.segments
-            sync_now(active if retiring is None else retiring.segments | active, self._disk)
+            self._segment_syncs.sync_now(active if retiring is None else retiring.segments | active)
             if self._health.failed is not None:
                 raise OSError(str(self._health.failed))
-            files.void(self._sequence, erase=erase)
+            files.void(self._sequence)
+            if erase:
+                for number in self._oldest:
+                    files.erase(number)
         except OSError as error:
             if not _passes(error) and self._health.failed is None:
                 self._health.fsync_failed(error)

@@ -1,26 +1,36 @@
-"""Syncs the segments that journal entries stand in for, before these entries become void (rule J2)."""
+"""Syncs the segments that journal entries stand in for, before these entries become void (rule J2).
+
+A busy segment is also synced earlier. Else the retirement, or the log's next large batch, would find megabytes in it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
-from kbroker.cooperative import Done, Queue, Steps, fan_out, in_thread
+from kbroker.cooperative import Queue, Steps, fan_out, in_thread
+from kbroker.storage.pacing.pace import SYNC_BYTES
 from kbroker.storage.segments.scan import check_written
 
 if TYPE_CHECKING:
     from kbroker.errors import KafkaError
     from kbroker.model import TopicPartition
     from kbroker.seams import Disk, Threads
+    from kbroker.storage.pacing.pacer import Pacer
     from kbroker.storage.segments.segment import Segment
     from kbroker.storage.segments.segment_file import SegmentFile
 
-# Threads that sync segments. More would be done sooner, and leave the journal's own syncs less room in the disk.
+# Threads that sync segments at full speed. More would leave the journal's own syncs less room in the disk.
 THREADS_MAX = 2
 # Segments handed to a thread at a time.
 SEGMENTS_PER_STEP = 32
+# A segment with so many unsynced bytes is synced before the retirement.
+BACKLOG_BYTES_MAX = 512 << 10
+# Journalled bytes between two searches for such segments, for each segment that is looked at.
+SEARCH_BYTES_PER_SEGMENT = 8 << 10
 
 
 class JournalledLog(Protocol):
@@ -49,29 +59,64 @@ Covered = tuple["Segment", JournalledLog]
 _Missing = dict[int, FileNotFoundError]  # by the number of the file
 
 
-def sync_in_threads(
-    segments: Mapping[Segment, JournalledLog], disk: Disk, threads: Threads, queue: Queue, done: Done
-) -> None:
-    """Sync segments in threads, then call `done` with the first error, if there was one."""
-    covered, pool = list(segments.items()), threads.pool("segment-sync", THREADS_MAX)
+class SegmentSyncs:
+    """The threads that sync segments. Each method raises the first error of a sync."""
 
-    def sync_some(end: int) -> Steps[None]:
-        some = covered[max(0, end - SEGMENTS_PER_STEP) : end]
+    def __init__(self, disk: Disk, threads: Threads, queue: Queue, pacer: Pacer) -> None:
+        self._disk = disk
+        self._threads = threads.pool("segment-sync", THREADS_MAX)
+        self._queue = queue
+        self._pacer = pacer
+
+    def sync_all(
+        self, segments: Mapping[Segment, JournalledLog], has_time: Callable[[], bool], arising: float
+    ) -> Steps[None]:
+        """Sync all these segments: paced while there is time, and the rest at full speed."""
+        left = list(segments.items())
+        yield from self.sync_paced(left, has_time, arising)
+        parts = (
+            left[max(0, end - SEGMENTS_PER_STEP) : end] for end in range(len(left), 0, -SEGMENTS_PER_STEP)
+        )
+        yield fan_out(map(self._sync_some, parts), THREADS_MAX, self._queue)
+
+    def sync_paced(
+        self, left: list[Covered], has_time: Callable[[], bool], arising: float = 0.0
+    ) -> Steps[None]:
+        """Take segments out of `left` and sync them while the pacer runs. The fullest go first: the others still grow."""
+        left.sort(key=_cost)
+        return self._pacer.run(partial(self._step, left), lambda: bool(left) and has_time(), arising)
+
+    def _step(self, left: list[Covered], step_bytes: int) -> Steps[int]:
+        some = [left.pop()]
+        size = _cost(some[0])
+        while left and size + _cost(left[-1]) <= step_bytes:
+            size += _cost(left[-1])
+            some.append(left.pop())
+        yield from self._sync_some(some)
+        return size
+
+    def _sync_some(self, some: list[Covered]) -> Steps[None]:
         try:
-            missing = yield in_thread(pool, _sync, disk, _files(some))
+            missing = yield in_thread(self._threads, _sync, self._disk, _files(some))
         except Exception:
             _follow_up(some, {})
             raise
         _follow_up(some, missing)
 
-    syncs = fan_out(map(sync_some, range(len(covered), 0, -SEGMENTS_PER_STEP)), THREADS_MAX, queue)
-    syncs(lambda _, error: done(error))
+    def sync_now(self, segments: Mapping[Segment, JournalledLog]) -> None:
+        """Sync segments on the loop."""
+        covered = list(segments.items())
+        _follow_up(covered, _sync(self._disk, _files(covered)))
 
 
-def sync_now(segments: Mapping[Segment, JournalledLog], disk: Disk) -> None:
-    """Sync segments on the loop. OSError."""
-    covered = list(segments.items())
-    _follow_up(covered, _sync(disk, _files(covered)))
+def with_backlog(segments: Mapping[Segment, JournalledLog]) -> tuple[list[Covered], int]:
+    """Return the segments to sync before the retirement, and the journalled bytes after which to search again."""
+    found = [each for each in segments.items() if each[0].file.unsynced_bytes >= BACKLOG_BYTES_MAX]
+    return found, max(BACKLOG_BYTES_MAX // 4, SEARCH_BYTES_PER_SEGMENT * len(segments))
+
+
+def _cost(covered: Covered) -> int:
+    return covered[0].file.unsynced_bytes + SYNC_BYTES
 
 
 def _files(covered: Sequence[Covered]) -> list[SegmentFile]:

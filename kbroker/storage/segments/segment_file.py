@@ -69,17 +69,23 @@ class _Tail:
 class SegmentFile:
     """A `seams.File` that can hold appended batches in memory. It writes them before whatever needs them in the file."""
 
-    __slots__ = ("_lock", "_refusal", "_tail", "counted_bytes", "on_disk", "path", "size")
+    __slots__ = ("_lock", "_refusal", "_synced_size", "_tail", "counted_bytes", "on_disk", "path", "size")
 
     def __init__(self, file: File) -> None:
         self.on_disk = file  # without the tail, as a reader of the path finds it
         self.counted_bytes = 0  # memory of the tail at the last `recount`
         self.path = file.path
         self.size = file.size  # with the tail
+        self._synced_size = file.size  # when the last sync began
         # Set by the loop alone. Its first batches may be in the file by now; all are unless it ends at `size`.
         self._tail: _Tail | None = None
         self._lock: LockType | None = None  # held while the file changes, from the first tail on
         self._refusal: OSError | None = None  # why the tail is never written
+
+    @property
+    def unsynced_bytes(self) -> int:
+        """Bytes that the next sync would write. An estimate for pacing, which promises nothing."""
+        return max(0, self.size - self._synced_size)
 
     # -- the tail
 
@@ -186,11 +192,12 @@ class SegmentFile:
         self.write_tail()
         self._tail = None
         file.truncate(size)
-        self.size = size
+        self.size, self._synced_size = size, min(size, self._synced_size)
 
     def sync(self, check: Callable[[File, int, int], None] | None = None) -> None:
         """Write the tail, then sync the file (rule J12). After NotWritten no fsync has failed."""
         self.write_tail()
+        self._synced_size = self.on_disk.size
         self.on_disk.sync(check)
 
     def from_memory(self, at: int, size: int) -> bytes | None:

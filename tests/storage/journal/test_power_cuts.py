@@ -5,9 +5,12 @@ from __future__ import annotations
 import copy
 import random
 from collections.abc import Callable
+from unittest.mock import patch
 
 import pytest
 
+from kbroker.storage.journal import segment_syncs
+from kbroker.storage.pacing import pace
 from tests.support.journalled import JOURNAL_FILES, LARGE, Logs
 from tests.support.long import long_except
 from tests.support.memory_disk import Crashed, MemoryDisk
@@ -50,6 +53,20 @@ def removing(logs: Logs) -> None:
         logs.write(size=30)
 
 
+def pacing(logs: Logs) -> None:
+    """Writes between the steps of two checkpoints, of which a truncation overtakes the second."""
+    with patch.object(pace, "STEP_BYTES", 40 << 10), patch.object(segment_syncs, "BACKLOG_BYTES_MAX", 500):
+        logs.start(journal_bytes=256 << 10)
+        for round in range(10):
+            logs.write()
+            if round in (0, 8):
+                logs.directory.checkpoint()
+            logs.broker.clock.advance(7)
+        assert not logs.journal.idle
+        logs.truncate(0, 5)
+        logs.write()
+
+
 def cut_before(operation: int, scenario: Callable[[Logs], None], order: int | None) -> Logs | None:
     """Play a scenario until the power goes. None: the scenario has fewer operations."""
     logs = Logs(MemoryDisk(seed=operation), segment_bytes=50_000)
@@ -70,7 +87,7 @@ def with_power(dead: Logs, keep: str, seed: int) -> Logs:
 
 
 @pytest.mark.parametrize("order", long_except([None, 1], 1), ids=["threads in order", "threads shuffled"])
-@pytest.mark.parametrize("scenario", [writing, removing])
+@pytest.mark.parametrize("scenario", [writing, removing, pacing])
 def test_no_acknowledged_record_is_lost_and_no_removed_one_returns_whenever_the_power_goes(
     scenario: Callable[[Logs], None], order: int | None, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -37,7 +37,7 @@ def fail(logs: Logs, code: int, operation: str, *paths: str) -> None:
 
 
 def test_the_small_writes_of_a_hundred_logs_cost_one_sync_and_survive_a_power_cut():
-    logs = Logs(partitions=100).start(journal_bytes=1 << 20)
+    logs = Logs(partitions=100).start(journal_bytes=16 << 20)
     before = logs.disk.operations
 
     logs.write()

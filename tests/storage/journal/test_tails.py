@@ -20,7 +20,7 @@ from kbroker.storage.checks.verification import verify
 from kbroker.storage.flushing import tail_reserve
 from kbroker.storage.flushing.tails import TAIL_DUE_BYTES, TAIL_SECONDS_MAX, Tails
 from kbroker.storage.health import DirectoryHealth
-from kbroker.storage.journal import journal, replay
+from kbroker.storage.journal import journal, replay, segment_syncs
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments import segment_file
 from kbroker.storage.segments.segment_file import SegmentFile
@@ -79,7 +79,8 @@ def test_many_small_batches_cost_their_segment_one_write(logs):
     assert (0, []) == (logs.directory.tails.size, logs.broker.clock.timers)
 
 
-def test_a_large_tail_is_written_before_its_second_is_over():
+def test_a_large_tail_is_written_before_its_second_is_over(monkeypatch):
+    monkeypatch.setattr(segment_syncs, "BACKLOG_BYTES_MAX", 8 << 20)  # a sync would write it too
     logs = Logs(partitions=1).start(journal_bytes=8 << 20)
     logs.directory.tails.reserve.note_journalled(1 << 20)
     logs.settle()
@@ -353,7 +354,7 @@ RULES = {
     **{
         f"J15 {then.__name__}": (
             lambda then=then: a_full_disk_has_room_for_the_tails(then),
-            [(tail_reserve.TailReserve, "_fill", lambda reserve: True)],
+            [(tail_reserve.TailReserve, "_fill", lambda reserve, size: True)],
         )
         for then in (and_a_start_replays_them, and_a_stop_is_clean, and_a_follower_truncates)
     },
@@ -486,6 +487,7 @@ def test_tails_stay_within_their_limit_while_their_thread_hangs(monkeypatch):
 def test_the_oldest_tails_are_written_before_the_limit_is_reached():
     logs = holding(partitions=10)
     for _ in range(30):  # until the reserve has its largest size
+        logs.broker.clock.advance(10)
         logs.write(size=4000)
     before = logs.disk.operations
 

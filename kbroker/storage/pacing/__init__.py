@@ -1,0 +1,4 @@
+"""The pacing of background writes, so that no producer's fsync waits behind a burst of them. Knows no logs.
+
+- `pace` decides the size of a step and the pause behind it; `pacer` runs the steps of all jobs, one at a time
+"""

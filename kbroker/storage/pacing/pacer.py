@@ -1,0 +1,88 @@
+"""`Pacer`: gives the disk the background writes of one log directory, one small step at a time.
+
+A job is paced only while producers wait for fsyncs and nobody waits for the job. An idle broker has no timer here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from kbroker.cooperative import Awaited, Steps
+from kbroker.storage.pacing import pace
+
+if TYPE_CHECKING:
+    from kbroker.seams import Clock, Timer
+
+# Gives the disk work of about so many bytes, waits until that is done, and returns the bytes that it has cost.
+Step = Callable[[int], Steps[int]]
+
+
+class Pacer:
+    """The step in progress, and the jobs that wait for its end or for the end of their pause."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._pace = pace.Pace()
+        self._is_stepping = False
+        self._is_stopped = False
+        self._waiting: list[Awaited[None]] = []  # the oldest first
+        self._timers: list[Timer] = []
+        self.steps = 0  # since the start
+
+    def note_group(self, size: int) -> None:
+        """Take note that producers wait for the journal to sync `size` bytes."""
+        self._pace.note_group(self._clock.monotonic(), size)
+
+    def run(self, step: Step, goes_on: Callable[[], bool], arising: float = 0.0) -> Steps[None]:
+        """Take steps while `goes_on` holds and the broker is busy. The caller then does the rest at full speed.
+
+        `goes_on` is false once the work is done or urgent; `wake` has it asked at once. `arising`: see `Pace.after_step`.
+        """
+        step_bytes, due = pace.STEP_BYTES, 0.0
+        while self._pace.is_busy(began := self._clock.monotonic()) and not self._is_stopped and goes_on():
+            if self._is_stepping or began < due:
+                yield from self._wait(due)
+                continue
+            self._is_stepping = True
+            try:
+                size = yield from step(step_bytes)
+            except Exception:
+                self._step_ended()
+                raise
+            self._step_ended()
+            now = self._clock.monotonic()
+            pause, step_bytes = self._pace.after_step(size, now - began, arising)
+            due = now + pause
+
+    def _wait(self, due: float) -> Awaited[None]:
+        if not self._is_stepping:
+            self._timers.append(self._clock.call_at(due, self.wake))
+        self._waiting.append(Awaited())
+        return self._waiting[-1]
+
+    def _step_ended(self) -> None:
+        self._is_stepping = False
+        self.steps += 1
+        self.wake()
+
+    def wake(self) -> None:
+        """Have the waiting jobs look again at whether they may go on, or have become urgent."""
+        for woken in self._take_waiting():
+            woken(None)
+
+    def stop(self) -> None:
+        """Let all jobs go on at full speed: the broker stops."""
+        self._is_stopped = True
+        self.wake()
+
+    def release(self) -> None:
+        """Leave the waiting jobs unfinished, as a crash would."""
+        self._is_stopped = True
+        self._take_waiting()
+
+    def _take_waiting(self) -> list[Awaited[None]]:
+        for timer in self._timers:
+            timer.cancel()
+        waiting, self._waiting, self._timers = self._waiting, [], []
+        return waiting
