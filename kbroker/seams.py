@@ -121,6 +121,22 @@ class HeldFolder(Protocol):
     def close(self) -> None: ...
 
 
+class FileSystem(Protocol):
+    """A file system whose failed writes are noticed until `close`. Any thread may use it; no method raises."""
+
+    def holds(self, path: str) -> bool:
+        """Tell whether a file or folder exists on this file system."""
+
+    def sync(self, dirty_bytes_max: int) -> bool:
+        """Write all files and names, unless the machine has more unsynced bytes. False: sync each file instead.
+
+        After True, all that was written since this handle was opened is durable once a `File.sync` here succeeds.
+        That empties the disk's cache, and fails on a file system that was shut down.
+        """
+
+    def close(self) -> None: ...
+
+
 class Disk(Protocol):
     """A file system. Paths are absolute. `File.sync` makes data durable, `sync_dir` the names in a folder."""
 
@@ -165,6 +181,9 @@ class Disk(Protocol):
 
     def sync_file_system(self, folder: str, dirty_bytes_max: int) -> bool:
         """Sync the folder's whole file system, unless the machine has more unsynced bytes. Return whether that was done."""
+
+    def file_system(self, folder: str) -> FileSystem:
+        """Open the file system of a folder, before the writes that it is to sync."""
 
     def write_back(self, path: str) -> None:
         """Hand a file's dirty pages to the disk, where the system has a call for it. Makes nothing durable; may block."""

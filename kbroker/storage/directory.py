@@ -247,6 +247,7 @@ class LogDirectory:
 
     def _open(self, node_id: int, cluster_id: str | None) -> Work[Opened]:
         disk, path = self.disk, self.path
+        self.context.open_file_system()
         mark = yield from self._last_run.settle()
         self.identity = claim(
             disk,
@@ -461,6 +462,7 @@ class LogDirectory:
         self.pacer.release()
         for each in self.logs.values():
             each.release()
+        self.context.close_file_system()
         if self._lock is not None:
             self._lock.release()
             self._lock = None

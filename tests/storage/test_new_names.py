@@ -41,14 +41,18 @@ def test_many_new_logs_share_the_syncs_of_the_directory_and_of_the_markers():
 
 
 @pytest.mark.parametrize("keep", ["none", "torn"])
-@pytest.mark.parametrize("has_syncfs", [False, True], ids=["write-back", "syncfs"])
+@pytest.mark.parametrize(
+    "has_syncfs, is_trusted",
+    [(False, False), (True, False), (True, True)],
+    ids=["write-back", "syncfs", "syncfs alone"],
+)
 def test_a_power_cut_in_a_shared_flush_loses_no_flushed_record_and_leaves_no_marker_without_its_folder(
-    keep, has_syncfs
+    keep, has_syncfs, is_trusted
 ):
     for operations in range(1, 1000):
         disk = MemoryDisk(seed=operations)
         broker, logs = written(disk)
-        disk.has_syncfs = has_syncfs
+        disk.has_syncfs, disk.syncfs_reports_errors = has_syncfs, is_trusted
         disk.crash_at = disk.operations + operations
         with suppress(Crashed):
             broker.settle()
@@ -84,8 +88,37 @@ def test_a_failed_sync_fails_the_directory_and_the_logs_that_needed_it(failing, 
     assert broker.directory.health.failed is not None
 
 
-def test_a_log_that_is_deleted_during_a_shared_flush_gets_no_marker_and_harms_no_other():
+@pytest.mark.parametrize(
+    "failing, own_syncs",
+    [(None, 1), (("syncfs", "/"), 8), (("sync", "/data/orders-0/00000000000000000000.log"), 8)],
+)
+def test_syncfs_and_the_fsync_of_one_log_stand_for_all_logs_unless_either_fails(failing, own_syncs):
     disk = MemoryDisk()
+    broker, logs = written(disk, 8)
+    disk.has_syncfs = True
+    disk.fail = lambda *operation: errno.EIO if operation == failing else None
+
+    broker.settle()
+
+    assert own_syncs == len({path for what, path in disk.log if what == "sync" and path.endswith(".log")})
+    assert all(b"first" in disk.synced_files(log.folder)[f"{0:020}.log"] for log in logs[1:])
+
+
+def test_tails_are_written_before_syncfs():
+    disk = MemoryDisk()
+    broker, logs = written(disk)
+    disk.has_syncfs = True
+    logs[-1].segments[0].file.hold([b"a tail"], lambda write: write())
+
+    broker.settle()
+
+    assert disk.synced_files(logs[-1].folder)[f"{0:020}.log"].endswith(b"a tail")
+
+
+@pytest.mark.parametrize("has_syncfs", [False, True])
+def test_a_log_that_is_deleted_during_a_shared_flush_gets_no_marker_and_harms_no_other(has_syncfs):
+    disk = MemoryDisk()
+    disk.has_syncfs = has_syncfs
     broker, logs = written(disk)
 
     broker.directory.delete(logs[0].tp)

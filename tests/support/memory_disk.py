@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import random
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from kbroker.seams import Buffer, FolderSyncFailed, NotOpened
 
@@ -229,6 +229,31 @@ class MemoryHeldFolder:
             self._file.is_held = False
 
 
+class MemoryFileSystem:
+    """As `RealFileSystem`. Its sync leaves all in the disk's cache, until the next sync of a file."""
+
+    def __init__(self, disk: MemoryDisk) -> None:
+        self._disk, self._failed_writes = disk, disk.failed_writes
+
+    def holds(self, path: str) -> bool:
+        return self._disk.exists(path)
+
+    def sync(self, dirty_bytes_max: int) -> bool:
+        disk = self._disk
+        if not (disk.has_syncfs and disk.syncfs_reports_errors):
+            return False
+        try:
+            disk.operation("syncfs", "/")
+        except OSError:
+            disk.failed_writes += 1
+        else:
+            disk.in_cache = dict(_contents(disk.root))
+        return self._failed_writes == disk.failed_writes
+
+    def close(self) -> None:
+        self._failed_writes = -1
+
+
 class MemoryLock:
     def __init__(self, disk: MemoryDisk, path: str) -> None:
         self._disk = disk
@@ -253,6 +278,11 @@ class MemoryDisk:
         self.copies_on_write = False  # a write in place needs room too
         self.ignores_case = False
         self.has_syncfs = False
+        self.syncfs_reports_errors = True
+        self.failed_writes = 0
+        self.in_cache: dict[
+            _Inode | _Folder, object
+        ] = {}  # of the device: what becomes stable with the next sync
         self.now_ns = 0  # of the last change of a file or folder
         self.operations = 0  # changes asked for so far
         self.crash_at: int | None = None  # the change that does not happen any more
@@ -334,6 +364,9 @@ class MemoryDisk:
             self._sync_tree("", self.root)
         return self.has_syncfs
 
+    def file_system(self, folder: str) -> MemoryFileSystem:
+        return MemoryFileSystem(self)
+
     def _sync_tree(self, path: str, node: _Inode | _Folder) -> None:
         self.sync_path(path or "/")
         for name, inner in node.names.items() if isinstance(node, _Folder) else ():
@@ -386,6 +419,7 @@ class MemoryDisk:
         except OSError as error:
             raise FolderSyncFailed(error.errno, error.strerror, folder) from error
         node.stable = dict(node.names)
+        self.in_cache.pop(node, None)
 
     def write_back(self, path: str) -> None:
         self.find(path)
@@ -435,6 +469,7 @@ class MemoryDisk:
     def kill(self) -> None:
         """End the process that uses the disk. The next one finds the page cache as it is."""
         self.locks.clear()
+        self.in_cache = {}
         self.crash_at = None
         self._dead = False
         self.fail = None
@@ -486,7 +521,12 @@ class MemoryDisk:
             self.operation("sync", path)
         except OSError:
             inode.sync_failed()
+            self.failed_writes += 1
+            self.in_cache = {}
             raise
+        while self.in_cache:
+            node, content = self.in_cache.popitem()
+            node.stable = content
         inode.stable = inode.uncached()
 
     def touch(self, *nodes: _Inode | _Folder) -> None:
@@ -572,6 +612,15 @@ def copy_tree(node: _Folder | _Inode, copies: dict[object, _Folder | _Inode]) ->
             other.names = {name: copy_tree(each, copies) for name, each in node.names.items()}
             other.stable = {name: copy_tree(each, copies) for name, each in node.stable.items()}
     return copies[node]
+
+
+def _contents(node: _Inode | _Folder) -> Iterator[tuple[_Inode | _Folder, object]]:
+    if isinstance(node, _Inode):
+        yield node, node.uncached()
+    else:
+        yield node, dict(node.names)
+        for inner in node.names.values():
+            yield from _contents(inner)
 
 
 def _used(folder: _Folder) -> int:

@@ -19,6 +19,7 @@ from typing import Final, TypeVar
 from kbroker.seams import Buffer, File, FolderSyncFailed, NotOpened
 from kbroker.storage.files import page_cache
 from kbroker.storage.files.failures import FoldersNotSynced
+from kbroker.storage.files.file_system import RealFileSystem
 from kbroker.storage.files.locks import RealLock
 from kbroker.storage.files.ownership import Ownership
 
@@ -285,6 +286,7 @@ class RealFile:
                     self._sync_and_check(fd, check)
                 except OSError as error:
                     self._sync_error = error
+                    self._disk._sync_failed.set()
                     raise
         finally:
             self._unpin()
@@ -479,6 +481,7 @@ class RealDisk:
         self._spare_pages: list[mmap.mmap] = []  # one for each thread that has read at the same time
         self._write_pages: list[mmap.mmap] = []  # likewise, for direct writes
         self._writes_direct = True
+        self._sync_failed = threading.Event()  # of any file
         self._open: OrderedDict[RealFile, None] = OrderedDict()  # files that hold a descriptor, oldest first
         self._maps: OrderedDict[RealFile, None] = OrderedDict()
         self._with_last_write: deque[RealFile] = deque()  # oldest first
@@ -559,6 +562,10 @@ class RealDisk:
     def sync_file_system(self, folder: str, dirty_bytes_max: int) -> bool:
         """Sync a whole file system if that is cheap. See `seams.Disk`."""
         return page_cache.dirty_bytes() <= dirty_bytes_max and _call_on(folder, page_cache.sync_file_system)
+
+    def file_system(self, folder: str) -> RealFileSystem:
+        """Open the file system of a folder. See `seams.Disk`."""
+        return RealFileSystem(_open_to_read(folder, os.O_DIRECTORY), self._sync_failed)
 
     def write_back(self, path: str) -> None:
         """Hand a file's dirty pages to the disk. See `seams.Disk`."""

@@ -17,6 +17,9 @@ _SYNC_FILE_RANGE_WRITE = 2
 # ext4, xfs, btrfs, overlayfs, tmpfs. On FUSE, for one, syncfs does not reach the disk.
 _SYNCFS_TYPES = frozenset({0xEF53, 0x58465342, 0x9123683E, 0x794C7630, 0x01021994})
 _SYNCFS_REPORTS_ERRORS = [5, 8]  # from this version of Linux on
+# Only ext4 and xfs report as much as an fsync of each file does. Before 5.17, Linux drops the error of their commit.
+_STRICT_SYNCFS_TYPES = frozenset({0xEF53, 0x58465342})
+_SYNCFS_REPORTS_ALL_ERRORS = [5, 17]
 
 
 def dirty_bytes() -> float:
@@ -29,16 +32,25 @@ def dirty_bytes() -> float:
     return sum(map(int, sizes)) << 10 if sizes else float("inf")
 
 
-def sync_file_system(fd: int) -> bool:
-    """Sync the file system of a descriptor. Return whether all of it is known to be durable now."""
-    version = [int(number) for number in re.findall(r"\d+", os.uname().release)[:2]]
-    libc = _libc() if version >= _SYNCFS_REPORTS_ERRORS else None
+def linux_version() -> list[int]:
+    """Return the first two numbers of the kernel's version."""
+    return [int(number) for number in re.findall(r"\d+", os.uname().release)[:2]]
+
+
+def sync_file_system(fd: int, *, strict: bool = False) -> bool:
+    """Sync the file system of a descriptor. Return whether all of it is known to be durable now.
+
+    `strict` is for a caller that neither syncs the files again nor reads them back.
+    """
+    types = _STRICT_SYNCFS_TYPES if strict else _SYNCFS_TYPES
+    since = _SYNCFS_REPORTS_ALL_ERRORS if strict else _SYNCFS_REPORTS_ERRORS
+    libc = _libc() if linux_version() >= since else None
     if libc is None:
         return False
     from ctypes import c_ulong
 
     statfs = (c_ulong * _STATFS_WORDS)()
-    return not libc.fstatfs(fd, statfs) and statfs[0] in _SYNCFS_TYPES and not libc.syncfs(fd)
+    return not libc.fstatfs(fd, statfs) and statfs[0] in types and not libc.syncfs(fd)
 
 
 def begin_write_back(fd: int) -> None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from kbroker.seams import Clock, Disk
+    from kbroker.seams import Clock, Disk, FileSystem
     from kbroker.storage.flushing.tails import Tails
     from kbroker.storage.flushing.write_back import WriteBack
     from kbroker.storage.flushing.write_threads import WriteThreads
@@ -29,3 +29,14 @@ class FlushContext:
     write_back: WriteBack
     write_threads: WriteThreads
     markers: ReplicaMarkers | None  # of a broker in a cluster
+    file_system: FileSystem | None = None  # with `fsync`, once the directory is open
+
+    def open_file_system(self) -> None:
+        """Begin to notice failed writes, before the first one that a shared flush is to sync. OSError."""
+        if self.fsync:
+            self.file_system = self.disk.file_system(self.path)
+
+    def close_file_system(self) -> None:
+        """Let the volume be unmounted."""
+        if self.file_system is not None:
+            self.file_system.close()

@@ -18,3 +18,9 @@ def sync_and_close(file: File) -> None:
     else:
         file.sync(check_metadata if file.path.endswith(METADATA_FILE) else None)
         file.close()
+
+
+def close_synced(file: File) -> None:
+    """Close a file as `sync_and_close` does, after a sync of its whole file system."""
+    if not file.path.endswith(".log"):
+        file.close()

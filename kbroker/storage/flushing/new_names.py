@@ -1,7 +1,8 @@
 """The flush of logs that have new names: each is new, has rolled, or was recovered by the start. Runs in a thread.
 
 Thousands of logs are new at once when a producer begins on a large topic. Synced together, they share the writes of the
-file system's metadata, the sync of the log directory, and that of the replica markers.
+file system's metadata, the sync of the log directory, and that of the replica markers. Where a sync of the whole
+file system reports every error, it stands for the syncs of their files and folders too.
 """
 
 from __future__ import annotations
@@ -10,12 +11,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.storage.files.durable import DIRTY_BYTES_PER_SYNC
-from kbroker.storage.flushing.file_sync import sync_and_close
+from kbroker.storage.flushing.file_sync import close_synced, sync_and_close
+from kbroker.storage.segments.segment_file import SegmentFile
 
 if TYPE_CHECKING:
     from uuid import UUID
 
-    from kbroker.seams import File
+    from kbroker.seams import File, FileSystem
     from kbroker.storage.flushing.context import FlushContext
 
 
@@ -52,8 +54,7 @@ class SharedFlush:
 
     def run(self) -> None:
         """Make the files and names durable. The error of one log does not stop the others."""
-        self._write_back()
-        errors = self.errors = [self._sync_folder(flush) for flush in self._flushes]
+        errors = self.errors = self._sync_folders()
         new = [at for at, flush in enumerate(self._flushes) if flush.new_partition and errors[at] is None]
         if new:
             try:
@@ -62,10 +63,31 @@ class SharedFlush:
                 for at in new:
                     errors[at] = error
 
-    def _write_back(self) -> None:
-        """Hand all files to the disk at once. Only the syncs that follow count: they report each file's errors."""
-        context, files = self._context, [file for flush in self._flushes for file in flush.files]
+    def _sync_folders(self) -> list[OSError | None]:
+        file_system, files = (
+            self._context.file_system,
+            [file for flush in self._flushes for file in flush.files],
+        )
         dirty_bytes_max = DIRTY_BYTES_PER_SYNC * (len(files) + len(self._flushes))
+        if file_system is not None and _write_tails(files) and file_system.sync(dirty_bytes_max):
+            return self._confirm(file_system)
+        self._write_back(files, dirty_bytes_max)
+        return [self._sync_folder(flush) for flush in self._flushes]
+
+    def _confirm(self, file_system: FileSystem) -> list[OSError | None]:
+        """Sync one log by itself, which completes the sync of the file system, and each log that lies elsewhere."""
+        errors: list[OSError | None] = []
+        is_confirmed = False
+        for flush in self._flushes:
+            is_covered = all(map(file_system.holds, [flush.folder, *(file.path for file in flush.files)]))
+            errors.append(self._sync_folder(flush, is_durable=is_covered and is_confirmed))
+            if is_covered and flush.files and not is_confirmed:
+                is_confirmed = not any(errors)
+        return errors
+
+    def _write_back(self, files: list[File], dirty_bytes_max: int) -> None:
+        """Hand all files to the disk at once. Only the syncs that follow count: they report each file's errors."""
+        context = self._context
         with suppress(OSError):
             if context.disk.sync_file_system(context.path, dirty_bytes_max):
                 return
@@ -73,12 +95,24 @@ class SharedFlush:
             with suppress(OSError):
                 context.disk.write_back(file.path)
 
-    def _sync_folder(self, flush: NamesFlush) -> OSError | None:
+    def _sync_folder(self, flush: NamesFlush, *, is_durable: bool = False) -> OSError | None:
         self.step_began = self._context.clock.monotonic()
         try:
             for file in flush.files:
-                sync_and_close(file)
-            self._context.disk.sync_dir(flush.folder)
+                (close_synced if is_durable else sync_and_close)(file)
+            if not is_durable:
+                self._context.disk.sync_dir(flush.folder)
         except OSError as error:
             return error
         return None
+
+
+def _write_tails(files: list[File]) -> bool:
+    """Write what segments hold in memory (rule J12). Return False after an error, which the file's sync reports."""
+    try:
+        for file in files:
+            if isinstance(file, SegmentFile):
+                file.write_tail()
+    except OSError:
+        return False
+    return True
