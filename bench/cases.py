@@ -13,6 +13,7 @@ from bench import (
     authorization,
     balance,
     bucket,
+    bursts,
     cluster_life,
     compaction,
     consumer_groups,
@@ -55,11 +56,12 @@ KBROKER_ONLY = frozenset(
         "cluster-kills",
         "wide",
         "stalls",
+        *bursts.CASES,
     }
 )
 
 # They run only if --only names them.
-ON_REQUEST = frozenset({"bucket", "stalls", "profiles"})
+ON_REQUEST = frozenset({"bucket", "stalls", "profiles", *bursts.CASES})
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
 # do all of theirs at once.
@@ -70,7 +72,7 @@ BY_ROUNDS = frozenset(
 # These start their own brokers, and can do so for each round: two builds take turns.
 FRESH_BY_ROUNDS = frozenset(
     {"start", "memory", "fsync", "fsync-start", "fsync-memory", "fsync-latency", "neighbours", "replicated"}
-)
+).union(bursts.CASES)
 
 # Two builds take turns at each row of these, on new brokers.
 KEYED = frozenset({"keyed", "deployed"})
@@ -113,6 +115,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "balance": balance.balance,
     "bucket": bucket.bucket,
     "stalls": stalls,
+    **bursts.CASES,
 }
 SIDE_BY_SIDE: dict[str, Callable[[Bench, list[str]], None]] = {"profiles": profiles}
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {

@@ -1,7 +1,7 @@
-"""A disk like a cloud's: ext4 on a loop device whose writes wait in one queue. Knows no broker and no case.
+"""A disk like a cloud's: ext4 on a loop device whose reads and writes wait in one queue. Knows no broker and no case.
 
-The device's file lies in the memory of a process that serves it through FUSE, and answers each write when its turn has
-come. A control group would limit the rates too, but lets bursts through. Reads and flushes take no time. Needs root.
+The device's file lies in the memory of a process that serves it through FUSE, and answers each request when its turn has
+come. A control group would limit the rates too, but lets bursts through. Flushes take no time. Needs root.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ _WRITE_BYTES_MAX = 1 << 20
 _REQUESTS_MAX = 1_000
 
 
-class WriteQueue:
-    """Decides when each write is done. Idle time earns no credit."""
+class DiskQueue:
+    """Decides when each read or write is done. Idle time earns no credit."""
 
     def __init__(self) -> None:
         self._free_at = 0.0
 
     def done_at(self, now: float, size: int) -> float:
-        """Queue a write, and return the time of its answer."""
+        """Queue a request, and return the time of its answer."""
         self._free_at = max(self._free_at, now) + max(size / BYTES_PER_SECOND, 1 / WRITES_PER_SECOND)
         return self._free_at + ROUND_TRIP_S
 
@@ -92,8 +92,8 @@ class _Server:
         memory = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | mmap.MAP_POPULATE)
         self._bytes = memoryview(memory)
         self._request = memoryview(bytearray(_WRITE_BYTES_MAX + mmap.PAGESIZE))
-        self._queue = WriteQueue()
-        self._writes: deque[tuple[float, int, int]] = deque()  # when each is done, its id and its size
+        self._queue = DiskQueue()
+        self._queued: deque[tuple[float, int, bytes | memoryview]] = deque()  # time, id and body of answers
         self._fixed_answers = _fixed_answers(size)
         self._fd = os.open("/dev/fuse", os.O_RDWR)
         options = f"fd={self._fd},rootmode={stat.S_IFREG:o},user_id=0,group_id=0".encode()
@@ -102,14 +102,13 @@ class _Server:
 
     def serve(self) -> None:
         """Answer requests until the file is unmounted."""
-        writes = self._writes
+        queued = self._queued
         try:
             while True:
                 now = time.monotonic()
-                if writes and writes[0][0] <= now:
-                    _, request_id, size = writes.popleft()
-                    self._answer(request_id, struct.pack("=I4x", size))
-                elif not writes or select.select([self._fd], [], [], writes[0][0] - now)[0]:
+                if queued and queued[0][0] <= now:
+                    self._answer(*queued.popleft()[1:])
+                elif not queued or select.select([self._fd], [], [], queued[0][0] - now)[0]:
                     self._take_request()
         except OSError as error:
             if error.errno != errno.ENODEV:
@@ -118,11 +117,11 @@ class _Server:
     def _take_request(self) -> None:
         length = os.readv(self._fd, [self._request])
         opcode, request_id, _, at, size = _REQUEST.unpack_from(self._request)
-        if opcode == _WRITE:
-            self._writes.append((self._queue.done_at(time.monotonic(), size), request_id, size))
-            self._bytes[at : at + size] = self._request[_REQUEST.size : length]
-        elif opcode == _READ:
-            self._answer(request_id, self._bytes[at : at + size])
+        if opcode in (_READ, _WRITE):
+            body = self._bytes[at : at + size] if opcode == _READ else struct.pack("=I4x", size)
+            self._queued.append((self._queue.done_at(time.monotonic(), size), request_id, body))
+            if opcode == _WRITE:
+                self._bytes[at : at + size] = self._request[_REQUEST.size : length]
         elif opcode in self._fixed_answers:
             self._answer(request_id, self._fixed_answers[opcode])
         elif opcode not in _UNANSWERED:

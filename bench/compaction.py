@@ -70,11 +70,13 @@ def _round(bench: Bench, peer: Peer, size: str, topic: str, *, counts: bool) -> 
     time.sleep(1.5)
 
 
-def fill(address: client.Address, topic: str, keys: int, value_bytes: int) -> None:
-    """FILLED_BYTES of records, and as many again as a segment holds, with a few requests in flight."""
+def fill(
+    address: client.Address, topic: str, keys: int, value_bytes: int, size: int = FILLED_BYTES + SEGMENT_BYTES
+) -> None:
+    """Write `size` bytes of records, with a few requests in flight."""
     with address.connect() as sock:
         open_ = 0
-        for batch in keyed(FILLED_BYTES + SEGMENT_BYTES, keys, value_bytes):
+        for batch in keyed(size, keys, value_bytes):
             sock.sendall(frames.produce(topic, 0, batch))
             open_ += 1
             if open_ == IN_FLIGHT:

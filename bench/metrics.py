@@ -247,6 +247,16 @@ def _bare(key: str) -> Iterator[Metric]:
     yield _less(f"{key}_bare_p99", "the same: 99th percentile", "ms", digits=1)
 
 
+def _burst(work: str, words: str) -> Iterator[Metric]:
+    """Yield the lines of a producer beside background work."""
+    key = f"burst_{work}"
+    yield _less(
+        key, f"a producer beside {words}: 99th percentile", "ms", 2.0, digits=1, against=f"{key}_alone"
+    )
+    yield _less(f"{key}_alone", "the same alone", "ms", digits=1)
+    yield _more(f"{key}_speed", "the speed of that work", "MB/s")
+
+
 METRICS = (
     _more("produce", "produce, 1 KiB records, 64 KiB requests, 6 connections x 5 in flight", "MB/s", 1.8),
     _less("produce_cpu", "the same: server CPU", "s/GB", 0.4, digits=2),
@@ -453,6 +463,10 @@ METRICS = (
     _less("silent_bucket_p99", "the same: 99th percentile", "ms", 1.2, digits=1, against="no_bucket_p99"),
     _less("silent_bucket_memory", "the same: further memory at the peak", "MB", limit=60.0),
     *_bare("silent_bucket"),
+    *_burst("compaction", "compaction"),
+    *_burst("deletion", "the deletion of a large segment"),
+    *_burst("catch_up", "a replica that catches up"),
+    *_burst("backup", "a backup"),
     _less("request_at_1", "sync produce with 1 partition in the broker: server CPU", "us/request", digits=1),
     _less("request_at_100", "with 100 partitions", "us/request", digits=1),
     _less("request_at_10000", "with 10,000 partitions", "us/request", digits=1),

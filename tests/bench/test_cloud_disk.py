@@ -7,13 +7,13 @@ import os
 import pytest
 
 from bench import cloud_disk
-from bench.cloud_disk import ROUND_TRIP_S, WriteQueue
+from bench.cloud_disk import ROUND_TRIP_S, DiskQueue
 from kbroker.storage.files.disk import RealDisk
 
 
 @pytest.mark.parametrize(("writes", "size"), [(3_000, 4096), (140, 1_000_000)])
 def test_the_queue_takes_a_second_for_its_rate_even_after_idle_time(writes, size):
-    queue = WriteQueue()
+    queue = DiskQueue()
 
     answers = [queue.done_at(100.0, size) for _ in range(writes)]
 
