@@ -50,9 +50,9 @@ def logins(bench: Bench, name: str) -> None:
     tls = client.trusting(str(bench.certificate.chain))
     tls.load_cert_chain(bench.certificate.chain, bench.certificate.key)
     loads = {
-        "mtls": partial(_connection, ports["mtls"], tls, None),
-        "scram_tls": partial(_connection, ports["scram_tls"], tls, salted),
-        "scram": partial(_connection, ports["scram"], None, salted),
+        "mtls": partial(log_in, ports["mtls"], tls, None),
+        "scram_tls": partial(log_in, ports["scram_tls"], tls, salted),
+        "scram": partial(log_in, ports["scram"], None, salted),
     }
     with running(peer):
         secured.create_user(peer.plain)
@@ -100,7 +100,8 @@ def _repeat(begin: Callable[[], Iterator[int]], seconds: float) -> Run:
     return watch.run(done, 0)
 
 
-def _connection(port: int, tls: ssl.SSLContext | None, salted: bytes | None) -> Steps:
+def log_in(port: int, tls: ssl.SSLContext | None, salted: bytes | None) -> Steps:
+    """Open a connection, log in and close it."""
     sock = socket.socket()
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     # no TIME_WAIT: tens of thousands of connections would use up the local ports

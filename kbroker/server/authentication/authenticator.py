@@ -13,7 +13,7 @@ from kbroker.net.connection import Connection
 from kbroker.observe import logs
 from kbroker.seams import Clock, Random, Threads
 from kbroker.security.principals import MappingRules, subject_of
-from kbroker.server.authentication.handshake import ThreadedHandshake
+from kbroker.server.authentication.handshake import Handshakes, ThreadedHandshake
 from kbroker.server.authentication.pending import PendingConnections
 from kbroker.server.authentication.reports import CERTIFICATE, LoginReports
 from kbroker.server.connection_warnings import ConnectionWarnings
@@ -29,8 +29,6 @@ logger = logs.get_logger("security")
 RULES = "ssl.principal.mapping.rules"
 # Certificates whose subjects are remembered: clients connect again and again.
 SUBJECTS_KEPT = 256
-# As many as Kafka has network threads, in which it makes its handshakes.
-HANDSHAKE_THREADS = 3
 
 
 class Authenticator:
@@ -43,7 +41,7 @@ class Authenticator:
         self.reports = LoginReports(self.listeners, ConnectionWarnings(clock))
         self.pending = PendingConnections(settings, clock, self._expel)
         self._stored = stored
-        self._handshake_threads = threads.pool("handshakes", HANDSHAKE_THREADS)
+        self._handshakes = Handshakes(threads)
         # Without an authorizer a name grants nothing, and mapping rules keep no client out.
         self._names_matter = bool(settings.value("authorizer.class.name"))
         self._rules = {
@@ -105,7 +103,7 @@ class Authenticator:
             self._logins[connection] = self._new_login(connection)
         if stream is not None:
             stream.shake_hands_by(
-                ThreadedHandshake(connection, stream, self._handshake_threads, self._take_certificate)
+                ThreadedHandshake(connection, stream, self._handshakes, self._take_certificate)
             )
 
     def _take_certificate(self, connection: Connection, certificate: bytes | None) -> None:

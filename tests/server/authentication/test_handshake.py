@@ -8,7 +8,7 @@ import pytest
 import trustme
 
 from kbroker.net.tls_stream import TlsStream
-from kbroker.server.authentication.handshake import ThreadedHandshake
+from kbroker.server.authentication.handshake import FIRST_STEPS_MAX, Handshakes, ThreadedHandshake
 from tests.support.fake_net import Wire, frame
 
 
@@ -27,9 +27,10 @@ class Pair:
         self.client = client.wrap_socket(theirs, server_hostname="localhost", do_handshake_on_connect=False)
         stream, self.certificates = TlsStream(self.sock), []
         self.wire = wire = Wire(sock=self.sock, stream=stream)
+        self.handshakes = Handshakes(wire.threads)
         stream.shake_hands_by(
             ThreadedHandshake(
-                wire.connection, stream, wire.threads, lambda _, der: self.certificates.append(der)
+                wire.connection, stream, self.handshakes, lambda _, der: self.certificates.append(der)
             )
         )
 
@@ -66,3 +67,16 @@ def test_a_connection_that_closes_while_its_step_waits_is_not_established(pair):
 
     assert pair.wire.threads.step()
     assert ([], [None], -1) == (pair.certificates, pair.wire.ends, pair.sock.fileno())
+
+
+def test_a_begun_handshake_ends_before_those_of_a_storm_begin(pair):
+    pair.let_client_go_on()
+    begun = []
+    for other in range(100):
+        pair.handshakes.enter(other, lambda other=other: begun.append(other))
+
+    pair.wire.threads.step()
+    pair.let_client_go_on()
+    pair.wire.threads.step()
+
+    assert ([None], list(range(FIRST_STEPS_MAX))) == (pair.certificates, begun)
