@@ -62,6 +62,7 @@ class Dialer:
         self._timers: dict[BrokerId | Address, Timer] = {}  # by the wanted broker, or by seed
         self._under_way: set[BrokerId | Address] = set()  # wanted brokers, and addresses of seeds
         self._met: dict[Address, int] = {}  # the broker that an address of a seed has led to
+        self._reached_at: dict[BrokerId, Address] = {}  # where each name last led, for when DNS is down
         self._wanted: set[int] = set()
         self._searching = False
         self._unasked: set[BrokerId | Address] = set()  # the first attempts that have not ended
@@ -122,7 +123,7 @@ class Dialer:
         race = _Race(done)
 
         def try_seen() -> None:
-            address = self._book.seen_at(peer)
+            address = self._book.seen_at(peer) or self._reached_at.get(peer)
             if address is not None and address not in tried and not self._closed:
                 tried.add(address)
                 race.enter()
@@ -130,6 +131,7 @@ class Dialer:
 
         def seen_ended(refusal: Refusal | None, by: int | None) -> None:
             if by not in (None, peer):  # the address is another broker's by now
+                self._reached_at.pop(peer, None)
                 self._book.see(peer, None)
             race.end(refusal, by, explains=by == peer)
 
@@ -160,7 +162,7 @@ class Dialer:
         def try_next(name: Address | None, ips: list[str]) -> None:
             if name is not None and ips:
                 opened.add((ips[0], name[1]))
-                self._handshakes.open(ips[0], name[1], peer, partial(tried, name, ips[1:]), further)
+                self._handshakes.open(ips[0], name[1], peer, partial(tried, name, ips), further)
             elif addresses:
                 name = addresses.pop(0)
                 self._resolve(name[0], partial(try_next, name), partial(tried, name, []))
@@ -168,11 +170,13 @@ class Dialer:
                 done(*min(failures, key=_rank, default=(Refusal(Kind.UNKNOWN, "no address is known"), None)))
 
         def tried(name: Address, ips: list[str], refusal: Refusal | None, by: int | None) -> None:
+            if refusal is None:
+                self._reached_at[peer] = ips[0], name[1]
             # A broker that was given up may have returned to the address that its id is configured with.
             if refusal is None or (by == peer and refusal.kind != Kind.HISTORY):
                 return done(refusal and _at(name, refusal), by)
             failures.append((_at(name, refusal), by))
-            return try_next(name, ips)
+            return try_next(name, ips[1:])
 
         self._clock.call_at(self._clock.monotonic(), partial(try_next, None, []))
 
