@@ -53,6 +53,7 @@ class RegisterBroker(msgspec.Struct, frozen=True, array_like=True, tag="register
     min_insync_replicas: int | None = None  # of its static configuration
     damaged: Sequence[tuple[UUID, int]] = []  # as `lost`, but a part is left: the last member of a set stays
     cordoned: bool = False  # by its static configuration
+    session_ms: int = 0  # the length of its leases
 
 
 class FenceBroker(msgspec.Struct, frozen=True, array_like=True, tag="fence"):
@@ -68,6 +69,15 @@ class UnfenceBroker(msgspec.Struct, frozen=True, array_like=True, tag="unfence")
 
     broker: int
     epoch: int
+
+
+class SetDemotion(msgspec.Struct, frozen=True, array_like=True, tag="demotion"):
+    """Mark the registration `epoch` of a broker as too slow to lead, or end that with an empty reason. Result: None."""
+
+    broker: int
+    epoch: int
+    reason: str
+    count: int  # of its demotions in a row
 
 
 class UnregisterBroker(msgspec.Struct, frozen=True, array_like=True, tag="unregister"):
@@ -565,6 +575,7 @@ Command = (
     | HandOver
     | FenceBroker
     | UnfenceBroker
+    | SetDemotion
     | UnregisterBroker
 )
 

@@ -148,6 +148,9 @@ class Broker(msgspec.Struct, frozen=True, array_like=True):
     stopping: bool = False  # it stays fenced until it registers again
     min_insync_replicas: int | None = None  # of its static configuration
     cordoned: bool = False  # likewise
+    session_ms: int = 0  # likewise; 0: unknown
+    demoted_for: str = ""  # the evidence and the cure, while it is too slow to lead
+    demotions: int = 0  # in a row
 
     def endpoint(self, listener: str) -> Endpoint | None:
         """Return the address of a listener for clients."""

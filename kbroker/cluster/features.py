@@ -46,6 +46,8 @@ MIRRORS = 16  # topics that follow a topic of another cluster
 DRILLS = MIRRORS  # recovered copies, which an older version would let write to the bucket of their original
 RECORD_LIMITS = MIRRORS  # share groups whose fetches acquire no more records than they ask for
 LOST_PARTITIONS = MIRRORS  # the cluster remembers the partitions whose only replica came back empty
+SESSIONS = MIRRORS  # each broker registers its own session
+DEMOTIONS = MIRRORS  # slow brokers hand over their leaderships
 
 LEVEL = MIRRORS  # the highest that this version knows
 
@@ -84,6 +86,7 @@ _LEVELS: dict[type, int] = {
     **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
     **dict.fromkeys((c.RemoveOutdated, c.KeepVoters, c.WishVote), VOTER_CHANGES),
     **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints, c.BeginRestore, c.ReportRestored), BACKUP),
+    c.SetDemotion: DEMOTIONS,
     c.NoteLosses: TOPIC_RESTORE,
     **dict.fromkeys((c.NoteLostPartitions, c.AcceptLoss), LOST_PARTITIONS),
 }

@@ -8,9 +8,11 @@ from math import ceil, inf
 import msgspec
 
 from kbroker.cluster.controller.seat import Seat
+from kbroker.cluster.delays import DelayMeter, Delays
 from kbroker.cluster.lease import Lease
 from kbroker.cluster.peers import Channel, Peers
 from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.sessions import long_session_seconds
 from kbroker.config import Settings
 from kbroker.errors import ProtocolError
 from kbroker.model import NO_BROKER, BrokerId
@@ -26,6 +28,7 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=1):
     writable: bool = True  # False: its disk is full
     current: bool = True  # False: it cannot apply the cluster's log
     unreached: list[int] = []  # brokers that it cannot fetch from
+    delays: Delays | None = None
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -46,6 +49,7 @@ class Heartbeats:
         log: RaftLog,
         peers: Peers,
         seat: Seat,
+        meter: DelayMeter,
         *,
         settings: Settings,
         clock: Clock,
@@ -56,17 +60,17 @@ class Heartbeats:
         self._log = log
         self._peers = peers
         self._seat = seat
+        self._meter = meter
         self._clock = clock
         self._writable = writable
         self._unreached = unreached
         self._told_unreached: list[int] = []
         self._on_lease = on_lease
-        self._session_seconds = settings.broker_session_timeout_ms / 1000
         self._beat_seconds, self._tick_seconds = seat.beat_seconds, seat.tick_seconds
         self._epoch: int | None = None  # of this broker's registration
         self._ready = False
         self._beat_at = -inf
-        self._lease = Lease(behind_ticks=ceil(self._session_seconds / 2 / self._tick_seconds))
+        self._lease = Lease(behind_ticks=ceil(long_session_seconds(settings) / 2 / self._tick_seconds))
         self._timer: Timer = clock.call_at(clock.monotonic() + self._tick_seconds, self._tick)
         log.on_leader(self._beat)
         log.on_applied(self._applied)
@@ -92,6 +96,7 @@ class Heartbeats:
         now = self._clock.monotonic()
         self._timer = self._clock.call_at(now + self._tick_seconds, self._tick)
         self._lease.tick()
+        self._meter.tick(self._tick_seconds)
         self._seat.witnesses.set_has_controller(self.leased and self._log.leader != NO_BROKER)
         if (
             now >= self._beat_at
@@ -106,7 +111,7 @@ class Heartbeats:
     def _beat(self) -> None:
         if self._epoch is not None and self._log.leader != NO_BROKER:
             now = self._clock.monotonic()
-            self._beat_at = now + self._beat_seconds
+            self._beat_at = now + self._beat_seconds - self._tick_seconds / 2  # the nearest tick
             stuck = self._log.is_stuck
             self._told_unreached = self._unreached()
             heartbeat = Heartbeat(
@@ -116,6 +121,7 @@ class Heartbeats:
                 writable=self._writable() and not stuck,
                 current=not (stuck or self._lease.is_behind),
                 unreached=self._told_unreached,
+                delays=self._meter.delays(),
             )
             self._send(self._log.leader, heartbeat)
 
@@ -145,9 +151,11 @@ class Heartbeats:
                 current=message.current,
                 writable=message.writable,
                 unreached=message.unreached,
+                delays=message.delays,
             ):
+                seconds = self._seat.sessions.lease_seconds(self._log.state.brokers[sender])
                 # A successor may count silence since a majority last confirmed this controller.
-                seconds = self._session_seconds - (self._clock.monotonic() - self._log.confirmed_at)
+                seconds -= self._clock.monotonic() - self._log.confirmed_at
                 self._send(sender, Grant(message.sent_at + seconds, self._log.applied_index))
 
     def _applied(self) -> None:

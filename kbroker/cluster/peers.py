@@ -41,6 +41,7 @@ class Channel(IntEnum):
     CONTROL = 3
     VIEWS = 4
     USAGE = 5
+    PROBES = 6
 
 
 class Purpose(IntEnum):

@@ -5,7 +5,7 @@ Pure, like `Fencing`. It looks at the partitions only after the state has change
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from uuid import UUID
 
 from kbroker.cluster import commands as c
@@ -38,6 +38,7 @@ class Upkeep:
         self._rebalanced_at = now
         self._stale = True
         self._full: set[int] = set()  # brokers whose disks take no writes
+        self._recovered: set[int] = set()  # brokers that get their partitions back before the next rebalance
         self._paths = Reachability()
         self._crowded = CrowdedPlacements(state)
         self._weak_topics = WeakTopics(state)
@@ -58,6 +59,10 @@ class Upkeep:
             self._full ^= {broker}
             self._stale = True
 
+    def give_back(self, brokers: Iterable[int]) -> None:
+        """Let these brokers lead their preferred partitions again, without the wait for the next rebalance."""
+        self._recovered.update(brokers)
+
     def decide(self, now: float) -> Decision | None:
         """Return the next command or warning, if one is due."""
         if self._state.feature_level < features.REPLICATION:
@@ -67,6 +72,7 @@ class Upkeep:
                 self._unclean_elections()
                 or self._leaders_on_full_disks()
                 or self._unreached_leaders()
+                or self._demoted_leaders()
                 or self._crowded.decide()
                 or self._cordons_of_removed_brokers()
                 or self._replicas_for_internal_topics()
@@ -87,6 +93,7 @@ class Upkeep:
                     each.leader != preferred
                     and preferred in state.electable(each)
                     and preferred not in self._full
+                    and not state.brokers[preferred].demoted_for
                     and self._paths.can_lead(preferred, *self._copies(topic, each))
                 ):
                     found.append((topic.id, index))
@@ -96,10 +103,14 @@ class Upkeep:
     def _preferred_leaders(self, now: float) -> Decision | None:
         settings = self._settings
         due = now >= self._rebalanced_at + settings.leader_imbalance_check_interval_seconds
-        if not (due and settings.auto_leader_rebalance_enable):
+        recovered, self._recovered = self._recovered, set()
+        if not ((due or recovered) and settings.auto_leader_rebalance_enable):
             return None
-        self._rebalanced_at = now
-        found = run_now(self.due_elections())
+        found, topics = run_now(self.due_elections()), self._state.topics_by_id
+        if due:
+            self._rebalanced_at = now
+        else:
+            found = [(id, at) for id, at in found if topics[id].partitions[at].replicas[0] in recovered]
         if not found:
             return None
         return Decision(c.ElectLeaders(found), "preferred leaders elected", {"partitions": len(found)})
@@ -128,27 +139,50 @@ class Upkeep:
         state, paths = self._state, self._paths
         if not paths.has_broken_paths or state.feature_level < features.REPAIR:
             return None
+        return self._hand_over(
+            lambda topic, each: paths.is_cut_off(each.leader, *self._copies(topic, each)),
+            unfit=self._full,
+            event="leaders moved away from a broker that its followers cannot reach",
+            cure="check its inter-broker address, DNS and firewalls",
+        )
+
+    def _demoted_leaders(self) -> Decision | None:
+        demoted = {id for id, each in self._state.unfenced.items() if each.demoted_for}
+        if not demoted:
+            return None
+        return self._hand_over(
+            lambda topic, each: each.leader in demoted,
+            unfit=self._full | demoted,
+            event="leaders moved away from a slow broker",
+            cure="see `kbroker cluster status`",
+        )
+
+    def _hand_over(
+        self,
+        must_move: Callable[[Topic, PartitionState], bool],
+        *,
+        unfit: Container[int],
+        event: str,
+        cure: str,
+    ) -> Decision | None:
+        """Give each partition that must move to a member of its in-sync set that can serve it, if there is one."""
+        state, paths = self._state, self._paths
         successors, leaders = [], set()
         for topic, index, each in state.partitions():
-            copies = self._copies(topic, each)
-            if not paths.is_cut_off(each.leader, *copies):
+            if not must_move(topic, each):
                 continue
+            copies = self._copies(topic, each)
             able = [
                 member
                 for member in state.electable(each)
-                if member not in self._full and paths.can_lead(member, *copies)
+                if member not in unfit and paths.can_lead(member, *copies)
             ]
             if able:
                 successors.append(c.Successor(topic.id, index, each.leader_epoch, able[index % len(able)]))
                 leaders.add(each.leader)
         if not successors:
             return None
-        facts = {
-            "brokers": ",".join(map(str, sorted(leaders))),
-            "partitions": len(successors),
-            "cure": "check its inter-broker address, DNS and firewalls",
-        }
-        event = "leaders moved away from a broker that its followers cannot reach"
+        facts = {"brokers": ",".join(map(str, sorted(leaders))), "partitions": len(successors), "cure": cure}
         return Decision(c.HandOver(successors), event, facts, warning=True)
 
     def _copies(self, topic: Topic, partition: PartitionState) -> tuple[list[int], int]:

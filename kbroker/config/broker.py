@@ -142,12 +142,17 @@ class BrokerOptions:
         doc="Time between two elections of auto.leader.rebalance.enable.",
     )  # fmt: skip
     broker_heartbeat_interval_ms: int = option(
-        "broker.heartbeat.interval.ms", INT, 2000,
+        "broker.heartbeat.interval.ms", INT, 250,
         doc="Time between a broker's heartbeats to the controller; at most a quarter of the session is used.",
     )  # fmt: skip
     broker_session_timeout_ms: int = option(
-        "broker.session.timeout.ms", INT, 9000,
+        "broker.session.timeout.ms", INT, 3000,
         doc="Silence after which the controller fences a broker. One whose process has ended is fenced at once.",
+    )  # fmt: skip
+    kbroker_demotion_enable: bool = option(
+        "kbroker.demotion.enable", BOOLEAN, True, dynamic=CLUSTER_WIDE,
+        doc="Move leaders away from a broker that is much slower than its peers, and back once a slow or "
+        "silent one is healthy.",
     )  # fmt: skip
 
     # Limits

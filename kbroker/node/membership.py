@@ -11,7 +11,9 @@ from functools import partial
 from uuid import UUID
 
 from kbroker.cluster import commands as c
+from kbroker.cluster.catch_up import CatchUp
 from kbroker.cluster.controller.seat import Seat
+from kbroker.cluster.delays import DelayMeter
 from kbroker.cluster.heartbeats import Heartbeats
 from kbroker.cluster.isolation import Isolation
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
@@ -20,11 +22,12 @@ from kbroker.cluster.log import Done
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.sessions import long_session_seconds
 from kbroker.cluster.state import Change
 from kbroker.config import Settings
 from kbroker.cooperative import Scheduler
 from kbroker.errors import Expelled, GaveWay, KafkaError, StartError
-from kbroker.model import NO_BROKER, Endpoint
+from kbroker.model import Endpoint
 from kbroker.node import lone_founder, startup, waiting
 from kbroker.node.asking import Asking
 from kbroker.node.changes import Changes
@@ -65,6 +68,7 @@ class Membership:
     seat: Seat
     registration: Registration
     _heartbeats: Heartbeats
+    _catch_up: CatchUp
 
     def __init__(
         self,
@@ -146,7 +150,7 @@ class Membership:
             return f"the broker has lost touch with the controller: {self.log.waiting_for()}"
         if self._settings.node_id not in self.log.state.unfenced:
             return "the broker is fenced"
-        if not self._caught_up and (behind := self._partitions_behind()):
+        if not self._caught_up and (behind := self._catch_up.partitions_behind()):
             return f"the broker catches up with the leaders of {behind} partitions"
         if not self._caught_up and (awaited := self._awaited_peers()):
             return f"{brokers(awaited)} cannot connect to this broker yet: check its inter-broker address and DNS"
@@ -157,16 +161,6 @@ class Membership:
         if self._replicator is None or self._clock.monotonic() > self._unfenced_at + REACHED_SECONDS:
             return []
         return self._replicator.not_reached_by()
-
-    def _partitions_behind(self) -> int:
-        own = self._settings.node_id
-        return sum(
-            own in each.replicas
-            and own not in each.isr
-            and own not in each.adding
-            and each.leader != NO_BROKER
-            for _, _, each in self.log.state.partitions()
-        )
 
     # -- start
 
@@ -216,10 +210,19 @@ class Membership:
         self.seat = Seat(
             self.log, self.links, settings=self._settings, clock=self._clock, queue=self._scheduler.background
         )
+        self._catch_up = CatchUp(self.log.state, self._settings.node_id)
+        self.log.on_change(self._catch_up.state_changed)
+        meter = DelayMeter(
+            self.links,
+            self._clock,
+            flush_exceeds=self._directory.flusher.hangs,
+            catching_up=self._catch_up.is_under_way,
+        )
         self._heartbeats = Heartbeats(
             self.log,
             self.links,
             self.seat,
+            meter,
             settings=self._settings,
             clock=self._clock,
             on_lease=self._asking.wake,
@@ -343,7 +346,7 @@ class Membership:
             self._directory.health.check_writable()
         except KafkaError:
             return False
-        return not self._directory.flusher.hangs(self._settings.broker_session_timeout_ms / 1000)
+        return not self._directory.flusher.hangs(long_session_seconds(self._settings))
 
     def _joined(self, cluster_id: str) -> None:
         try:

@@ -210,6 +210,7 @@ class Registration:
                 damaged=sorted(damaged),
                 min_insync_replicas=settings.static_min_insync_replicas,
                 cordoned=settings.static_cordoned,
+                session_ms=settings.broker_session_timeout_ms,
             )
         )
         self.epoch()  # raises if another process has registered since

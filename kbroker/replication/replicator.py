@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from kbroker.cluster import features
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.peers import PeerConnections
+from kbroker.cluster.sessions import long_session_seconds
 from kbroker.cluster.state import Change, PartitionState, Topic
 from kbroker.config import Settings
 from kbroker.cooperative import Places, Queue
@@ -30,7 +31,7 @@ from kbroker.replication.unknown_producers import UnknownProducers
 from kbroker.seams import Clock
 from kbroker.turn import Turn
 
-# A broker counts as unreached after half a session of silence, and at least this. An idle one is asked every two seconds.
+# A broker counts as unreached after half of `long_session_seconds`, and at least this. An idle one is asked every 2 s.
 UNREACHED_SECONDS_MIN = 4.0
 
 
@@ -154,7 +155,7 @@ class Replicator:
         """Return the unfenced brokers that this one cannot fetch from."""
         if self._broker_epoch is None:
             return []
-        seconds = max(self._context.settings.broker_session_timeout_ms / 2000, UNREACHED_SECONDS_MIN)
+        seconds = max(long_session_seconds(self._context.settings) / 2, UNREACHED_SECONDS_MIN)
         return [broker for broker, fetcher in self._fetchers.items() if fetcher.silent_seconds > seconds]
 
     def not_reached_by(self) -> list[int]:

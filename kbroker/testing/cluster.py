@@ -34,6 +34,9 @@ from kbroker.testing.text import config_name, raise_if_refused
 START_STEP_MS = 50
 START_STEPS_MAX = 1200
 
+# Tests share their machine with other work, and expect leaders to stay where they are. `config` may say otherwise.
+STEADY_CONFIG = {"broker.session.timeout.ms": "9000", "kbroker.demotion.enable": "false"}
+
 _PLAIN_LISTENER = "PLAINTEXT://127.0.0.1:{port}"
 
 
@@ -161,7 +164,7 @@ class Cluster(Contents):
         return Path(self._temporary_dir)
 
     def _options_of(self, broker: ClusterBroker) -> dict[str, Any]:
-        given = {**TEST_CONFIG, "listeners": _PLAIN_LISTENER, **self.config, **broker.config}
+        given = {**TEST_CONFIG, **STEADY_CONFIG, "listeners": _PLAIN_LISTENER, **self.config, **broker.config}
         between = given.get("inter.broker.listener.name", "")
         port_name = between if f"{{port:{between}}}" in str(given["listeners"]) else ""
         ports = [voter.port(port_name) for voter in self.brokers[: self._voters]]

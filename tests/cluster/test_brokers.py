@@ -8,8 +8,9 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.controller.fencing import Fencing
 from kbroker.cluster.placement import place_in
+from kbroker.cluster.sessions import Sessions
 from kbroker.cluster.state import ClusterState
-from kbroker.config import ConfigOp, ResourceType
+from kbroker.config import ConfigOp, ResourceType, Settings
 from kbroker.errors import ErrorCode, KafkaError
 from tests.support.states import TOPIC_ID, Scene
 
@@ -106,7 +107,7 @@ def test_an_installed_snapshot_names_all_that_differs():
 
 def test_time_in_which_the_controller_did_not_run_is_no_silence_of_the_brokers():
     scene = Scene((0,), brokers=1)
-    controller = Fencing(scene.state, session_seconds=9, tick_seconds=0.5, now=0)
+    controller = Fencing(scene.state, Sessions(scene.state, Settings({}), 0), tick_seconds=0.5, now=0)
 
     controller.tick(3600)
     assert controller.decide({}) is None
@@ -117,9 +118,27 @@ def test_time_in_which_the_controller_did_not_run_is_no_silence_of_the_brokers()
 
 def test_heartbeats_of_a_broker_that_recovers_its_logs_do_not_unfence_it():
     scene = Scene((0,))
-    controller = Fencing(scene.state, session_seconds=9, tick_seconds=0.5, now=0)
+    controller = Fencing(scene.state, Sessions(scene.state, Settings({}), 0), tick_seconds=0.5, now=0)
     controller.heard(0, scene.epoch(0), ready=True)
     scene.register(0)
 
     assert not controller.heard(0, scene.epoch(0), ready=False)
     assert controller.decide({}) is None
+
+
+@pytest.mark.parametrize(("upgraded_at", "fenced_at"), [(None, 109.5), (98, 107.5), (50, 104)])
+def test_a_new_controller_outwaits_the_leases_of_an_older_version(upgraded_at, fenced_at):
+    scene = Scene((0,))
+    scene.restart(2, feature_level=features.SESSIONS - 1)
+    sessions = Sessions(scene.state, Settings({}), 0)
+    assert [3, 3, 9] == [sessions.lease_seconds(each) for each in scene.state.brokers.values()]
+    if upgraded_at:
+        scene.restart(2)
+        sessions.brokers_changed(upgraded_at)
+    controller, now = Fencing(scene.state, sessions, tick_seconds=0.5, now=100), 100
+    controller.heard(0, scene.epoch(0), ready=True)
+
+    while controller.decide({}) is None and now < 200:
+        controller.tick(now := now + 0.5)
+
+    assert fenced_at == now

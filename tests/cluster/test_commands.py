@@ -15,6 +15,7 @@ ID = UUID(int=7)
 EXAMPLES = [
     c.FenceBroker(1, 4, stopping=True),
     c.UnfenceBroker(1, 4),
+    c.SetDemotion(1, 4, "its flushes were slow", 2),
     c.AlterInSync(1, [c.InSyncChange(UUID(int=7), 0, 3, (1, 2), ((2, 9),))]),
     c.ElectLeaders([(UUID(int=7), 0)], unclean=True),
     c.ElectUncleanly([(ID, 0)], automatic=True),

@@ -54,6 +54,8 @@ def row_of(rows, name):
 
 # What differs from Kafka on purpose.
 OWN_DEFAULTS = {
+    "broker.heartbeat.interval.ms",
+    "broker.session.timeout.ms",
     "node.id",
     "listeners",
     "process.roles",
@@ -103,6 +105,7 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.scrub.interval.ms",
         "kbroker.adopt.without.acls",
         "kbroker.replica.slow.ms",
+        "kbroker.demotion.enable",
         "kbroker.bucket.url",
         "kbroker.bucket.interval.ms",
         "kbroker.bucket.keep.ms",

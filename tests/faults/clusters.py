@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,17 @@ WAIT_SECONDS = 90
 
 
 eventually = partial(waiting.eventually, limit_s=WAIT_SECONDS, pause_s=0.05)
+
+
+def known_to_releases(options: dict[str, str]) -> dict[str, str]:
+    """Return the options of a `Cluster` without those that earlier versions refuse."""
+    return {name: value for name, value in options.items() if name != "kbroker.demotion.enable"}
+
+
+def alarms(cluster: Cluster) -> list[str]:
+    """Return the log lines about brokers that were fenced, demoted or cut off."""
+    lines = [line for broker in cluster.brokers for line in broker.log().splitlines()]
+    return [line for line in lines if re.search("broker fenced|broker demoted|cut off from", line)]
 
 
 def ask(broker, request, version):

@@ -9,7 +9,7 @@ import shlex
 
 from kbroker.children.spawning import child_command
 from kbroker.testing import Cluster
-from tests.faults.clusters import WAIT_SECONDS
+from tests.faults.clusters import WAIT_SECONDS, known_to_releases
 from tests.support.peers import ROOT
 from tests.support.shown_commands import as_pattern, commands_in, type_into_terminal
 from tests.support.waiting import eventually
@@ -40,6 +40,8 @@ class FiledCluster(Cluster):
 
     def _command(self, broker, options):
         file = self._folder() / f"broker-{broker.id}.properties"
+        if broker.id in self.homes:
+            options = known_to_releases(options)
         file.write_text("".join(f"{name}={value}\n" for name, value in options.items()))
         arguments = self.typed.pop(broker.id, ["start", "--config", str(file)])
         return child_command(arguments, home=self.homes.get(broker.id))

@@ -6,12 +6,14 @@ KBROKER_UPGRADE_FROM names the commits that are upgraded from, with spaces betwe
 import os
 import socket
 import subprocess
+import time
 
 import pytest
 
 from kbroker.children.spawning import start_command
 from kbroker.testing import Cluster
-from tests.faults.clusters import eventually, in_role, partition_of
+from kbroker.testing.cluster import STEADY_CONFIG
+from tests.faults.clusters import alarms, eventually, in_role, known_to_releases, partition_of
 from tests.released import archives
 from tests.released.against import source_of
 from tests.released.served import Served
@@ -62,6 +64,8 @@ class VersionedCluster(Cluster):
     home = None  # of the version that brokers start with; None: this one
 
     def _command(self, broker, options):
+        if self.home is not None:
+            options = known_to_releases(options)
         return start_command(options, temporary=self._temporary_dir, home=self.home)
 
 
@@ -84,6 +88,24 @@ def test_a_rolling_upgrade_shows_no_error_and_ends_with_replicas(new_cluster, lo
     new = load_on(cluster, producers=["librdkafka"])
     cluster.kill(*in_role(cluster, "leader"))
     assert new.check() > 0
+
+
+@pytest.mark.long
+def test_an_upgrade_to_the_shorter_default_session_fences_and_demotes_no_broker(new_cluster, load_on):
+    cluster = new_cluster(3, kind=VersionedCluster)
+    cluster.config |= dict.fromkeys(STEADY_CONFIG)
+    cluster.home = str(source_of(LAST_RELEASE))
+    load = load_on(cluster.start(), producers=["librdkafka"])
+
+    cluster.home = None
+    for broker in cluster.brokers:
+        cluster.restart(broker.id)
+        load.wait_until_in_sync()
+        time.sleep(12)  # each mix of versions outlasts the longer session
+        load.wait_for_writes()
+
+    assert load.check() > 0
+    assert [] == alarms(cluster)
 
 
 @pytest.mark.parametrize("commit", [FIRST_RELEASE, LAST_WITHOUT_JOURNAL])

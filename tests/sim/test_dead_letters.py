@@ -99,7 +99,7 @@ def test_a_topic_that_does_not_commit_holds_up_no_letter_for_another(scene, monk
     monkeypatch.setattr(copier, "COPYING_MAX", 1)
     monkeypatch.setattr(copier, "READING_MAX", 1)
     sim = with_topic(scene, replicas=[2])
-    place(sim, SHARE_STATE_TOPIC, [1, 0])
+    place(sim, SHARE_STATE_TOPIC, [1, 0, 2])
     sim.wait(sim.client.create_topic("dlq.other", replicas=[[0]], config=TAKES_LETTERS))
     other = configure_request("other", auto_offset_reset="earliest", **letters_to("dlq.other"))
     sim.wait(sim.client.call(other, lambda answer: answer.responses[0]))

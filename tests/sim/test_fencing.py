@@ -3,15 +3,18 @@
 import pytest
 
 from kbroker.cluster import commands as c
+from kbroker.cluster.sessions import LONG_SESSION_SECONDS
 from kbroker.errors import KafkaError
+from tests.sim.cluster import SimCluster
 
-SESSION_SECONDS = 9
+SESSION_SECONDS = 3
 
 
 def victim(sim, role):
     """Return a broker of this role, which leads the topic t, and another broker."""
     broker = sim.controller() if role == "controller" else sim.others(sim.controller())[0]
     sim.wait(sim.client.create_topic("t", replicas=[[broker.id]]))
+    sim.run(LONG_SESSION_SECONDS)  # rule F4
     return broker, sim.others(broker)[0]
 
 
@@ -38,7 +41,7 @@ def test_a_paused_broker_is_fenced_after_its_session_and_returns_by_itself(sim, 
     broker.pause()
     sim.run(SESSION_SECONDS / 2)
     assert broker.id in other.state.unfenced
-    sim.until(lambda: broker.id not in other.state.unfenced, SESSION_SECONDS)
+    sim.until(lambda: broker.id not in other.state.unfenced, SESSION_SECONDS + 1)
     broker.resume()
 
     sim.until(lambda: sim.leader_of("t") is broker, 5)
@@ -126,3 +129,26 @@ def test_a_broker_that_was_unregistered_while_it_was_paused_ends_and_can_start_a
     assert "was unregistered" in str(broker.error)
     sim.start()
     assert broker is sim.leader_of("t")
+
+
+@pytest.mark.parametrize("sessions_ms", [(20_000, 2000, 2000), (2000, 20_000, 2000)])
+@pytest.mark.parametrize("silent", [0, 1])
+def test_a_lease_ends_before_the_fencing_also_where_sessions_differ(sessions_ms, silent):
+    with SimCluster(3) as sim:
+        for broker, ms in zip(sim.brokers, sessions_ms, strict=True):
+            broker.options["broker.session.timeout.ms"] = str(ms)
+        sim.start()
+        sim.run(3)
+
+        sim.isolate(sim[silent])
+        sim.until(lambda: silent not in sim[2].state.unfenced)
+
+        assert "lost touch with the controller" in sim[silent].node.health.why_not_ready
+
+
+def test_a_heartbeat_interval_beyond_the_default_session_fences_no_broker():
+    with SimCluster(3, options={"broker.heartbeat.interval.ms": "5000"}) as sim:
+        sim.start()
+        sim.run(30)
+
+        assert [] == fencings(sim)

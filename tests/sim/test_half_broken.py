@@ -24,6 +24,7 @@ each_role = pytest.mark.parametrize("role", ["controller", "follower"])
 def sim():
     with SimCluster(3, named=True, options=OPTIONS) as cluster:
         cluster.start()
+        cluster.run(SESSION_SECONDS)  # until then a controller fences no broker for silence
         yield cluster
         print(cluster.log)
 
@@ -113,15 +114,17 @@ def test_a_follower_that_reaches_no_broker_makes_none_resign_or_unready(sim, fau
     assert_all_rejoin(sim)
 
 
-def test_a_leader_keeps_its_partition_through_a_pause_within_its_session(sim):
-    broker, *_ = leading(sim, "follower")
+def test_a_leader_keeps_its_partition_through_a_pause_within_its_session():
+    with SimCluster(3, named=True, options=OPTIONS | {"broker.session.timeout.ms": "9000"}) as sim:
+        sim.start()
+        broker, *_ = leading(sim, "follower")
 
-    broker.pause()
-    sim.run(6)
-    broker.resume()
-    sim.run(SESSION_SECONDS)
+        broker.pause()
+        sim.run(6)
+        broker.resume()
+        sim.run(SESSION_SECONDS)
 
-    assert 0 == view(sim).leader_epoch
+        assert 0 == view(sim).leader_epoch
 
 
 def test_a_leader_whose_link_to_the_controller_is_rejected_sends_its_clients_away(sim):
@@ -334,3 +337,16 @@ def test_a_leader_serves_produce_and_fetch_while_a_majority_is_known_to_be_down(
     assert b"first" in bytes(sim.wait(sim.client.fetch("t", 0, 0, at=broker)).records)
     assert 1 == sim.wait(sim.client.produce("t", 0, b"second", acks=1, at=broker))
     assert 0 == sim.wait(sim.client.list_offset("single", 0, at=broker))
+
+
+@each_role
+def test_a_restarted_broker_joins_while_dns_is_down(sim, role):
+    broker, *_ = leading(sim, role)
+    sim.network.names.clear()
+
+    for each in (broker, *sim.others(broker)):
+        sim.stop(each)
+        sim.start(each)
+        sim.until(lambda each=each: is_ready(each), REACHED_SECONDS / 2)
+
+    assert 1 == write(sim, b"second")

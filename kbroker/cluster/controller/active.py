@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
+from kbroker.cluster.commands import UnfenceBroker
+from kbroker.cluster.controller.demotions import Demotions
 from kbroker.cluster.controller.fencing import Fencing
 from kbroker.cluster.controller.voter_keeper import VoterKeeper
 from kbroker.cluster.decision import Decision, Proposer
+from kbroker.cluster.delays import Delays
 from kbroker.cluster.moves.mover import Mover
 from kbroker.cluster.moves.policy import Policy
 from kbroker.cluster.moves.usage import UsageExchange
 from kbroker.cluster.peers import Peers
 from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.sessions import Sessions
 from kbroker.cluster.state import Change
 from kbroker.cluster.upkeep import Upkeep
 from kbroker.config import Settings
@@ -27,6 +31,7 @@ class ActiveController:
         log: RaftLog,
         peers: Peers,
         usage: UsageExchange,
+        sessions: Sessions,
         *,
         settings: Settings,
         clock: Clock,
@@ -38,12 +43,8 @@ class ActiveController:
         self._clock = clock
         self._ended = ended
         self._proposer = Proposer(log)
-        self._fencing = Fencing(
-            state,
-            session_seconds=settings.broker_session_timeout_ms / 1000,
-            tick_seconds=tick_seconds,
-            now=now,
-        )
+        self._fencing = Fencing(state, sessions, tick_seconds=tick_seconds, now=now)
+        self._demotions = Demotions(state, settings, now=now)
         self._upkeep = Upkeep(state, settings, voters=peers.voters, now=now)
         self.mover = Mover(
             log, peers, usage, Policy(state, settings, self._upkeep.due_elections), clock, queue
@@ -65,10 +66,19 @@ class ActiveController:
         self._voters.stop()
 
     def heard(
-        self, broker: int, epoch: int, *, ready: bool, current: bool, writable: bool, unreached: Sequence[int]
+        self,
+        broker: int,
+        epoch: int,
+        *,
+        ready: bool,
+        current: bool,
+        writable: bool,
+        unreached: Sequence[int],
+        delays: Delays | None,
     ) -> bool:
         """Take a heartbeat. Return whether it renews the broker's lease."""
         self._upkeep.heard(broker, self._clock.monotonic(), writable=writable, unreached=unreached)
+        self._demotions.heard(epoch, delays, self._clock.monotonic())
         renews = self._fencing.heard(broker, epoch, ready=ready, current=current)
         if not renews:
             self.fence()
@@ -84,24 +94,30 @@ class ActiveController:
         """Count the time since the last tick, and propose what is due."""
         now = self._clock.monotonic()
         self._fencing.tick(now)
+        self._demotions.tick(now)
         self.fence()
         if self._is_started and self._may_decide:
-            self._carry_out(self._upkeep.decide(now))
+            self._upkeep.give_back(self._demotions.take_recovered(now))
+            if decision := self._demotions.decide(now) or self._upkeep.decide(now):
+                self._carry_out(decision)
+            else:
+                self._voters.hand_over_if_demoted()
         if self._is_started:
             self._voters.look()
 
     def fence(self) -> None:
         """Fence or unfence the next broker, if one is due."""
-        if self._may_decide:
-            self._carry_out(self._fencing.decide(self._ended()))
+        if self._may_decide and (decision := self._fencing.decide(self._ended())):
+            if isinstance(decision.command, UnfenceBroker):
+                self._demotions.unfenced(decision.command.epoch, self._clock.monotonic())
+            self._carry_out(decision)
 
     @property
     def _may_decide(self) -> bool:
         return not (self._is_stopped or self._proposer.is_busy)
 
-    def _carry_out(self, decision: Decision | None) -> None:
-        if decision is not None:
-            self._proposer.carry_out(decision, self._carried_out)
+    def _carry_out(self, decision: Decision) -> None:
+        self._proposer.carry_out(decision, self._carried_out)
 
     def _carried_out(self, is_applied: bool) -> None:
         if is_applied:  # else the next tick decides anew

@@ -9,17 +9,17 @@ from collections.abc import Mapping
 
 from kbroker.cluster import commands as c
 from kbroker.cluster.decision import Decision
+from kbroker.cluster.sessions import Sessions
 from kbroker.cluster.state import Broker, ClusterState
 
 
 class Fencing:
     """The sessions of all brokers. Each begins with a full session, also when the controller is new."""
 
-    def __init__(
-        self, state: ClusterState, *, session_seconds: float, tick_seconds: float, now: float
-    ) -> None:
+    def __init__(self, state: ClusterState, sessions: Sessions, *, tick_seconds: float, now: float) -> None:
         self._state = state
-        self._session_seconds = session_seconds
+        self._sessions = sessions
+        self._older_leases_end = sessions.older_leases_end(now)
         self._tick_seconds = tick_seconds
         self._ticked_at = now
         self._silence: dict[int, float] = {}  # seconds since the last heartbeat, by broker epoch
@@ -70,9 +70,12 @@ class Fencing:
     def _why_absent(self, broker: Broker, ended: Mapping[int, int]) -> str | None:
         if ended.get(broker.id) == broker.epoch:
             return "its process has ended"
+        if self._ticked_at <= self._older_leases_end:
+            return None
+        seconds = self._sessions.silence_seconds_max(broker)
         # one tick more: the first after a heartbeat also counts time from before it
-        if self._silence.get(broker.epoch, 0.0) > self._session_seconds + self._tick_seconds:
+        if self._silence.get(broker.epoch, 0.0) > seconds + self._tick_seconds:
             if broker.epoch in self._behind:
                 return "it cannot apply the cluster's log: check its disk"
-            return f"no heartbeat for {self._session_seconds:g} s"
+            return f"no heartbeat for {seconds:g} s"
         return None

@@ -9,6 +9,7 @@ from kbroker.cluster.moves.layout import Usage
 from kbroker.cluster.moves.usage import UsageExchange
 from kbroker.cluster.peers import Peers
 from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.sessions import Sessions
 from kbroker.cluster.state import Change
 from kbroker.cluster.witnesses import Witnesses
 from kbroker.config import Settings
@@ -33,6 +34,7 @@ class Seat:
         self._queue = queue
         self.active: ActiveController | None = None
         self.witnesses = Witnesses(peers, self._fence)
+        self.sessions = Sessions(log.state, settings, clock.monotonic())
         self.beat_seconds = (
             min(
                 settings.broker_heartbeat_interval_ms,
@@ -78,6 +80,7 @@ class Seat:
             self._log,
             self._peers,
             self._usage,
+            self.sessions,
             settings=self._settings,
             clock=self._clock,
             queue=self._queue,
@@ -96,6 +99,8 @@ class Seat:
             self.active.fence()
 
     def _changed(self, change: Change) -> None:
+        if change.brokers_changed:
+            self.sessions.brokers_changed(self._clock.monotonic())
         if self.active is not None:
             self.active.state_changed(change)
 

@@ -12,6 +12,7 @@ from kbroker.cluster.controller.voter_policy import Member, Presence, Step, next
 from kbroker.cluster.moves.absences import AWAY_SECONDS, Absences
 from kbroker.cluster.peers import Peers
 from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.sessions import long_session_seconds
 from kbroker.cluster.state import Change
 from kbroker.config import Settings
 from kbroker.config.cluster import COUNT
@@ -77,10 +78,21 @@ class VoterKeeper:
             self._is_busy = True
             log.propose_as_leader(c.KeepVoters(self._founding_count()), self._ended)
         elif step.broker == self._peers.node_id:
-            self._hand_over(members, now)
+            ready = self._ready_voters(members)
+            staying = [id for id in ready if not members[id].is_unwanted]
+            self._hand_over(staying or ready, "controller hands over before it gives up its vote")
         else:
             self._is_busy = True
             (log.promote if step.promote else log.demote)(step.broker, partial(self._changed, step))
+
+    def hand_over_if_demoted(self) -> None:
+        """Let another voter lead if this broker is too slow, and one is ready that is not."""
+        slow = [id for id, each in self._state.brokers.items() if each.demoted_for]
+        if self._peers.node_id in slow and not self._is_busy:
+            members = self._members(self._clock.monotonic())
+            ready = self._ready_voters(members)
+            if able := [id for id in ready if id not in slow and not members[id].is_unwanted]:
+                self._hand_over(able, "controller hands over because it is slow")
 
     def _count(self) -> int:
         """Return the number of voters to keep. A broker's own options do not count: another controller's may differ."""
@@ -103,7 +115,7 @@ class VoterKeeper:
                 presence = Presence.READY if id in ready else Presence.BEHIND
             members[id] = Member(presence, broker.rack, id in intents.leaving, intents.wish_for(id))
         # A voter that has had no registration in this term may be a founder that is about to register.
-        silent = self._absences.longer_than(self._settings.broker_session_timeout_ms / 1000, now)
+        silent = self._absences.longer_than(long_session_seconds(self._settings), now)
         gone = self._unregistered | silent
         for id in self._peers.voters.without(*state.brokers):
             is_gone = id in gone and id not in self._peers.connected
@@ -125,14 +137,16 @@ class VoterKeeper:
             return True
         return False
 
-    def _hand_over(self, members: dict[int, Member], now: float) -> None:
-        """Let another voter lead, which then demotes this one."""
+    def _ready_voters(self, members: dict[int, Member]) -> list[int]:
+        return [id for id in self._peers.voters.without(self._peers.node_id) if members[id].is_ready]
+
+    def _hand_over(self, successors: list[int], event: str) -> None:
+        """Let one of these voters lead, unless that was tried a moment ago."""
+        now = self._clock.monotonic()
         if now >= self._hand_over_at:
             self._hand_over_at = now + HAND_OVER_PAUSE_SECONDS
-            ready = [id for id in self._peers.voters.without(self._peers.node_id) if members[id].is_ready]
-            staying = [id for id in ready if not members[id].is_unwanted]
-            logger.info("controller hands over before it gives up its vote")
-            self._log.hand_over(lambda: None, to=staying or ready)
+            logger.info(event)
+            self._log.hand_over(lambda: None, to=successors)
 
     def _changed(self, step: Step, result: Any, error: BaseException | None) -> None:
         if error is None:

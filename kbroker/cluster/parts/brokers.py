@@ -33,6 +33,7 @@ class Brokers:
             c.RegisterBroker: self._register_broker,
             c.FenceBroker: self._fence_broker,
             c.UnfenceBroker: self._unfence_broker,
+            c.SetDemotion: self._set_demotion,
             c.UnregisterBroker: self._unregister_broker,
             c.SetLeaving: self._set_leaving,
             c.FinishRemoval: self._finish_removal,
@@ -79,6 +80,7 @@ class Brokers:
             fenced=command.fenced,
             min_insync_replicas=command.min_insync_replicas,
             cordoned=command.cordoned,
+            session_ms=command.session_ms,
         )
         self.next_epoch += 1
         self._set_brokers(self.registered | {broker.id: broker}, change)
@@ -106,6 +108,12 @@ class Brokers:
         ):
             self._set_brokers(self.registered | {broker.id: replace(broker, fenced=False)}, change)
             Leadership(self._state, change).unfenced(broker.id)
+
+    def _set_demotion(self, command: c.SetDemotion, change: Change) -> None:
+        broker = self.registered.get(command.broker)
+        if broker is not None and broker.epoch == command.epoch:
+            marked = replace(broker, demoted_for=command.reason, demotions=command.count)
+            self._set_brokers(self.registered | {broker.id: marked}, change)
 
     def _unregister_broker(self, command: c.UnregisterBroker, change: Change) -> KafkaError | None:
         gone = command.broker

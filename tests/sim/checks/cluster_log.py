@@ -13,6 +13,7 @@ from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
 from kbroker.model import NO_BROKER
 from tests.sim.broker import DATA_DIR, SimBroker
+from tests.sim.checks.demotions import DemotionCheck
 from tests.sim.cluster import SimCluster
 from tests.sim.world.scheduler import Violation, require
 
@@ -30,6 +31,8 @@ class StateCheck:
         self.voters: tuple[int, ...] = ()  # at that index
         self.ever_voters: set[int] = set()
         self.on_changing_voters: Callable[[SimBroker], None] = lambda leader: None  # has appended a set
+        self._sim = sim
+        self._demotions = DemotionCheck()
         self._changing: set[SimBroker] = set()
         self._snapshots: dict[int, tuple[bytes, tuple[int, ...]]] = {}
         self._leaders: dict[tuple[UUID, int, int], int] = {}
@@ -65,6 +68,7 @@ class StateCheck:
             self.voters = voters
             self.ever_voters.update(voters)
             self._check_leaders()
+            self._demotions.observe(self.state, self._sim.now)
 
     def _check_leaders(self) -> None:
         for topic, index, partition in self.state.partitions():

@@ -14,6 +14,7 @@ GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
         "kill": processes.kill,
         "clean stop": processes.clean_stop,
         "pause": processes.pause,
+        "repeated pauses": processes.pause_repeatedly,
         "power cut": processes.power_cut,
         "power cut of all": processes.power_cut_of_all,
         "power cut with a torn write": processes.torn_write,

@@ -33,6 +33,15 @@ async def pause(strike: Strike) -> bool:
     return True
 
 
+async def pause_repeatedly(strike: Strike) -> bool:
+    for _ in range(strike.random.randint(2, 5)):
+        strike.victim.pause()
+        await asyncio.sleep(strike.random.uniform(0.3, 1.5))
+        strike.victim.resume()
+        await asyncio.sleep(strike.random.uniform(0.05, 0.6))
+    return True
+
+
 async def power_cut(strike: Strike) -> bool:
     strike.victim.power_cut(strike.random.choice(("none", "torn")))
     return await strike.start_later()

@@ -10,7 +10,7 @@ from tests.sim.broker import SimBroker
 from tests.sim.runs.stage import REPLICATED, Stage, Workload
 from tests.sim.world.scheduler import require
 
-# Less than half the default. The time-outs of Raft and of links do not shrink with it, so the limit is harder to keep.
+# A session that is set also bounds the waits for a hanging disk and for an unreached leader.
 SESSION_SECONDS = 4.0
 OUTAGE_SECONDS_MAX = 3 * SESSION_SECONDS
 # A fault may do its harm only when a session or a lease ends. So a write that begins this late must succeed too.

@@ -21,6 +21,7 @@ from kbroker.protocol.messages.own import AlterMovesRequest
 from kbroker.share import state_shard
 from tests.sim.broker import SimBroker
 from tests.sim.checks.cluster_log import checking_raft_messages
+from tests.sim.checks.demotions import short_periods
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL, STAYING
 from tests.sim.faults.schedule import overlapping_faults, staying_fault
@@ -81,6 +82,7 @@ LOGGED = {
     "voters promoted": "voter added",
     "voters demoted": "voter removed",
     "brokers fenced": "broker fenced",
+    "brokers demoted": "slow broker demoted",
     "diverged logs truncated": "log truncated",
     "slow followers taken out": "slow follower",
     "moves planned": "replicas are moved",
@@ -155,6 +157,7 @@ def run_seed(
     with (
         SimCluster(size, seed=seed, voters=voters, options=options, named=True) as sim,
         checking_raft_messages(sim),
+        short_periods(),
         patch.object(raft_log, "JOURNAL_BYTES_MAX", random.choice((0, 0, 4096))),
         patch.object(state_shard, "PRUNE_RECORDS", 10),
         patch.object(voter_keeper, "AWAY_SECONDS", random.choice((0.5, 2))),

@@ -44,6 +44,7 @@ class Network:
         self.listening: dict[Address, Listening] = {}
         self.held_up: Counter[Route] = Counter()  # how often a fault has stopped or slowed something
         self.rates: dict[Route, int] = {}  # bytes a second of each connection on a slow route
+        self.losses: dict[str, float] = {}  # by machine, the share of its segments that must be sent again
         self.ports = itertools.count(32768)
         self._cuts: set[Route] = set()
         self.refused: set[Route] = set()
@@ -82,7 +83,7 @@ class Network:
 
     def heal(self) -> None:
         """End all faults of the network."""
-        for faults in self._cuts, self.refused, self._stalled, self.rates, self._holds:
+        for faults in self._cuts, self.refused, self._stalled, self.rates, self.losses, self._holds:
             faults.clear()
         self._retransmit()
 
@@ -114,6 +115,13 @@ class Network:
     def delay(self) -> float:
         least, most = self.latency
         return least + (most - least) * self.scheduler.random.random()
+
+    def resending_delay(self, route: Route) -> float:
+        """Return the time that TCP needs to repeat a segment until it arrives. Each wait is twice the one before."""
+        loss, seconds = max(self.losses.get(ip, 0.0) for ip in route), 0.0
+        while loss and seconds < 1 and self.scheduler.random.random() < loss:
+            seconds += seconds + 0.2
+        return seconds
 
     def retry_when_changed(self, call: Callable[[], None]) -> None:
         self._retries[call] = None
@@ -246,7 +254,10 @@ class Socket:
 
     def _transmit(self, segment: bytes | str) -> None:
         scheduler = self._network.scheduler
-        self._last_arrival = max(self._last_arrival, scheduler.now + self._network.delay())
+        delay = self._network.delay()
+        if self._network.losses:
+            delay += self._network.resending_delay(self.route)
+        self._last_arrival = max(self._last_arrival, scheduler.now + delay)
         scheduler.at(self._last_arrival, partial(self._arrive, segment))
 
     def _arrive(self, segment: bytes | str) -> None:

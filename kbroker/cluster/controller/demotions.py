@@ -1,0 +1,161 @@
+"""`Demotions`: decides which brokers are too slow to lead, and when a broker gets its partitions back.
+
+Pure, like `Fencing`. A demotion only marks the broker; `Upkeep` moves the leaders.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from math import inf
+from statistics import median_high
+from typing import NamedTuple
+
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.cluster.decision import Decision
+from kbroker.cluster.delays import WINDOW_SECONDS, Delays
+from kbroker.cluster.state import Broker, ClusterState
+from kbroker.config import Settings
+
+# A broker is slow if one cause has held it up for so long within the window, and so many times as long as its peers.
+# Below half of either it is healthy.
+SLOW_SECONDS = 8.0
+SLOW_TIMES = 4.0
+# An older report counts as none. So a broker that is silent now is left to its session, which outlasts its lease.
+REPORT_SECONDS_MAX = 3.0
+# The healthy time after which a demoted broker leads again, and one that was fenced. Each relapse doubles it.
+DEMOTED_SECONDS = 30.0
+FENCED_SECONDS = 10.0
+DOUBLINGS_MAX = 6
+# After so long without a relapse, the next one counts as the first.
+FORGIVEN_SECONDS = 3600.0
+
+
+class Cause(NamedTuple):
+    """A reason for a demotion."""
+
+    seconds: Callable[[Delays], float]
+    counts_in_catch_up: bool
+    symptom: str
+    cure: str
+
+
+# The first that applies is named: pauses also delay flushes and round trips.
+CAUSES = (
+    Cause(lambda each: each.pauses, True, "its process stood still", "check its CPU limit, swap and host"),
+    Cause(lambda each: each.disk, False, "its flushes were slow", "check its disk"),
+    Cause(lambda each: each.network, False, "its round trips were slow", "check its network for packet loss"),
+)
+
+
+@dataclass(slots=True)
+class _Record:
+    """The controller's memory of one registration."""
+
+    relapsed_at: float
+    delays: Delays | None = None
+    heard_at: float = -inf
+    healthy_since: float = inf
+    fencings: int = 0
+    return_seconds: float = inf  # the healthy time after which its partitions are due back
+
+
+class Demotions:
+    """The delays of all brokers during one term. A new controller begins each healthy period anew."""
+
+    def __init__(self, state: ClusterState, settings: Settings, *, now: float) -> None:
+        self._state = state
+        self._settings = settings
+        self._records: dict[int, _Record] = defaultdict(lambda: _Record(now))  # by broker epoch
+        self._report_seconds_max = max(REPORT_SECONDS_MAX, settings.broker_heartbeat_interval_ms / 500)
+
+    def heard(self, epoch: int, delays: Delays | None, now: float) -> None:
+        """Take the delays of a heartbeat. Older versions send none."""
+        record = self._records[epoch]
+        record.delays, record.heard_at = delays, now
+
+    def unfenced(self, epoch: int, now: float) -> None:
+        """Note that a broker is back without a restart."""
+        record = self._records[epoch]
+        record.fencings = _relapse(record, record.fencings, now)
+        record.return_seconds = _doubled(FENCED_SECONDS, record.fencings)
+        record.relapsed_at, record.healthy_since = now, inf
+
+    def tick(self, now: float) -> None:
+        """Begin or end each broker's healthy period."""
+        brokers = self._state.brokers.values()
+        for epoch in self._records.keys() - {each.epoch for each in brokers}:
+            del self._records[epoch]
+        for broker in brokers:
+            record, delays = self._records[broker.epoch], self._delays_of(broker, now)
+            is_healthy = delays is not None and (
+                delays.worst < SLOW_SECONDS / 2
+                or delays.worst < SLOW_TIMES / 2 * self._usual_seconds(broker, now, unknown=0.0)
+            )
+            record.healthy_since = min(record.healthy_since, now) if is_healthy else inf
+            if broker.demoted_for:
+                record.relapsed_at, record.return_seconds = now, 0.0
+
+    def decide(self, now: float) -> Decision | None:
+        """Return the next demotion or its end, if one is due."""
+        if self._state.feature_level < features.DEMOTIONS:
+            return None
+        brokers = self._state.brokers.values()
+        demoted = [each for each in brokers if each.demoted_for]
+        allowed = (len(brokers) - 1) // 2 if self._settings.kbroker_demotion_enable else 0
+        for broker in demoted:
+            healthy_seconds = now - self._records[broker.epoch].healthy_since
+            if len(demoted) > allowed or healthy_seconds >= _doubled(DEMOTED_SECONDS, broker.demotions):
+                command = c.SetDemotion(broker.id, broker.epoch, "", broker.demotions)
+                return Decision(command, "demoted broker may lead again", {"broker": broker.id})
+        if len(demoted) < allowed:
+            for broker in brokers:
+                if not broker.demoted_for and (decision := self._demotion(broker, now)):
+                    return decision
+        return None
+
+    def take_recovered(self, now: float) -> Sequence[int]:
+        """Return, once each, the brokers that are fit for the partitions that a demotion or a fencing took."""
+        recovered = []
+        for broker in self._state.unfenced.values():
+            record = self._records[broker.epoch]
+            is_in_sync = record.delays is not None and not record.delays.catching_up
+            if is_in_sync and not broker.demoted_for and now - record.healthy_since >= record.return_seconds:
+                record.return_seconds = inf
+                recovered.append(broker.id)
+        return recovered if self._settings.kbroker_demotion_enable else ()
+
+    def _demotion(self, broker: Broker, now: float) -> Decision | None:
+        delays = self._delays_of(broker, now)
+        if delays is None or delays.worst < SLOW_SECONDS:
+            return None
+        usual = self._usual_seconds(broker, now, unknown=inf)
+        for cause in CAUSES:
+            seconds = cause.seconds(delays)
+            counts = cause.counts_in_catch_up or not delays.catching_up
+            if counts and seconds >= max(SLOW_SECONDS, SLOW_TIMES * usual):
+                why = f"{cause.symptom} for {seconds:.0f} s of {WINDOW_SECONDS:.0f} s, against {usual:.0f} s on its peers"
+                count = _relapse(self._records[broker.epoch], broker.demotions, now)
+                command = c.SetDemotion(broker.id, broker.epoch, f"{why}: {cause.cure}", count)
+                facts = {"broker": broker.id, "why": why, "cure": cause.cure}
+                return Decision(command, "slow broker demoted", facts, warning=True)
+        return None
+
+    def _delays_of(self, broker: Broker, now: float) -> Delays | None:
+        record = self._records[broker.epoch]
+        return None if broker.fenced or now - record.heard_at > self._report_seconds_max else record.delays
+
+    def _usual_seconds(self, broker: Broker, now: float, *, unknown: float) -> float:
+        """Return the delay that most other serving brokers stay within. `unknown` stands for a missing report."""
+        reports = [self._delays_of(each, now) for each in self._state.unfenced.values() if each is not broker]
+        return median_high([unknown if each is None else each.worst for each in reports] or [unknown])
+
+
+def _relapse(record: _Record, count: int, now: float) -> int:
+    return count + 1 if now - record.relapsed_at < FORGIVEN_SECONDS else 1
+
+
+def _doubled(seconds: float, count: int) -> float:
+    return seconds * (1 << min(count - 1, DOUBLINGS_MAX))

@@ -1,0 +1,134 @@
+"""`DelayMeter`: measures the time that this broker loses to its disk, to pauses and to its network. Judges nothing.
+
+The heartbeats carry the result, so a new controller has the evidence at once.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from math import inf
+
+import msgspec
+
+from kbroker.cluster.peers import Channel, Peers
+from kbroker.model import BrokerId
+from kbroker.seams import Clock
+
+WINDOW_SECONDS = 30.0
+# A flush, a timer or a round trip is late after this time. TCP waits as long before it sends a lost packet again.
+LATE_SECONDS = 0.2
+# One stall counts for this time at most, so that only repeated ones make a broker slow.
+STALL_SECONDS_MAX = 3.0
+PROBE_SECONDS = 0.5
+PROBED_PEERS_MAX = 3
+
+_PING, _PONG = b"\x00", b"\x01"
+
+
+class Delays(msgspec.Struct, frozen=True, array_like=True):
+    """The seconds of the last WINDOW_SECONDS in which a broker was held up, by cause."""
+
+    disk: float = 0.0
+    pauses: float = 0.0
+    network: float = 0.0
+    catching_up: bool = False  # it copies a backlog, which loads its disk and its network
+
+    @property
+    def worst(self) -> float:
+        """The seconds of the largest cause."""
+        return max(self.disk, self.pauses, self.network)
+
+
+class _Window:
+    """The stalls of one cause."""
+
+    def __init__(self) -> None:
+        self._stalls: deque[tuple[float, float]] = deque()  # end, seconds
+
+    def add(self, now: float, seconds: float) -> None:
+        self._expire(now)
+        self._stalls.append((now, min(seconds, STALL_SECONDS_MAX)))
+
+    def seconds(self, now: float) -> float:
+        self._expire(now)
+        return min(sum(seconds for _, seconds in self._stalls), WINDOW_SECONDS)
+
+    def _expire(self, now: float) -> None:
+        while self._stalls and self._stalls[0][0] <= now - WINDOW_SECONDS:
+            self._stalls.popleft()
+
+
+@dataclass(slots=True)
+class _Path:
+    """The round trips to one peer. One probe is under way at a time."""
+
+    late: _Window = field(default_factory=_Window)
+    sent_at: float = -inf
+    answered_at: float = -inf
+    is_waiting: bool = False
+
+
+class DelayMeter:
+    """The delays of one broker, and both ends of the PROBES channel. Versions without that channel drop it."""
+
+    def __init__(
+        self,
+        peers: Peers,
+        clock: Clock,
+        *,
+        flush_exceeds: Callable[[float], bool],  # whether a flush has been running for so many seconds
+        catching_up: Callable[[], bool],
+    ) -> None:
+        self._peers = peers
+        self._clock = clock
+        self._flush_exceeds = flush_exceeds
+        self._catching_up = catching_up
+        self._is_catching_up = True
+        self._ticked_at = inf
+        self._disk, self._pauses = _Window(), _Window()
+        self._paths: dict[BrokerId, _Path] = {}
+        peers.on_message(Channel.PROBES, self._received)
+        peers.on_disconnected(self._disconnected)
+
+    def delays(self) -> Delays:
+        """Return the delays up to now. The best path counts for the network: a single bad one may be the peer's fault."""
+        now = self._clock.monotonic()
+        paths = [each for each in self._paths.values() if each.answered_at > now - WINDOW_SECONDS]
+        network = min((each.late.seconds(now) for each in paths), default=0.0)
+        return Delays(self._disk.seconds(now), self._pauses.seconds(now), network, self._is_catching_up)
+
+    def tick(self, interval_seconds: float) -> None:
+        """Take a sample. The caller's timer was set to `interval_seconds` at the last one."""
+        now = self._clock.monotonic()
+        late, self._ticked_at = now - self._ticked_at - interval_seconds, now
+        if late >= LATE_SECONDS:
+            self._pauses.add(now, late)
+        elif self._flush_exceeds(LATE_SECONDS) and not self._flush_exceeds(STALL_SECONDS_MAX):
+            self._disk.add(now, interval_seconds)
+        was_catching_up, self._is_catching_up = self._is_catching_up, self._catching_up()
+        if was_catching_up and not self._is_catching_up:
+            self._disk = _Window()
+            for path in self._paths.values():
+                path.late = _Window()
+        self._probe(now)
+
+    def _probe(self, now: float) -> None:
+        for peer in sorted(self._peers.connected)[:PROBED_PEERS_MAX]:
+            path = self._paths.get(peer) or self._paths.setdefault(peer, _Path())
+            if not path.is_waiting and now >= path.sent_at + PROBE_SECONDS:
+                path.sent_at, path.is_waiting = now, self._peers.send(peer, Channel.PROBES, _PING)
+
+    def _received(self, sender: BrokerId, payload: bytes) -> None:
+        if payload == _PING:
+            self._peers.send(sender, Channel.PROBES, _PONG)
+        elif (path := self._paths.get(sender)) is not None and path.is_waiting:
+            now = self._clock.monotonic()
+            path.answered_at, path.is_waiting = now, False
+            if now - path.sent_at >= LATE_SECONDS:  # a probe stands for the time until the next
+                path.late.add(now, max(now - path.sent_at, PROBE_SECONDS))
+
+    def _disconnected(self, peer: BrokerId) -> None:
+        if peer in self._paths:
+            self._paths[peer].is_waiting = False

@@ -1,0 +1,51 @@
+"""`Sessions`: how long each broker's lease lasts, and how long a controller waits before it fences. Pure.
+
+The numbers are those of the rules in tests/sim/spec/leases.py.
+"""
+
+from __future__ import annotations
+
+from kbroker.cluster import features
+from kbroker.cluster.state import Broker, ClusterState
+from kbroker.config import Settings
+
+# The default session of versions below the feature level SESSIONS.
+LONG_SESSION_SECONDS = 9.0
+
+
+def long_session_seconds(settings: Settings) -> float:
+    """Return the session that an older version has with these options. Waits for disks and founders follow it."""
+    if "broker.session.timeout.ms" in settings.static:
+        return settings.broker_session_timeout_ms / 1000
+    return LONG_SESSION_SECONDS
+
+
+class Sessions:
+    """One broker's knowledge of all sessions, from its start on."""
+
+    def __init__(self, state: ClusterState, settings: Settings, now: float) -> None:
+        self._state = state
+        self._own_seconds = settings.broker_session_timeout_ms / 1000
+        self._long_seconds = long_session_seconds(settings)
+        self._has_older = state.feature_level < features.SESSIONS
+        self._older_seen_at = now  # rule F4
+
+    def brokers_changed(self, now: float) -> None:
+        """Note when the last broker of an older version is upgraded or removed."""
+        if self._has_older:
+            self._older_seen_at = now
+        self._has_older = self._state.feature_level < features.SESSIONS
+
+    def lease_seconds(self, broker: Broker) -> float:
+        """Return the length of a broker's lease (rule F1)."""
+        if broker.feature_level < features.SESSIONS:
+            return self._long_seconds
+        return broker.session_ms / 1000 or self._own_seconds  # an older version's snapshot lacks the field
+
+    def silence_seconds_max(self, broker: Broker) -> float:
+        """Return the silence after which a broker is fenced (rule F2)."""
+        return max(self.lease_seconds(broker), self._own_seconds)
+
+    def older_leases_end(self, now: float) -> float:
+        """Return the time at which all leases are over that an older version has granted so far (rule F3)."""
+        return (now if self._has_older else self._older_seen_at) + self._long_seconds

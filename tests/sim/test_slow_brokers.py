@@ -1,0 +1,120 @@
+"""A broker that is much slower than its peers hands over what it leads, and gets it back when it is healthy."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from kbroker.errors import KafkaError
+from tests.sim.checks.cluster_log import StateCheck
+
+HAND_OVER_SECONDS_MAX = 45
+
+
+@pytest.fixture
+def acknowledged(sim):
+    """Write to the topic t, of which each broker leads one partition. Return the acknowledged values of each."""
+    StateCheck(sim)
+    sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 2], [1, 2, 0], [2, 0, 1]]))
+    values = [set(), set(), set()]
+
+    async def write(index):
+        client = sim.new_client(f"writer-{index}")
+        while True:
+            with suppress(KafkaError):
+                await client.produce("t", index, value := b"%f" % sim.now)
+                values[index].add(value)
+            await asyncio.sleep(1)
+
+    for index in range(3):
+        sim.spawn(write(index))
+    sim.run(10)
+    return values
+
+
+def slow_disk(sim, broker):
+    broker.disk_seconds = 3.0
+    return broker.mend_disk
+
+
+def repeated_pauses(sim, broker, seconds=2):
+    async def pause():
+        while True:
+            broker.pause()
+            try:
+                await asyncio.sleep(seconds)
+            finally:
+                broker.resume()
+            await asyncio.sleep(2)
+
+    return sim.spawn(pause()).cancel
+
+
+def pauses_beyond_the_session(sim, broker):
+    return repeated_pauses(sim, broker, 4)
+
+
+def lossy_link(sim, broker):
+    sim.network.losses[broker.ip] = 0.15
+    return sim.heal
+
+
+def leaders(sim):
+    return [each.leader for each in sim.newest.state.topics["t"].partitions]
+
+
+def lines(sim, event):
+    return [line for each in sim.brokers for line in each.lines(event)]
+
+
+@pytest.mark.parametrize("role", ["controller", "follower"])
+@pytest.mark.parametrize(
+    ("fault", "evidence"),
+    [
+        (slow_disk, "flushes"),
+        (repeated_pauses, "stood still"),
+        (pauses_beyond_the_session, "stood still"),
+        (lossy_link, "round trips"),
+    ],
+)
+def test_a_slow_broker_leads_nothing_until_it_is_healthy(sim, acknowledged, role, fault, evidence):
+    broker = sim.controller() if role == "controller" else sim.others(sim.controller())[0]
+
+    mend = fault(sim, broker)
+    sim.run(HAND_OVER_SECONDS_MAX)
+
+    assert evidence in sim.newest.state.brokers[broker.id].demoted_for
+    assert broker.id not in [*leaders(sim), sim.controller().id]
+    mend()
+    sim.run(30)
+    assert broker.id not in leaders(sim)
+    sim.run(35)
+    assert [0, 1, 2] == leaders(sim)
+    assert 1 == sum(each.demotions for each in sim.newest.state.brokers.values())
+    for index, values in enumerate(map(set, acknowledged)):
+        assert values <= set(sim.wait(sim.client.values("t", index)))
+
+
+@pytest.mark.parametrize("fault", [slow_disk, lossy_link])
+def test_nothing_moves_when_all_brokers_are_slow(sim, acknowledged, fault):
+    for broker in sim.brokers:
+        fault(sim, broker)
+
+    sim.run(60)
+
+    assert [] == lines(sim, "demoted") + lines(sim, "broker fenced")
+    assert [0, 1, 2] == leaders(sim)
+
+
+@pytest.mark.parametrize("role", ["controller", "follower"])
+def test_leaders_are_even_again_soon_after_one_long_pause(sim, acknowledged, role):
+    broker = sim.controller() if role == "controller" else sim.others(sim.controller())[0]
+    broker.pause()
+    sim.run(15)
+    assert broker.id not in leaders(sim)
+
+    broker.resume()
+    sim.run(20)
+
+    assert [0, 1, 2] == leaders(sim)
+    assert [] == lines(sim, "demoted")
