@@ -18,6 +18,7 @@ from kbroker.admin.sources import Sources
 from kbroker.cooperative import Scheduler
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import metrics as m
+from kbroker.observe import stderr
 from kbroker.observe.exposition import render, render_histograms, render_labelled
 from kbroker.observe.health import Health
 from kbroker.observe.meters import Durations
@@ -40,6 +41,7 @@ def process_metrics(health: Health, loop_delay: Durations, scheduler: Scheduler,
     """Yield the metrics that there are while the broker starts, too."""
     yield render_labelled(m.BUILD_INFO, {(__version__, str(is_compiled()).lower()): 1})
     yield render(m.READY, health.why_not_ready is None)
+    yield render(m.DROPPED_LINES, stderr.dropped_lines())
     yield render(m.LOOP_DELAY, loop_delay)
     yield render_labelled(
         m.LOOP_SECONDS, dict(sorted((each.name, each.seconds) for each in scheduler.queues))

@@ -22,7 +22,7 @@ from kbroker.net.buffers import own_limit
 from kbroker.net.loop import LoopClock, new_loop
 from kbroker.net.threads import LoopThreads
 from kbroker.node.node import Node
-from kbroker.observe import logs
+from kbroker.observe import logs, stderr
 from kbroker.seams import Disk
 from kbroker.server.connections import sockets_of
 from kbroker.storage.files.disk import RealDisk, open_files_of
@@ -103,8 +103,14 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
         threads.stop()
         logger.info("stopped", pid=os.getpid())
 
-    with asyncio.Runner(loop_factory=lambda: loop) as runner:
+    with stderr.buffered(_report_dropped), asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(serve())
+
+
+def _report_dropped(count: int) -> None:
+    logger.error(
+        "log lines were dropped", lines=count, cure="check the program that reads this broker's stderr"
+    )
 
 
 def check(settings: Settings) -> None:

@@ -1,4 +1,4 @@
-"""Log lines: one per change of state, `event key=value ...`. Imports nothing of ours.
+"""Log lines: one per change of state, `event key=value ...`. Imports nothing of ours but `stderr`.
 
 `logger = get_logger("storage")`, then `logger.info("leader changed", partition=tp, leader=3)`. "storage" is the component:
 the part that logs. `kbroker start` writes the lines to stderr (`to_stderr`). An embedded broker hands them to
@@ -13,8 +13,11 @@ import re
 import sys
 import traceback
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Protocol, TextIO
+
+from kbroker.observe import stderr
 
 DEBUG, INFO, WARNING, ERROR = logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR
 LEVELS = {"debug": DEBUG, "info": INFO, "warning": WARNING, "error": ERROR}
@@ -138,8 +141,8 @@ _outlet: Outlet = to_logging
 class _ToStream:
     """A stream as the destination."""
 
-    def __init__(self, target: TextIO, line_of: Callable[..., str], least: int) -> None:
-        self._target = target
+    def __init__(self, write: Callable[[str], object], line_of: Callable[..., str], least: int) -> None:
+        self._write = write
         self._line_of = line_of
         self._root = least
         self._levels: dict[str, int] = {}  # of folders that differ
@@ -150,11 +153,8 @@ class _ToStream:
         if level < self.level(component):
             return
         line = self._line_of(_now(), component, level, event, fields, error)
-        try:
-            self._target.write(line)
-            self._target.flush()
-        except (OSError, ValueError):
-            return  # nobody reads stderr any more: the broker serves on without a log
+        with suppress(OSError, ValueError):  # the stream is closed: the broker serves on without a log
+            self._write(line)
 
     def level(self, component: str) -> int:
         return self._levels.get(component, self._root)
@@ -172,7 +172,9 @@ def to_stderr(*, style: str = "text", level: str = "info", stream: TextIO | None
     """Write this process's log to stderr, as text or as JSON objects, from `level` up. For the command line."""
     global _outlet
     line_of = json_line if style.lower() == "json" else text_line
-    _outlet = _ToStream(sys.stderr if stream is None else stream, line_of, LEVELS.get(level.lower(), INFO))
+    _outlet = _ToStream(
+        stderr.write if stream is None else stream.write, line_of, LEVELS.get(level.lower(), INFO)
+    )
 
 
 def sentence(event: str, fields: Mapping[str, Any]) -> str:

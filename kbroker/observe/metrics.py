@@ -378,6 +378,10 @@ READY = _process.add(
     Gauge, "kbroker_ready",
     help="1 while /readyz answers 200; else 0.",
 )
+DROPPED_LINES = _process.add(
+    Counter, "kbroker_stderr_dropped_lines_total",
+    help="Log lines and audit lines of refusals that were dropped while the reader of stderr stalled.",
+)
 LOOP_DELAY = _process.add(
     Histogram, "kbroker_event_loop_delay_seconds",
     help="Time by which a timer is late, sampled ten times a second from the first scrape on. Requests wait about as "

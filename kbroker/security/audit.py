@@ -7,15 +7,13 @@ from __future__ import annotations
 
 import json
 import os
-import sys
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Protocol
 
 from kbroker.errors import StartError
-from kbroker.observe import logs
+from kbroker.observe import logs, stderr
 from kbroker.seams import Clock
 
 logger = logs.get_logger("security")
@@ -28,6 +26,9 @@ TEXT_MAX = 512
 
 _CURE = "name a file in a folder that this process may write to"
 _OPTION = "kbroker.audit.log"
+
+# Takes a line, and whether it tells of a change.
+Write = Callable[[str, bool], None]
 
 
 class Client(Protocol):
@@ -42,16 +43,20 @@ class Client(Protocol):
 class AuditLog:
     """The audit lines of one broker, or of a registry, which has no `node_id`."""
 
-    def __init__(self, write: Callable[[str], None], *, node_id: int | None, clock: Clock) -> None:
+    def __init__(self, write: Write, *, node_id: int | None, clock: Clock) -> None:
         self._write = write
         self._node_id = node_id
         self._clock = clock
         self._refusals: Counter[tuple[str, str]] = Counter()  # of this second, by principal and address
 
     def record(self, event: str, client: Client, **fields: object) -> None:
-        """Write a line."""
+        """Write a line about a change. A stalled reader does not lose it."""
+        self._client_line(event, True, client, fields)
+
+    def _client_line(self, event: str, is_change: bool, client: Client, fields: dict[str, object]) -> None:
         self._line(
             event,
+            is_change,
             principal=client.principal,
             host=client.ip,
             listener=client.listener,
@@ -66,32 +71,36 @@ class AuditLog:
         key = client.principal, client.ip
         self._refusals[key] += 1
         if self._refusals[key] <= REFUSALS_PER_SECOND_MAX:
-            self.record(event, client, **fields)
+            self._client_line(event, False, client, fields)
 
     def _end_second(self) -> None:
         for (principal, ip), count in self._refusals.items():
             if count > REFUSALS_PER_SECOND_MAX:
                 self._line(
-                    "more refusals", principal=principal, host=ip, count=count - REFUSALS_PER_SECOND_MAX
+                    "more refusals",
+                    False,
+                    principal=principal,
+                    host=ip,
+                    count=count - REFUSALS_PER_SECOND_MAX,
                 )
         self._refusals.clear()
 
-    def _line(self, event: str, **fields: object) -> None:
+    def _line(self, event: str, is_change: bool, **fields: object) -> None:
         now = datetime.fromtimestamp(self._clock.wall_ms() / 1000, UTC).isoformat(timespec="milliseconds")
         row: dict[str, object] = {"time": now.replace("+00:00", "Z"), "audit": event, "broker": self._node_id}
         for name, value in fields.items():
             row[name] = (
                 f"{value[:TEXT_MAX]}..." if isinstance(value, str) and len(value) > TEXT_MAX else value
             )
-        self._write(json.dumps(row) + "\n")
+        self._write(json.dumps(row) + "\n", is_change)
 
 
-def writer_of(destination: str, option: str = _OPTION) -> Callable[[str], None]:
+def writer_of(destination: str, option: str = _OPTION) -> Write:
     """Return the function that writes lines where an option says. StartError if they cannot go there."""
     if destination.lower() == "off":
-        return lambda line: None
+        return lambda line, is_change: None
     if destination.lower() == "stderr":
-        return _to_stderr
+        return stderr.write
     return _AuditFile(_path_of(destination, option), option).write
 
 
@@ -118,12 +127,6 @@ def _path_of(destination: str, option: str) -> str:
     return path
 
 
-def _to_stderr(line: str) -> None:
-    with suppress(OSError, ValueError):  # nobody reads it any more
-        sys.stderr.write(line)
-        sys.stderr.flush()
-
-
 class _AuditFile:
     """A file that is opened for each line, so that it can be rotated by renaming it."""
 
@@ -135,7 +138,7 @@ class _AuditFile:
         except OSError as error:
             raise StartError(f"{option}={path}: {error.strerror}: {_CURE}") from None
 
-    def write(self, line: str) -> None:
+    def write(self, line: str, is_change: bool) -> None:
         """Append a line. It goes to stderr while the file cannot be written."""
         try:
             self._append(line)
@@ -149,7 +152,7 @@ class _AuditFile:
                     cure="make the file writable",
                 )
             self._failing = True
-            _to_stderr(line)
+            stderr.write(line, is_change)
 
     def _append(self, line: str) -> None:
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK

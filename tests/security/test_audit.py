@@ -12,7 +12,7 @@ ANNE, BOB = (SimpleNamespace(**CALLER | {"principal": name}) for name in ("User:
 
 def test_many_denials_of_one_client_are_counted_and_hide_no_other_line():
     lines, clock = [], ManualClock()
-    audit = AuditLog(lambda line: lines.append(json.loads(line)), node_id=1, clock=clock)
+    audit = AuditLog(lambda line, _: lines.append(json.loads(line)), node_id=1, clock=clock)
 
     for _ in range(REFUSALS_PER_SECOND_MAX + 7):
         audit.record_refusal("denied", ANNE)
@@ -32,7 +32,9 @@ def test_many_denials_of_one_client_are_counted_and_hide_no_other_line():
 def test_a_name_stays_short_text_within_one_line():
     lines, name = [], '"}\n\x1b\u2028' * 1000
 
-    AuditLog(lines.append, node_id=1, clock=ManualClock()).record("denied", ANNE, resource=name)
+    AuditLog(lambda line, _: lines.append(line), node_id=1, clock=ManualClock()).record(
+        "denied", ANNE, resource=name
+    )
 
     assert lines[0][:-1].isprintable()
     assert name[:TEXT_MAX] + "..." == json.loads(lines[0])["resource"]
@@ -42,12 +44,12 @@ def test_the_file_is_rotated_by_renaming_and_stderr_takes_what_it_cannot(tmp_pat
     path = tmp_path / "audit.log"
     write = writer_of(str(path))
 
-    write("first\n")
+    write("first\n", True)
     old = path.rename(tmp_path / "audit.log.1")
     path.mkdir()
-    write("second\n")
+    write("second\n", True)
     path.rmdir()
-    write("third\n")
+    write("third\n", True)
 
     assert ("first\n", "third\n") == (old.read_text(), path.read_text())
     assert "second\n" in capsys.readouterr().err

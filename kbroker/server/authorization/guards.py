@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.cooperative import Steps
+from kbroker.cooperative import Steps, sleep
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.observe import stderr
 from kbroker.protocol.error_places import refusal_of
 from kbroker.protocol.wire import Message
 from kbroker.security.acls import CLUSTER_NAME, Resource
@@ -15,6 +17,10 @@ from kbroker.server.large_requests import response_of
 from kbroker.server.needs import Needs, denial
 
 Handler = Callable[[Any, Call, Any], Any]
+
+# A change waits so long for room in the audit log, and is then refused: its client has given up by then.
+AUDIT_WAIT_SECONDS_MAX = 30.0
+AUDIT_POLL_SECONDS = 0.1
 
 
 def guarded(handler: Handler, needs: Needs) -> Handler:
@@ -52,10 +58,26 @@ def _for_group(handler: Handler) -> Handler:
 
 def _audited(handler: Handler) -> Handler:
     def handle(services: Any, call: Call, request: Any) -> Any:
-        answer = handler(services, call, request)
-        return answer if getattr(request, "validate_only", False) else _audit(call, request, answer)
+        if getattr(request, "validate_only", False):
+            return handler(services, call, request)
+        if not stderr.has_room():
+            return _when_auditable(handler, services, call, request)
+        return _audit(call, request, handler(services, call, request))
 
     return handle
+
+
+def _when_auditable(handler: Handler, services: Any, call: Call, request: Message) -> Steps[Any]:
+    """Make a change once the reader of the audit log has caught up."""
+    end = services.clock.monotonic() + AUDIT_WAIT_SECONDS_MAX
+    while not stderr.has_room():
+        if services.clock.monotonic() >= end:
+            why = f"Nothing was changed: the audit log of broker {services.node_id} is full. Check what reads its stderr."
+            return (
+                yield from refusal_of(request, call.version, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why))
+            )
+        yield sleep(services.clock, AUDIT_POLL_SECONDS)
+    return (yield from _audit(call, request, handler(services, call, request)))
 
 
 def _audit(call: Call, request: Message, answer: Any) -> Steps[Any]:

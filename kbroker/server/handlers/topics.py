@@ -18,6 +18,7 @@ from kbroker.config.checks import check_topic
 from kbroker.cooperative import Done, Steps, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, new_uuid
+from kbroker.observe import stderr
 from kbroker.protocol.messages.topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -153,6 +154,11 @@ def _create_unasked(
     services: Services, call: Call, planned: Mapping[str, NewTopic | KafkaError]
 ) -> Steps[dict[str, KafkaError]]:
     """Propose the valid topics for a request of another API, and audit them. Returns the errors of refused ones."""
+    if (
+        not stderr.has_room()
+    ):  # for audit lines. The rest of the request must not wait, and its client asks again
+        later = KafkaError(ErrorCode.REQUEST_TIMED_OUT)
+        return {name: later for name, plan in planned.items() if isinstance(plan, NewTopic)}
     failed = yield from _create(services, planned.values(), briefly=True)
     for name, plan in planned.items():
         if isinstance(plan, NewTopic):
