@@ -22,6 +22,8 @@ def cluster_metrics(services: Services) -> Parts:
     """Yield the metrics in parts."""
     state, status = services.cluster.state, services.cluster.status
     yield render(m.BROKERS, len(state.brokers)) + render(m.FENCED, len(state.brokers) - len(state.unfenced))
+    own = state.brokers.get(services.node_id)
+    yield render_labelled(m.DEMOTED, {own.demoted_for: 1} if own and own.demoted_for else {})
     yield render(m.CONTROLLER, services.cluster.leader) + render(m.TOPICS, len(state.topics))
     yield render(m.CLUSTER_TERM, status.term) + render(m.CLUSTER_INDEX, status.index)
     yield render(m.CLUSTER_REPAIRS, status.repairs)

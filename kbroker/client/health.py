@@ -144,6 +144,11 @@ class Health:
         return sorted(found, key=lambda each: list(Condition).index(each.condition))
 
     @property
+    def demotions(self) -> list[tuple[int, str]]:
+        """The brokers that are too slow to lead, each with the evidence and the cure."""
+        return sorted(self._survey.demotions.items())
+
+    @property
     def fragile_topics(self) -> list[str]:
         """The topics that refuse writes as soon as one broker stops. A single broker has none: it has no choice."""
         if len(self._survey.members) < 2:

@@ -36,6 +36,7 @@ from kbroker.protocol.messages.own import (
     DescribeMovesRequest,
     DescribeMovesResponse,
     DescribeRefusalsRequest,
+    DescribeRefusalsResponse,
     Refusal,
     TopicLoss,
 )
@@ -81,6 +82,7 @@ class Survey:
     silent: frozenset[int] = frozenset()  # brokers that are not fenced, and do not answer
     min_in_sync: Mapping[str, MinInSync] = field(default_factory=dict)
     refusals: Mapping[Place, Refusal] = field(default_factory=dict)
+    demotions: Mapping[int, str] = field(default_factory=dict)  # the reasons, by broker
     disks: Mapping[int, DiskUse] = field(default_factory=dict)
     moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
     plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)  # the controller's
@@ -111,7 +113,8 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         controller=cluster.controller_id if quorum.leader is None and quorum.has_majority else quorum.leader,
         silent=frozenset(cluster.silent.keys() & members),
         min_in_sync=await _min_in_sync(cluster, answer.topics),
-        refusals={(each.topic, each.partition): each for some in refusals.values() for each in some},
+        refusals={(each.topic, each.partition): each for some in refusals.values() for each in some.refusals},
+        demotions={each.broker_id: each.reason for some in refusals.values() for each in some.demotions},
         disks=disks,
         moves=moves or {},
         plan=plan or DescribeMovesResponse(),
@@ -153,11 +156,12 @@ async def _fenced(cluster: Cluster) -> dict[int, Member]:
     }
 
 
-async def _refusals(cluster: Cluster, node: int) -> list[Refusal]:
+async def _refusals(cluster: Cluster, node: int) -> DescribeRefusalsResponse:
     connection = await cluster.broker(node)
     if not connection.offers(DescribeRefusalsRequest):
-        return []
-    return list((await connection.ask(DescribeRefusalsRequest())).refusals)
+        return DescribeRefusalsResponse()
+    answer: DescribeRefusalsResponse = await connection.ask(DescribeRefusalsRequest())
+    return answer
 
 
 async def _backup(cluster: Cluster, node: int) -> DescribeBackupResponse:

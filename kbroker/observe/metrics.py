@@ -93,6 +93,10 @@ FENCED = _cluster.add(
     Gauge, "kbroker_fenced_brokers",
     help="Registered brokers that serve no clients: stopped, silent, or still starting.",
 )
+DEMOTED = _cluster.add(
+    Gauge, "kbroker_demoted", "reason",
+    help="1 while this broker is too slow to lead, with the evidence. Otherwise it has no series.",
+)
 CONTROLLER = _cluster.add(
     Gauge, "kbroker_controller_id",
     help="Node id of the controller; -1 while this broker knows none.",

@@ -27,7 +27,7 @@ from tests.admin.conftest import LIMIT_S, OPTIONS, connect, exchange, fetch, por
 from tests.security import test_reloads as reloads
 from tests.support import raw_groups
 from tests.support.broker_process import BrokerProcess
-from tests.support.inside import Broker
+from tests.support.inside import Broker, demote
 from tests.support.peers import ROOT, Endpoint
 from tests.support.prometheus import RULES, scraping
 from tests.support.raw_client import RawClient, produce_request
@@ -108,7 +108,7 @@ def test_each_alert_has_a_test_here_and_the_docs_have_its_page_or_its_advice():
         for rule in RULES
     ]
 
-    assert {rule["alert"] for rule in RULES} == set(re.findall(r'fired\("(\w+)"', Path(__file__).read_text()))
+    assert {rule["alert"] for rule in RULES} == set(re.findall(r'fired\(\s*"(\w+)"', Path(__file__).read_text()))
     assert sorted(in_rules) == sorted(in_docs)
 
 
@@ -452,6 +452,17 @@ def test_half_a_million_producer_ids_raise_an_alert(watched):
     broker.call(multiply)
 
     assert "remembers 501k producer ids" in prometheus.fired("KbrokerManyProducerIds")
+
+
+def test_a_demoted_broker_is_named_with_the_evidence_by_an_alert_and_by_the_status(watched):
+    broker, _, prometheus = watched()
+
+    demote(broker, "its flushes were slow")
+
+    assert "because its flushes were slow" in prometheus.fired("KbrokerDemoted")
+    status = CliRunner().invoke(main, ["cluster", "status", "-b", broker.bootstrap_servers])
+    assert 0 == status.exit_code
+    assert "\tits flushes were slow\n" in status.stdout
 
 
 def test_more_partitions_than_the_limit_of_series_raise_an_alert(watched):

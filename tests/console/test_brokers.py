@@ -5,6 +5,7 @@ import re
 import pytest
 
 from kbroker.testing import Broker, Cluster
+from tests.support import inside
 from tests.support.console import Visitor, console
 from tests.support.waiting import eventually
 
@@ -61,6 +62,18 @@ def test_the_overview_says_what_keeps_the_backup_from_a_whole_point(tmp_path):
         body = visitor.get("/").body
         assert b"there is no whole restore point yet" in body
         assert (True, False) == (b"&lt;b&gt;</code>" in body, b"<b>" in body)
+
+
+def test_the_overview_names_a_demoted_broker_and_the_evidence():
+    with inside.Broker() as broker, console(broker.bootstrap_servers) as running:
+        visitor = Visitor.with_link(running.link)
+
+        inside.demote(broker, "its flushes were slow")
+
+        eventually(
+            lambda: re.search(r"Broker \d+ is demoted.* Its flushes were slow", visitor.get("/").text),
+            "the note",
+        )
 
 
 def test_the_overview_names_a_rack_that_the_cluster_cannot_lose():

@@ -29,6 +29,18 @@ groups:
             `/readyz` gives the reason. Recovery after a crash logs its progress. A drain ends only with a restart. See
             docs/broker-down.md.
 
+      - alert: KbrokerDemoted
+        expr: kbroker_demoted == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A slow broker has handed over its leaderships
+          description: >-
+            {{ $labels.instance }} is demoted, because {{ $labels.reason }}.
+          runbook: >-
+            Repair or replace the broker's machine. It leads again by itself once it is healthy. See docs/broker-down.md.
+
       - alert: KbrokerRestarting
         expr: changes(process_start_time_seconds{job="kbroker"}[30m]) >= 3
         for: 1m

@@ -52,6 +52,7 @@ async def status(session: Session) -> None:
         "lineage": [each._asdict() for each in health.lineage],
         "other_histories": [each._asdict() for each in health.other_histories],
         "lost_partitions": list(map(_loss_document, found.losses)),
+        "demoted_brokers": [{"broker": id, "reason": reason} for id, reason in health.demotions],
     }
     if session.json:
         session.document(document)
@@ -94,6 +95,11 @@ def _show(document: dict[str, Any], brokers: Sequence[BrokerHealth]) -> None:
             (*each[:7], size_cell(each.log_bytes), _share_used(each), each.may_stop, each.reason)
             for each in brokers
         ],
+    )
+    _section(
+        "demoted",
+        [">demoted broker", "reason"],
+        [tuple(each.values()) for each in document["demoted_brokers"]],
     )
     _section(
         "partition",

@@ -32,12 +32,18 @@ class Refusal(Struct):
     reason: str = string()
 
 
+class Demotion(Struct):
+    broker_id: int = int32()
+    reason: str = string()
+
+
 class DescribeRefusalsResponse(Message, key=27500, valid="0", flexible=0):
-    """Each such partition with the reason."""
+    """Each such partition with the reason, and the brokers of the cluster that are too slow to lead."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()
     refusals: list[Refusal] = array(Refusal)
+    demotions: list[Demotion] = array(Demotion, tag=0)
 
 
 class DescribeMovesRequest(Message, key=27501, valid="0", flexible=0):

@@ -7,7 +7,7 @@ from kbroker.cluster.unclean import end_of_wait, wait_for_records
 from kbroker.cooperative import Work
 from kbroker.errors import KafkaError
 from kbroker.model import NO_BROKER
-from kbroker.protocol.messages.own import DescribeRefusalsRequest, DescribeRefusalsResponse, Refusal
+from kbroker.protocol.messages.own import Demotion, DescribeRefusalsRequest, DescribeRefusalsResponse, Refusal
 from kbroker.server.call import Call
 from kbroker.server.services import Services
 
@@ -19,9 +19,12 @@ def handle_describe_refusals(
 
     Names a log that cannot be opened, a disk that takes no writes, and followers that lag although they are in the ISR.
     The first running replica of a partition without a leader names the brokers whose records are awaited.
-    Opens no partition.
+    Also names all demoted brokers. Opens no partition.
     """
-    response = DescribeRefusalsResponse()
+    demoted = [each for each in services.cluster.state.brokers.values() if each.demoted_for]
+    response = DescribeRefusalsResponse(
+        demotions=[Demotion(broker_id=each.id, reason=each.demoted_for) for each in demoted]
+    )
     unopened, disk_fault = services.partitions.failed_to_open, _disk_fault(services)
     for topic in list(services.cluster.state.topics.values()):
         for index, view in enumerate(topic.partitions):
