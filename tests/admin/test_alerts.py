@@ -108,7 +108,9 @@ def test_each_alert_has_a_test_here_and_the_docs_have_its_page_or_its_advice():
         for rule in RULES
     ]
 
-    assert {rule["alert"] for rule in RULES} == set(re.findall(r'fired\(\s*"(\w+)"', Path(__file__).read_text()))
+    assert {rule["alert"] for rule in RULES} == set(
+        re.findall(r'fired\(\s*"(\w+)"', Path(__file__).read_text())
+    )
     assert sorted(in_rules) == sorted(in_docs)
 
 
