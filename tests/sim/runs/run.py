@@ -19,6 +19,8 @@ from kbroker.cluster.state import Topic
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import AlterMovesRequest
 from kbroker.share import state_shard
+from kbroker.storage.journal import journal, segment_syncs
+from kbroker.storage.pacing import pace
 from tests.sim.broker import SimBroker
 from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.checks.demotions import short_periods
@@ -161,6 +163,12 @@ def run_seed(
         patch.object(raft_log, "JOURNAL_BYTES_MAX", random.choice((0, 0, 4096))),
         patch.object(state_shard, "PRUNE_RECORDS", 10),
         patch.object(voter_keeper, "AWAY_SECONDS", random.choice((0.5, 2))),
+        # scaled down as the journal is, so that retirements have many steps and long pauses
+        patch.object(pace, "STEP_BYTES", (32 << 10, 100 << 10)[seed % 2]),
+        patch.object(pace, "BYTES_PER_SECOND_MIN", 1 << 20),
+        patch.object(segment_syncs, "BACKLOG_BYTES_MAX", 1 << 10),
+        patch.object(segment_syncs, "SEARCH_BYTES_PER_SEGMENT", 1),
+        patch.object(journal, "RETIRED_BYTES_MIN", 0 if seed % 3 else journal.RETIRED_BYTES_MIN),
         backup.small_objects(random) if with_backup else nullcontext(),
     ):
         for broker in sim.brokers[voters:]:
