@@ -31,6 +31,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from kbroker.children.ports import reserve_port
+from kbroker.net.taken_ports import refuse_served_port
 
 HERE = Path(__file__).resolve().parent
 HOME = HERE.parent / ".cache" / "kafka"
@@ -371,6 +372,7 @@ def _refuse_taken(*ports: int) -> None:
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
+                refuse_served_port("127.0.0.1", port)
                 probe.bind(("127.0.0.1", port))
             except OSError as error:
                 raise KafkaUnavailable(

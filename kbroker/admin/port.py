@@ -12,6 +12,7 @@ from kbroker.admin import http
 from kbroker.cooperative import Job, Queue, Resume, Steps
 from kbroker.errors import StartError
 from kbroker.model import host_port
+from kbroker.net.taken_ports import LIST_ADDRESSES, LIST_PORTS
 from kbroker.observe import logs
 from kbroker.seams import Clock, Net, Timer
 
@@ -63,14 +64,14 @@ class AdminPort:
 
     def _why_not(self, error: OSError) -> str:
         if error.errno == errno.EADDRINUSE:
-            return f"port {self.port} of kbroker.admin.port is taken: stop who has it (ss -ltnp), or choose another"
+            return f"port {self.port} of kbroker.admin.port is taken: stop who has it ({LIST_PORTS}), or choose another"
         if error.errno == errno.EACCES:
             return (
                 f"kbroker.admin.port={self.port} needs the right to use ports below 1024: choose a higher one"
             )
         return (
             f"kbroker.admin.host={self._host} is no address of this machine ({error.strerror}): use localhost, 0.0.0.0, "
-            "or one of `ip address`"
+            f"or one of `{LIST_ADDRESSES}`"
         )
 
     def close(self) -> None:

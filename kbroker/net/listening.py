@@ -10,6 +10,7 @@ from typing import Any
 from kbroker.config.addresses import plain
 from kbroker.model import host_port
 from kbroker.net.connecting import resolve
+from kbroker.net.taken_ports import refuse_served_port
 from kbroker.observe import logs
 from kbroker.seams import SYSTEMS_CHOICE, Net, SocketBuffers
 
@@ -44,10 +45,12 @@ def accept_all(
                 net.watch(listening, None)
                 call_later(ACCEPT_REST_SECONDS, go_on)
                 return
+            # On macOS, a connection that was reset in the queue comes without an address, or refuses options.
+            if address is None or not _set_options(sock):
+                sock.close()
+                continue
             peer = (plain(address[0]), address[1])  # here alone a connection learns who its peer is
             try:
-                sock.setblocking(False)
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 on_socket(sock, peer)
             except Exception as error:  # a door: this connection is not served, the listener goes on
                 logger.exception("connection not served", error, peer=host_port(*peer))
@@ -60,6 +63,15 @@ def accept_all(
             net.watch(listening, accept)
 
     go_on()
+
+
+def _set_options(sock: socket.socket) -> bool:
+    try:
+        sock.setblocking(False)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    except OSError:
+        return False
+    return True
 
 
 def listen(host: str, port: int, buffers: SocketBuffers = SYSTEMS_CHOICE) -> list[Any]:
@@ -90,6 +102,7 @@ def _bind_ipv6_loopback(host: str, port: int, first: Any, buffers: SocketBuffers
 
 def bind(host: str, port: int, buffers: SocketBuffers = SYSTEMS_CHOICE) -> socket.socket:
     """Return a listening socket on a numeric address, or raise OSError. Port 0: any free port."""
+    refuse_served_port(host, port)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:

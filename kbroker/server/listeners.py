@@ -15,6 +15,7 @@ from kbroker.config import Settings
 from kbroker.cooperative import JobGroup, Queue
 from kbroker.errors import StartError
 from kbroker.model import Endpoint, host_port
+from kbroker.net.taken_ports import LIST_ADDRESSES, LIST_PORTS
 from kbroker.observe import logs
 from kbroker.seams import Clock, Net, SocketBuffers
 from kbroker.server.connections import Connections
@@ -167,9 +168,12 @@ def _sentence_of(endpoint: Endpoint, error: OSError) -> str:
             f"listeners: the host {endpoint.host} has no address here ({error.strerror}): name one that has"
         )
     if error.errno == errno.EADDRINUSE:
-        return f"port {endpoint.port} of {where} is taken: stop who has it (ss -ltnp), or choose another (--port)"
+        return f"port {endpoint.port} of {where} is taken: stop who has it ({LIST_PORTS}), or choose another (--port)"
     if error.errno == errno.EADDRNOTAVAIL:
-        return f"listener {where} names an address that this machine does not have: use localhost, or one of `ip address`"
+        return (
+            f"listener {where} names an address that this machine does not have: "
+            f"use localhost, or one of `{LIST_ADDRESSES}`"
+        )
     if error.errno == errno.EACCES:
         return f"listener {where} needs a port above 1023, or the right to use lower ones"
     return f"listener {where} cannot be opened: {error.strerror}"

@@ -7,6 +7,7 @@ import socket
 
 from kbroker.client.errors import ClientError
 from kbroker.client.hosts import is_loopback as is_loopback
+from kbroker.net.taken_ports import refuse_served_port
 
 LOOPBACK = "127.0.0.1"
 
@@ -18,6 +19,7 @@ class PortTaken(ClientError):
 def listen(host: str, port: int, server: str) -> socket.socket:
     """Return a listening socket. `server` names its user in errors: "the console"."""
     try:
+        refuse_served_port(host, port)
         listener = socket.create_server(
             (host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET
         )

@@ -12,7 +12,6 @@ import pytest
 from click.testing import CliRunner
 from confluent_kafka.admin import AdminClient
 
-from kbroker.children.ports import reserve_port
 from kbroker.cli import main
 from kbroker.cli.start import cluster_of
 from kbroker.testing import Cluster, ExternalBroker, KafkaError, StartError
@@ -134,8 +133,7 @@ def test_dev_serves_three_brokers_outlives_a_kill_and_ends_on_ctrl_c():
 
 
 def test_dev_ends_with_the_sentence_of_a_broker_that_cannot_start():
-    with reserve_port() as taken:
-        taken.listen()
+    with socket.create_server(("127.0.0.1", 0)) as taken:
         arguments = ["--brokers", "1", "--port", str(taken.getsockname()[1])]
         done = subprocess.run([*DEV, *arguments], capture_output=True, text=True, timeout=60, check=False)
 

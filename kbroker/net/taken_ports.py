@@ -1,0 +1,36 @@
+"""Finds a port taken where the system's `bind` would not, and names the system's commands for errors of `bind`."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import sys
+
+LIST_PORTS = "ss -ltnp" if sys.platform == "linux" else "lsof -nP -iTCP -sTCP:LISTEN"
+LIST_ADDRESSES = "ip address" if sys.platform == "linux" else "ifconfig"
+# This machine answers its own connect at once, unless a firewall drops it. Then `bind` alone decides.
+PROBE_SECONDS_MAX = 0.25
+_LOOPBACKS_OF_WILDCARD = {"": ["127.0.0.1"], "0.0.0.0": ["127.0.0.1"], "::": ["::1", "127.0.0.1"]}
+
+
+def refuse_served_port(host: str, port: int) -> None:
+    """Raise EADDRINUSE if another server answers where a listener is about to be bound.
+
+    Linux refuses that `bind` itself. With SO_REUSEADDR, macOS and BSD let one address share a port with the wildcard, and
+    the more specific socket then takes the other server's clients.
+    """
+    is_needed = port != 0 and sys.platform != "linux"
+    if is_needed and any(_answers(each, port) for each in _LOOPBACKS_OF_WILDCARD.get(host, [host])):
+        raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
+
+
+def _answers(host: str, port: int) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.settimeout(PROBE_SECONDS_MAX)
+            probe.bind((host, 0))  # fails for another machine's address, which must not be called
+            probe.connect((host, port))
+            return bool(probe.getsockname() != probe.getpeername())  # TCP can connect a socket to itself
+    except OSError:
+        return False
