@@ -74,6 +74,9 @@ TENTH := tests/testing/faults/test_requests.py tests/testing/faults/test_events.
 	tests/node/test_slow_logs.py tests/node/test_cold_reads.py tests/net tests/replication tests/coordination tests/transactions tests/server/test_large_requests.py
 # The tenth of the compat scenarios that `make integration` runs on three brokers too: those that meet several brokers.
 CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
+# The tests that depend most on the system.
+MACOS_TESTS := tests/macos tests/readme tests/net tests/peers/test_links.py tests/server/test_listeners.py tests/cli/test_ends.py \
+	$(patsubst %,tests/testing/test_%.py,broker apart cluster) $(patsubst %,tests/storage/test_%.py,disk write_back)
 COMPAT_TESTS ?= tests/compat
 SIM_TESTS ?= tests/sim
 # The part of them that `make test` runs: the model, and each rule of replication on real brokers.
@@ -102,7 +105,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -s INT -k 60)
 .NOTPARALLEL:
 
 .PHONY: help run test slow readme integration everything style format types unit sim fuzz mutants compiled faults failover power-cuts compat \
-	integration-clients integration-faults integration-containers browser screenshot oldest docs image containers kubernetes dist bench clean
+	integration-clients integration-faults integration-containers browser screenshot macos oldest docs image containers kubernetes dist bench clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -121,11 +124,11 @@ slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scena
 integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
 	@SHORT=yes $(STAGES) --keep-going \
 		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,python-clients,aimed-others+kubernetes-programs \
-		chart-installed,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_CLIENTS)+chart-rendered,oldest,readme,more-seeds
+		chart-installed,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_CLIENTS)+chart-rendered,oldest,macos,more-seeds
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+drivers compiled-compat+aimed-others $(WITH_CLIENTS) oldest+readme
+	@SHORT=yes $(STAGES) --keep-going compiled+drivers compiled-compat+aimed-others $(WITH_CLIENTS) oldest+macos
 
 integration-faults: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going compiled+jars+more-seeds $(WITH_FAULTS) $(SLOW)
@@ -134,7 +137,7 @@ integration-containers: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs kubernetes+containers
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
-	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest readme aimed many-seeds spec fuzz recipes-and-chaos faults failover \
+	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest readme macos test-macos aimed many-seeds spec fuzz recipes-and-chaos faults failover \
 		many-power-cuts compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
 		image containers kubernetes dist
 
@@ -203,8 +206,11 @@ screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every 
 oldest: $(DEV_STAMP)  ## the lower bounds of pyproject.toml in an environment of their own, and the wheel beside an old FastAPI
 	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(BIN)/python -m tools.oldest $(if $(SELECTED),--hypothesis-profile=short) $(PYTEST_ARGS)
 
-readme: $(DEV_STAMP)  ## README's first screen to the letter, in a copy of the clone with an environment of its own
+readme: $(DEV_STAMP)  ## README, the tutorial and the page of the fixtures, pasted into zsh in a copy of the clone
 	$(PYTEST) tests/readme $(PYTEST_ARGS)
+
+macos: $(DEV_STAMP)  ## `make readme` and the tests of fixtures, sockets and files, with macOS imitated (tests/macos/run)
+	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) tests/macos/run $(PYTEST) $(MACOS_TESTS) $(SELECTED) $(PYTEST_ARGS)
 
 docs: $(DOCS_STAMP)  ## the manual as a site in .cache/manual/site; a broken link fails (ARGS=--serve: show it on 127.0.0.1:8000)
 	$(BIN)/python -m tools.manual $(ARGS)
@@ -241,6 +247,9 @@ jars: $(RUN_STAMP)
 drivers: jars $(DEV_STAMP)
 	$(BIN)/python -m tools.class_archive
 	$(BIN)/python -m tests.compat.registry
+
+test-macos:
+	@tests/macos/run $(MAKE) test
 
 quick-unit:
 	@$(MAKE) unit SHORT=yes MARKED="not slow"

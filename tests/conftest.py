@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import logging
 import os
+import resource
 import sys
 import tarfile
 import threading
@@ -53,6 +54,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Tell the helpers what was asked for."""
     keep_bytecode()
+    raise_limit_of_open_files()
     if path := os.environ.pop(TIMES_VARIABLE, None):  # workers report to this process, and must not write too
         config.pluginmanager.register(FileTimes(Path(path)))
     clients.required = bool(config.getoption("--require-clients"))
@@ -69,6 +71,13 @@ def keep_bytecode() -> None:
         sys.pycache_prefix = str(Path(__file__).parents[1] / ".cache" / "bytecode")
         os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
         os.environ["PYTHONPYCACHEPREFIX"] = sys.pycache_prefix
+
+
+def raise_limit_of_open_files() -> None:
+    """Allow as many descriptors as Linux does. A shell of macOS allows 256, and reserved ports add up during a run."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if 0 <= soft < 1024:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard if 0 <= hard < 1024 else 1024, hard))
 
 
 def pytest_sessionstart() -> None:

@@ -15,6 +15,7 @@ import threading
 import pytest
 from click.testing import CliRunner
 
+from kbroker.children.ports import reserve_port
 from kbroker.cli import main
 from kbroker.cli import produce as produce_module
 from kbroker.cli.diagnosis import probe
@@ -88,10 +89,7 @@ def cli(broker, monkeypatch):
 @pytest.fixture
 def nobody():
     """An address where nobody listens."""
-    import socket
-
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
+    with reserve_port() as free:
         yield f"127.0.0.1:{free.getsockname()[1]}"
 
 

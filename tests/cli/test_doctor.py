@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
+from kbroker.children.ports import reserve_port
 from kbroker.cli.diagnosis import probe, walk
 from kbroker.client import survey
 from kbroker.client.connection import Address
@@ -77,8 +78,7 @@ def test_a_record_goes_through_each_broker_and_one_that_leads_nothing_is_named(c
 
 def test_a_listener_is_tested_through_another_address_than_it_advertises(cli):
     (port,) = free_ports(1)
-    with socket.socket() as unused:
-        unused.bind(("127.0.0.1", 0))
+    with reserve_port() as unused:
         told = f"127.0.0.1:{unused.getsockname()[1]}"
         with Broker(
             {"listeners": f"PLAINTEXT://127.0.0.1:{port}", "advertised.listeners": f"PLAINTEXT://{told}"}

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import resource
 import signal
+import sys
+from functools import partial
 
 import pytest
 
@@ -10,6 +13,18 @@ from kbroker.protocol.records import Record, build_batch
 from tests.cli.conftest import LIMIT_S, on_terminal
 
 pytestmark = pytest.mark.slow
+
+FILE_BYTES_MAX = 1 << 30
+WHY_FULL = b"No space left on device" if sys.platform == "linux" else b"File too large"
+
+
+@pytest.fixture
+def full(tmp_path):
+    """The options of a process whose stdout takes nothing. macOS has no /dev/full, so there a file is at its limit."""
+    with open("/dev/full" if sys.platform == "linux" else tmp_path / "full", "wb", buffering=0) as file:
+        file.seek(FILE_BYTES_MAX)
+        limit = partial(resource.setrlimit, resource.RLIMIT_FSIZE, (FILE_BYTES_MAX, FILE_BYTES_MAX))
+        yield {"stdout": file, "preexec_fn": None if sys.platform == "linux" else limit}
 
 
 @pytest.mark.parametrize(("how", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
@@ -60,22 +75,20 @@ def test_a_reader_that_goes_away_ends_it_without_a_word(process, cli, topic):
         ["completion", "zsh"],
     ],
 )
-def test_a_full_disk_behind_stdout_is_one_sentence(process, cli, topic, tmp_path, verb):
+def test_a_full_disk_behind_stdout_is_one_sentence(process, cli, topic, tmp_path, verb, full):
     cli("produce", topic, "-p", 0, stdin=b"line\n" * 5_000)
     file = tmp_path / "00000000000000000000.log"
     file.write_bytes(build_batch([Record(0, 1, None, b"value")]))
 
-    with open("/dev/full", "wb") as full:
-        one = process(*(word.format(topic=topic, file=file) for word in verb), stdout=full)
-        _, err = one.communicate(timeout=LIMIT_S)
+    one = process(*(word.format(topic=topic, file=file) for word in verb), **full)
+    _, err = one.communicate(timeout=LIMIT_S)
 
-    assert (1, b"Error: stdout cannot be written: No space left on device\n") == (one.returncode, err)
+    assert (1, b"Error: stdout cannot be written: %s\n" % WHY_FULL) == (one.returncode, err)
 
 
-def test_what_stdout_did_not_take_is_not_committed(process, cli, topic):
+def test_what_stdout_did_not_take_is_not_committed(process, cli, topic, full):
     cli("produce", topic, "-p", 0, stdin=b"line\n" * 100)
-    with open("/dev/full", "wb") as full:
-        process("consume", topic, "-e", "-g", "kept", stdout=full).communicate(timeout=LIMIT_S)
+    process("consume", topic, "-e", "-g", "kept", **full).communicate(timeout=LIMIT_S)
 
     assert 100 == len(cli("consume", topic, "-e", "-g", "kept").out.split())
 

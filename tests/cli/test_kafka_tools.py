@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import shlex
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -14,6 +13,7 @@ from contextlib import contextmanager
 import pytest
 import trustme
 
+from kbroker.children.ports import reserve_port
 from kbroker.cli import produce
 from kbroker.cli.kafka_tools import REPLACEMENTS, TOOLS, main
 from kbroker.cli.kafka_tools.formatter import Formatter
@@ -120,8 +120,7 @@ def test_a_refusal_is_one_line_with_the_cause_or_the_cure(tool, line, words):
 
 @pytest.mark.parametrize("line", ["kafka-topics --create --topic b", "cub kafka-ready 1 60"])
 def test_a_tool_waits_for_a_broker_that_starts_later(line):
-    with socket.socket() as reserved:
-        reserved.bind(("127.0.0.1", 0))
+    with reserve_port() as reserved:
         port = reserved.getsockname()[1]
         with started(f"{line} -b 127.0.0.1:{port}") as process:
             assert process.stderr.readline().startswith("Waiting up to 60 s: nobody listens")

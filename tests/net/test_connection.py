@@ -21,6 +21,7 @@ from kbroker.protocol.messages.api_versions import ApiVersionsResponse
 from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.segments.region import Region
 from tests.support.fake_net import FakeSocket, Wire, frame
+from tests.support.processes import resident_kb
 
 ONE = b"request one"
 TWO = b"another request"
@@ -732,11 +733,6 @@ def test_the_declared_size_of_a_frame_takes_no_memory_until_its_bytes_arrive():
     wire.arrive((100 << 20).to_bytes(4, "big") + bytes(1000))
 
     assert resident_kb() - before < 8 << 10
-
-
-def resident_kb() -> int:
-    with open("/proc/self/statm") as statm:
-        return int(statm.read().split()[1]) * 4
 
 
 # -- regions of files

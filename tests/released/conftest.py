@@ -34,6 +34,9 @@ def run(broker):
 @pytest.fixture
 def unused_address():
     """An address where nobody listens."""
-    with socket.socket() as unused:
-        unused.bind(("127.0.0.1", 0))
+    # The port of a connection's client refuses others on macOS too, where a merely bound one is silent.
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname(), source_address=("127.0.0.1", 0)) as unused,
+    ):
         yield f"127.0.0.1:{unused.getsockname()[1]}"

@@ -299,6 +299,7 @@ def test_no_sync_of_a_file_succeeds_after_one_has_failed(
         raise OSError(errno.EIO, "a write failed")
 
     file = RealDisk().open(str(tmp_path / "file"), create=True)
+    monkeypatch.delattr(fcntl, "F_FULLFSYNC", raising=False)
     monkeypatch.setattr(os, "fdatasync", fail, raising=False)
 
     for _ in range(2):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -15,6 +14,7 @@ from urllib.parse import urlencode
 
 import yaml
 
+from kbroker.children.ports import reserve_port
 from tests.support import clients, waiting
 from tests.support.peers import ROOT, free_ports
 
@@ -90,10 +90,7 @@ def scraping(brokers: int, folder: Path) -> Iterator[list[Prometheus]]:
     with ExitStack() as stack:
         admin_ports = []
         for _ in range(brokers):
-            # Bound without listening: a broker can take the port, and the system gives it to nobody else.
-            reserved = stack.enter_context(socket.socket())
-            reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            reserved.bind(("127.0.0.1", 0))
+            reserved = stack.enter_context(reserve_port())
             admin_ports.append(reserved.getsockname()[1])
         with _running([f"127.0.0.1:{each}" for each in admin_ports], folder) as port:
             yield [Prometheus(port, each) for each in admin_ports]

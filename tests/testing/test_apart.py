@@ -33,6 +33,7 @@ from kbroker.testing.external import Wire
 from kbroker.testing.host import Owner
 from kbroker.testing.messages import pack_error, pack_records, receive, send, unpack_error, unpack_records
 from tests.support.histories import produce
+from tests.support.processes import runs
 
 pytestmark = pytest.mark.slow
 
@@ -308,14 +309,6 @@ print(broker._process.pid, broker.data_dir, broker.bootstrap_servers.split(":")[
     finally:
         for child in children:
             os.kill(int(child), signal.SIGKILL)
-
-
-def runs(pid):
-    """Whether it does; one that has ended may be listed until the system's first process looks."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return False
 
 
 def test_a_killed_process_of_brokers_is_told_and_a_start_brings_it_back():

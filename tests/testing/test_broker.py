@@ -19,6 +19,7 @@ from kbroker.testing import Broker, ErrorCode, ExternalBroker, KafkaError, Start
 from kbroker.testing.external import Wire
 from tests.support import inside
 from tests.support.histories import produce
+from tests.support.processes import open_files
 
 
 @pytest.fixture
@@ -45,16 +46,6 @@ def send(broker, topic, *values, partition=0):
 
 def values(broker, topic, partition=None):
     return [each.value for each in broker.records(topic, partition)]
-
-
-def open_files():
-    files = []
-    for fd in os.listdir("/proc/self/fd"):
-        try:
-            files.append(os.readlink(f"/proc/self/fd/{fd}"))
-        except FileNotFoundError:
-            continue  # the listing's own
-    return sorted(files)
 
 
 @pytest.fixture
