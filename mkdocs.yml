@@ -13,7 +13,7 @@ validation:
 
 theme:
   font: false  # the site loads nothing from other hosts
-  features: [navigation.footer, navigation.sections, navigation.tabs, search.highlight]
+  features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, search.highlight]
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
@@ -23,7 +23,7 @@ markdown_extensions:
   - tables
   - sane_lists
   - toc: {permalink: true}
-  - pymdownx.highlight
+  - pymdownx.highlight: {pygments_lang_class: true}  # tools/manual.py finds the console blocks by that class
   - pymdownx.superfences
 
 nav:

@@ -13,12 +13,9 @@ from tests.support.clients import require
 from tests.support.peers import ROOT
 from tests.support.shown_commands import PAGES, interactive_zsh
 from tests.support.waiting import LIMIT_S
+from tools.manual import commands_in_block
 
 QUOTED = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*\"""", re.DOTALL)
-# An unfinished command goes on in the lines that are indented, or up to the end of its here-document.
-COMMAND = re.compile(
-    r"^\$ (.*<<-? ?'?(\w+)'?.*(?:\n.*)*?\n\2$|.*(?:\\|do|&&|\|)\n.*(?:\n .*)*|.*)", re.MULTILINE
-)
 
 
 class Trap(NamedTuple):
@@ -48,7 +45,7 @@ def commands_of(page):
         r"^ *```(console|sh|bash|shell)\n(.*?)^ *```$", page, re.DOTALL | re.MULTILINE
     ):
         block = textwrap.dedent(block)
-        found += [each[1] for each in COMMAND.finditer(block)] if language == "console" else [block]
+        found += commands_in_block(block) if language == "console" else [block]
     return found
 
 

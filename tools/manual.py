@@ -9,6 +9,7 @@ it is built from a copy of docs/ in which each linked file or folder is a page, 
 from __future__ import annotations
 
 import argparse
+import html
 import posixpath
 import re
 import shutil
@@ -32,6 +33,11 @@ _CODE_OR_LINK = re.compile(
     r"^ *(?P<fence>`{3,}).*?^ *(?P=fence)$|`[^`\n]*`|\]\((?P<path>[^)\s#:]+)(?P<anchor>#[^)\s]*)?\)",
     re.DOTALL | re.MULTILINE,
 )
+# An unfinished command goes on in the lines that are indented, or up to the end of its here-document.
+_COMMAND = re.compile(
+    r"^\$ (.*<<-? ?'?(\w+)'?.*(?:\n.*)*?\n\2$|.*(?:\\|do|&&|\|)\n.*(?:\n .*)*|.*)", re.MULTILINE
+)
+_CONSOLE_BLOCK = re.compile(r'(<div class="language-console highlight")>(.*?</div>)', re.DOTALL)
 # The search has no weight for a page, and these name every subject: they would stand before the page of the subject.
 _BACKGROUND = ("CHANGELOG.md", "docs/decisions/", "docs/usage.md", "tests/")
 _NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
@@ -112,6 +118,25 @@ def _with_links_of_site(text: str, page: Path, root: Path) -> tuple[str, set[Pat
     return _CODE_OR_LINK.sub(moved, text), targets
 
 
+def commands_in_block(block: str) -> list[str]:
+    """Return the commands of a `console` block, without prompts and output."""
+    return [each[1] for each in _COMMAND.finditer(block)]
+
+
+def with_texts_to_copy(page: str) -> str:
+    """Return a page's HTML in which each `console` block names its commands for the theme's copy button.
+
+    The highlighter's classes cannot tell them: it takes the further lines of a loop for output.
+    """
+
+    def marked(block: re.Match[str]) -> str:
+        text = html.unescape(re.sub(r"<[^>]*>", "", block[2]))
+        commands = "\n".join(commands_in_block(text))
+        return f'{block[1]} data-copy="{html.escape(commands or text)}">{block[2]}'
+
+    return _CONSOLE_BLOCK.sub(marked, page)
+
+
 def build() -> None:
     shutil.rmtree(SOURCE.parent, ignore_errors=True)
     for place, content in site_files(ROOT):
@@ -121,6 +146,10 @@ def build() -> None:
         raise SystemExit(
             f"the site was not built. Above, {OUTSIDE}/X is the file X, and any other is in docs/"
         )
+    for page in SITE.rglob("*.html"):
+        page.write_text(with_texts_to_copy(page.read_text(encoding="utf-8")), encoding="utf-8")
+    if "data-copy=" not in (SITE / "tutorial/index.html").read_text(encoding="utf-8"):
+        raise SystemExit("the copy buttons would copy prompts: fit _CONSOLE_BLOCK to the site's HTML")
 
 
 def serve(port: int) -> None:

@@ -92,3 +92,15 @@ def test_the_architecture_stays_a_map():
 
 def test_the_manual_without_its_decisions_stays_short():
     assert 0 < words_of("docs/*.md") <= 65_000, "cut what repeats"
+
+
+def test_the_copy_button_gets_the_commands_without_prompts_and_output():
+    code = '<span>$ </span>for a in 1; do\n<span class="go">  echo &quot;&lt;b&gt;&quot;; done</span>\nout\n$ ls\n'
+    block = '<div class="language-console highlight"{}><pre><code>' + code + "</code></pre></div>"
+    python = '<div class="language-python highlight"><pre><code>$ x</code></pre></div>'
+
+    marked = manual.with_texts_to_copy(block.format("") + python)
+
+    assert (
+        block.format(' data-copy="for a in 1; do\n  echo &quot;&lt;b&gt;&quot;; done\nls"') + python == marked
+    )
