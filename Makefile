@@ -104,12 +104,14 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -s INT -k 60)
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help run test slow readme integration everything style format types unit sim fuzz mutants compiled faults failover power-cuts compat \
+.PHONY: help venv run test slow readme integration everything style format types unit sim fuzz mutants compiled faults failover power-cuts compat \
 	integration-clients integration-faults integration-containers browser screenshot macos oldest docs image containers kubernetes dist bench clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo '  ARGS="--port 9093" is passed to the broker, PYTEST_ARGS="-k fetch" to pytest, PYTHON=... picks the Python'
+
+venv: $(RUN_STAMP)  ## install what the broker needs into .venv, unless it is there
 
 # A port that is taken is told with what to type here in place of kbroker's own --port.
 run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127.0.0.1:9092 (ARGS="--data-dir DIR ...")

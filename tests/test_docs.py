@@ -181,7 +181,7 @@ def test_links_within_the_project_lead_to_what_is_there(text):
 
 def test_no_message_or_page_advises_to_install_kbroker_by_its_name():
     """Nothing is published, so the name on PyPI may be a stranger's."""
-    by_name = re.compile(r"(pipx?|uv tool) install( -\S+)* ['\"`]?kbroker\b(?![-/.])")
+    by_name = re.compile(r"(pipx?|uv tool) install( -\S+)* ['\"`]?kbroker\b(?![-/.]| @ )")
 
     assert [] == [
         path for path in (*PAGES, *ROOT.glob("kbroker/**/*.py")) if by_name.search(path.read_text())

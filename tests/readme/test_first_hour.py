@@ -1,0 +1,139 @@
+"""README, the tutorial and the page of the fixtures work in the order in which they link to each other."""
+
+import re
+import signal
+import sys
+import urllib.request
+
+import pytest
+
+from tests.support.clients import require
+from tests.support.peers import ROOT
+from tests.support.shown_commands import as_pattern, commands_in
+from tests.support.waiting import LIMIT_S
+
+pytestmark = pytest.mark.timeout(800)
+
+README, TUTORIAL, FIXTURES = (
+    (ROOT / page).read_text() for page in ("README.md", "docs/tutorial.md", "docs/testing.md")
+)
+SERVERS = "localhost:9092,localhost:9093,localhost:9094"
+
+
+def test_a_reader_follows_the_three_pages_with_one_environment(reader):
+    require("kcat", "apt-get install kcat")
+    follow_the_readme(reader)
+    # Another python3 that made it anew would leave the program of one Python with the library of the other.
+    made = (settings := reader.folder / ".venv/pyvenv.cfg").stat().st_mtime_ns
+
+    follow_the_tutorial(reader)
+
+    assert made == settings.stat().st_mtime_ns
+    assert "Editable project location" in reader.paste("pip show kbroker")  # `make run` still runs the clone
+    install_in_a_project(reader, "pip install")
+    assert "kbroker @ git+file://" in reader.paste("pip freeze")
+    reader.paste("pytest -q", "...3 passed...")
+
+
+@pytest.mark.long
+def test_the_tutorial_works_in_a_fresh_clone(reader):
+    follow_the_tutorial(reader)
+
+
+@pytest.mark.long
+def test_uv_installs_the_fixtures_from_a_git_url(reader):
+    reader.paste(f"{sys.executable} -m venv ../uv && ../uv/bin/pip install uv")
+    reader.paste(
+        f"export PATH=$PATH:{reader.home}/uv/bin UV_PYTHON={sys.executable} UV_PYTHON_DOWNLOADS=never"
+    )
+    reader.paste("uv init --bare ../project")
+
+    install_in_a_project(reader, "uv add")
+
+    reader.paste("uv run pytest -q", "...3 passed...")
+
+
+def test_the_example_is_the_test_that_the_readme_shows():
+    assert f"```python\n{(ROOT / 'examples/test_orders.py').read_text()}```" in README
+
+
+def follow_the_readme(reader):
+    (run, serving), *others = commands_in(README)
+    with reader.running(run, "ready in") as (_, started):
+        found = re.search(
+            as_pattern(serving.replace("/home/you", "...").strip()).replace("9092", r"(\d+)"), started
+        )
+        assert found, started
+        reader.environment["KBROKER_BOOTSTRAP"] = f"localhost:{found[1]}"
+
+        for command, shown in others:
+            if command.startswith(
+                "make test"
+            ):  # CI runs it. Here it would install what the example's reader may lack
+                reader.paste(command.replace("make", "make --dry-run", 1))
+            elif not command.startswith("docker"):  # tests/image builds and runs the image
+                reader.paste(command, shown)
+
+        reader.paste("kcat -b $KBROKER_BOOTSTRAP -C -t greetings -e -q", "hello\n")
+
+
+def follow_the_tutorial(reader):
+    for command, _ in steps("Install"):
+        reader.paste(command)
+    (dev, shown), *settings = steps("Start three brokers")
+    with reader.running(f"{dev} --port 0", "schema registry") as (cluster, started):
+        (servers,) = re.findall(r"serving on (\S+),", started)
+        for line in shown.splitlines():
+            assert re.search(re.sub(r"\d{4}", r"\\d+", as_pattern(line)), started), line
+        reader.session = []  # the second terminal is a new one
+        for command, _ in settings:
+            reader.paste(command.replace(SERVERS, servers))
+        reader.paste("printenv KBROKER_BOOTSTRAP", f"{servers}\n")  # never the default address
+
+        leader = leader_after(reader, "Write records")
+        (pid,) = re.findall(rf"broker {leader} serves, pid (\d+)", started)
+        assert leader_after(reader, "Kill the leader", pid) in {"0", "1", "2"} - {leader}
+        (consume,) = steps("Read all records")
+        assert [str(number) for number in range(1, 2001)] == reader.paste(*consume).splitlines()
+        open_the_console(*re.findall(r"console at (\S+)", started))
+
+        cluster.send_signal(signal.SIGINT)
+        assert 0 == cluster.wait(LIMIT_S)
+    assert [] == list(reader.home.glob("kbroker-dev-*"))
+
+
+def steps(heading):
+    """Return the tutorial's commands below a heading, each with the lines that it shows as its output."""
+    return commands_in(TUTORIAL.partition(f"\n## {heading}\n")[2].partition("\n## ")[0])
+
+
+def leader_after(reader, heading, pid="PID"):
+    """Follow a section. Return the leader of the one partition, whose offsets must be those that the page shows."""
+    *first, (describe, table) = steps(heading)
+    for command, shown in first:
+        reader.paste(command.replace("PID", pid), shown)
+    _, leader, replicas, _, *offsets = reader.paste(describe).split()[:6]
+    assert (["0", "1", "2"], table.split()[-2:]) == (sorted(replicas.split(",")), offsets)
+    return leader
+
+
+def open_the_console(link):
+    browser = urllib.request.build_opener(
+        urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor()
+    )
+    with browser.open(link, timeout=LIMIT_S) as overview:
+        assert b'href="/topics"' in overview.read()
+    with browser.open(f"{link.partition('?')[0]}topics/orders", timeout=LIMIT_S) as topic:
+        assert b">2000<" in topic.read()
+
+
+def install_in_a_project(reader, installer):
+    """Go to another folder, save the page's first test of each client there, and install from the clone's git URL."""
+    (reader.home / "project").mkdir(exist_ok=True)
+    reader.session.append("cd ../project")
+    tests = re.findall(r"^```python\n(.*?)^```$", FIXTURES, re.DOTALL | re.MULTILINE)[:3]
+    (reader.home / "project/test_page.py").write_text("\n".join(tests))
+    (command,) = [command for command, _ in commands_in(FIXTURES) if command.startswith(installer)]
+    local, count = re.subn(r"https://[^']+", reader.folder.as_uri(), command)
+    assert 1 == count
+    reader.paste(local)
