@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import sys
 import threading
 
 import pytest
 
 from bench import generator
 from bench.client import Address, read_answer
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the bench makes its load with epoll")
 
 REQUEST = b"\x00\x00\x00\x06abcdef"
 ANSWER = b"\x00\x00\x00\x0aanswer-123"
