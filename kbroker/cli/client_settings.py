@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 DEFAULT_SERVERS = "localhost"
 BOOTSTRAP = "bootstrap.servers"
+LIBRDKAFKA_BOOTSTRAP = "metadata.broker.list"
 VARIABLE = "KBROKER_BOOTSTRAP"
 PASSWORD_VARIABLE, PASSWORD_FILE_VARIABLE = "KBROKER_PASSWORD", "KBROKER_PASSWORD_FILE"
 PEM = "PEM"
@@ -48,6 +49,8 @@ def reach(
     by_variable: bool = False,
 ) -> ClientSettings:
     """Flags above the properties, which were read from `file`. `by_variable`: no flag gave `bootstrap`."""
+    if LIBRDKAFKA_BOOTSTRAP in properties:
+        properties = {BOOTSTRAP: properties[LIBRDKAFKA_BOOTSTRAP], **properties}
     if file is not None:
         _check_names(properties, file, addressed=bootstrap is not None)
     servers = _servers(bootstrap, properties, file, VARIABLE if by_variable else "--bootstrap-server")
@@ -267,6 +270,8 @@ def load_properties(path: Path | None, flag: str = "--command-config") -> dict[s
         entries = parse_lines(read_file(path, flag), str(path))
     except StartError as error:
         raise ClientError(str(error)) from None
+    if next(iter(entries), "").startswith("{"):
+        raise ClientError(f"{flag} {path} is JSON: write a line NAME=VALUE for each option, without quotes")
     return {
         f"{STRAY}{line}" if may_be_secret(name, value) else name: value
         for name, (value, line) in entries.items()

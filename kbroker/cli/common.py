@@ -126,7 +126,8 @@ _CONNECTION = (
     ),
 )
 TEXT_BYTES_MAX = 32_767  # of a string in a request
-MAY_BE_BYTES = ("key_separator", "form", "files", "record_key")
+# Arguments that may be any bytes; and the password, which comes from no command line and is checked where it is read.
+NOT_CHECKED = ("key_separator", "form", "files", "record_key", "password")
 CONNECTION_OPTIONS = (
     "bootstrap",
     "command_config",
@@ -157,7 +158,7 @@ def remote(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None
     @functools.wraps(verb)
     def command(output: str, **given: Any) -> None:
         connection = {name: given.pop(name) for name in CONNECTION_OPTIONS}
-        check_text([value for name, value in given.items() if name not in MAY_BE_BYTES])
+        check_text([value for name, value in given.items() if name not in NOT_CHECKED])
         source = click.get_current_context().get_parameter_source("bootstrap")
         connection["by_variable"] = source is click.core.ParameterSource.ENVIRONMENT
         run(functools.partial(verb, **given), connection, output)

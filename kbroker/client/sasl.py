@@ -119,4 +119,8 @@ def credentials_of(properties: Mapping[str, str], password_file: Path | None = N
         raise ClientError(
             "the user or the password is not in UTF-8: is the terminal set to another encoding?"
         ) from None
-    return Credentials(mechanism, user, password, password_file=password_file)
+    # A pipe gives its content once. On macOS, so does a file that is named by /dev/stdin or /dev/fd/N.
+    is_read_anew = (
+        password_file and password_file.is_file() and str(password_file.parent) not in ("/dev", "/dev/fd")
+    )
+    return Credentials(mechanism, user, password, password_file=password_file if is_read_anew else None)

@@ -87,9 +87,9 @@ def test_a_file_names_the_cluster(of_file, text, encoding):
         ),
         ("bootstrap_servers=there:1", "did you mean bootstrap.servers?"),
         ("BOOTSTRAP.SERVERS=there:1", "did you mean bootstrap.servers?"),
-        ("metadata.broker.list=there:1", "has no bootstrap.servers, and 'metadata.broker.list' is no option"),
         ("brokers=there:1\nssl.protocol=TLS", "has no bootstrap.servers, and 'brokers' is no option"),
-        ('{"bootstrap.servers": "there:1"}', "did you mean bootstrap.servers?"),
+        ('{"bootstrap.servers": "there:1"}', "is JSON: write a line NAME=VALUE"),
+        ('{\n  "security.protocol": "SSL"\n}'.encode("utf-16"), "is JSON"),
         ("kafka:\n  servers: there:1", "has no bootstrap.servers, and line 1 is no option"),
         ("listeners=PLAINTEXT://:9092", "has no bootstrap.servers, and 'listeners' is no option"),
         ("bootstrap.controllers=there:1", "has no bootstrap.servers"),
@@ -348,3 +348,7 @@ def test_librdkafkas_revocation_list_is_obeyed(tmp_path):
 
     with pytest.raises(ssl.SSLCertVerificationError, match="revoked"):
         handshake(build_server_context(pem(str(tmp_path / "broker.pem"))), client)
+
+
+def test_the_file_of_kcat_names_its_cluster(of_file):
+    assert (Address("there", 1),) == of_file("metadata.broker.list=there:1").bootstrap

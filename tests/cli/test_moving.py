@@ -98,6 +98,8 @@ def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_ne
     [
         ('"format": 1', '"format": 2', "the kbroker that wrote it"),
         ('"format": 1,', "", "give a file that `kbroker export` wrote"),
+        pytest.param(EXAMPLE, "\n", "it is empty", id="empty"),
+        pytest.param(EXAMPLE, f"```json\n{EXAMPLE}```\n", "Markdown fence", id="fenced"),
         ('"acls"', '"acl"', "did you mean acls?"),
         ('"users"', '"acls": [], "users"', "'acls' twice"),
         ('"partitions": 2,', '"partitions": 2', "line 4, column 40 is not JSON"),
@@ -136,6 +138,12 @@ def test_a_wrong_entry_is_named_in_one_line_and_nothing_is_changed(cli, imported
     assert line.startswith("Error: nothing was imported from cluster.json: ")
     assert message in line
     assert EMPTY == cli("export").json
+
+
+def test_a_format_that_a_tool_has_rewritten_as_a_fraction_is_read(cli, imported):
+    imported(EXAMPLE.replace('"format": 1', '"format": 1.0'))
+
+    assert json.loads(EXAMPLE)["topics"] == cli("export").json["topics"]
 
 
 def test_a_missing_or_oversized_file_is_refused(cli, imported, monkeypatch):

@@ -1,6 +1,7 @@
 """`kbroker user`, and the logins of the verbs, the doctor and Kafka's tools."""
 
 import asyncio
+import os
 from base64 import b64decode
 
 import pytest
@@ -16,6 +17,7 @@ from kbroker.testing import Broker
 from tests.support.identity_provider import CLIENT_SECRET, IdentityProvider, token_of
 from tests.support.java_stores import STORES, store_options
 from tests.support.raw_client import address_of
+from tests.support.waiting import LIMIT_S
 
 ADMIN = ("--sasl-user", "admin")
 
@@ -99,6 +101,26 @@ def test_a_password_file_is_read_as_editors_save_it(user, log_in, encoding):
     user("create", encoding, password="grüß\r\n".encode(encoding))
 
     log_in(f"sasl.username={encoding}", "sasl.password=grüß")
+
+
+def test_a_password_with_an_accent_is_read_in_an_ascii_locale(process, environment, log_in):
+    environment |= {"LC_ALL": "C", "PYTHONUTF8": "0"}
+
+    said = process("user", "create", "ascii", *ADMIN).communicate("café".encode(), LIMIT_S)
+
+    assert (b"created user ascii\n", b"") == said
+    log_in("sasl.username=ascii", "sasl.password=café")
+
+
+def test_a_password_file_may_be_a_pipe(cli, monkeypatch):
+    reading, writing = os.pipe()
+    with open(writing, "w") as command:
+        command.write("admin-secret\n")
+    monkeypatch.delenv("KBROKER_PASSWORD")
+    monkeypatch.setenv("KBROKER_PASSWORD_FILE", f"/dev/fd/{reading}")
+
+    with open(reading):
+        assert "admin" in cli("user", "list", *ADMIN).out
 
 
 @pytest.mark.parametrize(

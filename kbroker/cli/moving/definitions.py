@@ -106,7 +106,7 @@ def decode(data: bytes) -> Definitions:
     document = _parse(data)
     if not isinstance(document, dict) or "format" not in document:
         raise WrongDefinition('it has no "format": give a file that `kbroker export` wrote')
-    if str(found := document.pop("format")) != str(FORMAT):
+    if str(found := document.pop("format")).removesuffix(".0") != str(FORMAT):
         raise WrongDefinition(
             f"it has format {found!r}, not {FORMAT}: import it with the kbroker that wrote it"
         )
@@ -132,6 +132,10 @@ def _parse(data: bytes) -> Any:
         text = decode_text(data)
     except ValueError as error:
         raise WrongDefinition(f"it is {error}") from None
+    if not text.strip():
+        raise WrongDefinition("it is empty: check that `kbroker export` has succeeded")
+    if text.lstrip().startswith("```") or text.rstrip().endswith("```"):
+        raise WrongDefinition("it has a Markdown fence: remove the lines with ```")
     try:
         return json.loads(text, object_pairs_hook=_object)
     except json.JSONDecodeError as error:
