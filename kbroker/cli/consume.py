@@ -1,4 +1,4 @@
-"""`kbroker consume TOPIC`: records to stdout, of partitions or as a member of a group."""
+"""`kbroker consume TOPIC...`: records to stdout, of partitions or as a member of a group."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import click
 
 from kbroker.cli import positions
-from kbroker.cli.arguments import complete_groups, topic_argument
-from kbroker.cli.common import Session, remote
+from kbroker.cli.arguments import complete_groups, complete_topics
+from kbroker.cli.common import Session, refuse_dashes, remote
 from kbroker.cli.registry_option import is_typed, registry_of, registry_option
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.isolation import LEVELS
@@ -18,10 +18,19 @@ from kbroker.client.positions import BEGINNING, Position
 
 if TYPE_CHECKING:
     from kbroker.cli.records.sinks import Sink
+    from kbroker.client.admin import Place
+    from kbroker.client.cluster import Cluster
 
 
 @click.command()
-@topic_argument
+@click.argument(
+    "topics",
+    nargs=-1,
+    required=True,
+    metavar="TOPIC...",
+    shell_complete=complete_topics,
+    callback=refuse_dashes,
+)
 @positions.where_option(
     "--from", help=f"Where to begin: {positions.HELP} [default: beginning; a group: where it was]."
 )
@@ -32,7 +41,12 @@ if TYPE_CHECKING:
     help="Stop before this offset or time, written as for --from; at what is there now at the latest.",
 )
 @click.option(
-    "-p", "--partition", "partitions", type=click.IntRange(0), multiple=True, help="Only these. Repeatable."
+    "-p",
+    "--partition",
+    "partitions",
+    type=click.IntRange(0),
+    multiple=True,
+    help="Only these, of each topic. Repeatable.",
 )
 @click.option("-n", "--max-records", type=click.IntRange(1), metavar="N", help="Stop after N records.")
 @click.option("-e", "--stop-at-end", is_flag=True, help="Stop at what is there now, instead of following.")
@@ -74,7 +88,7 @@ if TYPE_CHECKING:
 @remote
 async def consume(
     session: Session,
-    topic: str,
+    topics: tuple[str, ...],
     where: Position | None,
     until: Position | None,
     partitions: tuple[int, ...],
@@ -89,17 +103,23 @@ async def consume(
     raw: bool,
     schema_registry: str | None,
 ) -> None:
-    """Print the records of a topic, and those that come.
+    """Print the records of topics, and those that come.
 
     \b
     kbroker consume greetings -e
     kbroker consume orders --from 15m -o json
+    kbroker consume orders payments -o json
     kbroker consume orders -p 0 --from -10 -e -K :
     kbroker consume counts --from 2h --until 1h -K : --key-as int --value-as auto
     kbroker consume orders -e --schema-registry localhost:8081
     """
     from kbroker.cli.reading import Reader, check_until, follow, read_to_ends
 
+    for topic in topics[1:]:
+        if ":" in topic:
+            raise click.UsageError(
+                f"{topic!r} is no topic: the cluster is given by -b HOST:PORT, a partition by -p"
+            )
     if group == "":
         raise click.UsageError("--group is empty: give the group's name")
     if group is not None and partitions:
@@ -121,15 +141,15 @@ async def consume(
             from kbroker.cli.records.decoding import Decoding
 
             registry = registry_of(session.reach, schema_registry)
-            decoding = Decoding(printing, topic, key_as=key_as, value_as=value_as, registry=registry)
+            decoding = Decoding(printing, key_as=key_as, value_as=value_as, registry=registry)
             stack.callback(decoding.close)
-        there = await cluster.retry(lambda: cluster.topic(topic))
-        known = sorted(part.partition_index for part in there.partitions)
-        for partition in partitions:
-            if partition not in known:
-                raise click.UsageError(f"topic {topic} has no partition {partition}: it has {len(known)}")
+        chosen = [
+            place
+            for topic in dict.fromkeys(topics)
+            for place in await _partitions_of(cluster, topic, partitions)
+        ]
         if until is not None:
-            await check_until(cluster, [(topic, each) for each in partitions or known], until)
+            await check_until(cluster, chosen, until)
         reader = Reader(
             cluster,
             printing,
@@ -141,10 +161,18 @@ async def consume(
         if group is not None:
             from kbroker.cli.reading import read_as_member
 
-            await read_as_member(reader, group, [topic], where, stop_at_end=stop_at_end)
+            await read_as_member(reader, group, sorted(set(topics)), where, stop_at_end=stop_at_end)
         else:
-            chosen = [(topic, partition) for partition in partitions or known]
             await (read_to_ends if stop_at_end else follow)(reader, chosen, where or BEGINNING)
+
+
+async def _partitions_of(cluster: Cluster, topic: str, wanted: tuple[int, ...]) -> list[Place]:
+    there = await cluster.retry(lambda: cluster.topic(topic))
+    known = sorted(part.partition_index for part in there.partitions)
+    for partition in wanted:
+        if partition not in known:
+            raise click.UsageError(f"topic {topic} has no partition {partition}: it has {len(known)}")
+    return [(topic, partition) for partition in wanted or known]
 
 
 def sink(session: Session, key_separator: str | None, form: str | None, raw: bool) -> Sink:

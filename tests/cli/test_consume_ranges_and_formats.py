@@ -88,3 +88,19 @@ def test_decoded_control_characters_do_not_reach_a_terminal(process, topic, send
     send("\x1b[2J\u202e".encode("utf-16"))
 
     assert rb"\x1b[2J\u202e" in on_terminal(process, "consume", topic, "-e", "--value-as", "auto")
+
+
+def test_several_topics_are_each_read_once(cli, broker, topic):
+    other = broker.create_topic(f"{topic}-other")
+    broker.produce(topic, "a", partition=2)
+    broker.produce(other, "b")
+
+    for decoding in ([], ["--value-as", "auto"]):
+        lines = cli("consume", topic, other, topic, "-e", "-o", "json", *decoding).lines
+        assert [(topic, "a"), (other, "b")] == sorted((each["topic"], each["value"]) for each in lines)
+    assert {f"{topic}=a", f"{other}=b"} == set(
+        cli("consume", topic, other, "-n", 2, "-f", "%t=%s ").out.split()
+    )
+    assert f"topic {other} has no partition 2" in cli("consume", topic, other, "-p", 2, code=2).err
+    missing = cli("consume", topic, "mistyped", "-e", code=1)
+    assert ("", True) == (missing.out, "mistyped" in missing.err)

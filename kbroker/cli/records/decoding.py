@@ -32,9 +32,9 @@ class Decoding:
     """Decodes keys and values; None leaves them as they are. JSON lines also say which format each had."""
 
     def __init__(
-        self, sink: Sink, topic: str, *, key_as: str | None, value_as: str | None, registry: Registry | None
+        self, sink: Sink, *, key_as: str | None, value_as: str | None, registry: Registry | None
     ) -> None:
-        self._sink, self._topic, self._key_as, self._value_as = sink, topic, key_as, value_as
+        self._sink, self._key_as, self._value_as = sink, key_as, value_as
         self._catalog = None
         if registry is not None:
             from kbroker.client.schemas.catalog import Catalog
@@ -53,7 +53,7 @@ class Decoding:
             self._catalog.lookup(say) if self._catalog else None
         )  # a schema that failed is asked for again
         decoder = RecordDecoder(
-            self._topic, key_as=self._key_as or AUTO, value_as=self._value_as or AUTO, schemas=schemas
+            place[0], key_as=self._key_as or AUTO, value_as=self._value_as or AUTO, schemas=schemas
         )
         chosen = (("key", self._key_as, decoder.key), ("value", self._value_as, decoder.value))
         decoders = [(name, decode) for name, form, decode in chosen if form is not None]
