@@ -380,3 +380,40 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
         session.done(f"deleted {', '.join(outcome[True])}", {"deleted": outcome[True]})
     if outcome[False]:
         raise Failure("; ".join(outcome[False]))
+
+
+@group.command("delete-offsets")
+@group_argument
+@click.option(
+    "-t",
+    "--topic",
+    "topics",
+    multiple=True,
+    required=True,
+    metavar="TOPIC[:P,P]",
+    shell_complete=complete_topics,
+    help="Of this topic, or of these partitions. Repeatable.",
+)
+@asks_first("delete the group's offsets in {}?", "topics")
+@remote
+async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) -> None:
+    """Delete a group's offsets in topics that it no longer reads, and print them."""
+    from kbroker.cli.fixes import say
+    from kbroker.client import groups
+
+    async with session.cluster() as cluster:
+        wanted = await requested_partitions(cluster, topics)
+        old = await groups.committed(cluster, group)
+        places = [place for place in wanted if place in old]
+        if unread := sorted({topic for topic, _ in wanted} - {topic for topic, _ in places}):
+            named = ", ".join(word for word in topics if word.partition(":")[0] in unread)
+            raise Failure(printable(f"group {group} has no offset in {named}: see kbroker group describe"))
+        errors = await groups.delete_offsets(cluster, group, places)
+    rows = [(*place, old[place].offset) for place in places if errors[place] is None]
+    if session.json:
+        deleted = [dict(zip(("topic", "partition", "offset"), row, strict=True)) for row in rows]
+        session.document({"group": group, "deleted": deleted})
+    elif rows:
+        table(["topic", ">partition", ">deleted offset"], rows)
+    if refusals := {f"{topic}: {say(error)}" for (topic, _), error in errors.items() if error is not None}:
+        raise Failure(printable("; ".join(sorted(refusals))))

@@ -118,6 +118,7 @@ SENTENCES = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such topic or partition",
     ErrorCode.TOPIC_ALREADY_EXISTS: "the topic exists already",
     ErrorCode.LEADER_NOT_AVAILABLE: "the partition has no leader now",
+    ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC: "a member of the group reads it; stop that member first",
     ErrorCode.NON_EMPTY_GROUP: "the group has members; stop them first",
     ErrorCode.GROUP_ID_NOT_FOUND: "there is no such group",
     ErrorCode.MESSAGE_TOO_LARGE: "the broker takes no batch of this size",
