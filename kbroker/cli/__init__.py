@@ -30,7 +30,7 @@ VERBS = {
     "dev": Verb("kbroker.cli.dev", "dev", "Start a cluster on this machine and serve until Ctrl-C."),
     "topic": Verb("kbroker.cli.topic", "topic", "Create, list, describe, delete and alter topics."),
     "produce": Verb("kbroker.cli.produce", "produce", "Send each line of stdin, or each FILE, as a record."),
-    "consume": Verb("kbroker.cli.consume", "consume", "Print the records of a topic, and those that come."),
+    "consume": Verb("kbroker.cli.consume", "consume", "Print the records of topics, and those that come."),
     "group": Verb(
         "kbroker.cli.group",
         "group",
@@ -60,6 +60,9 @@ VERBS = {
     "certs": Verb("kbroker.cli.setup.certs", "certs", "Create, renew, revoke and show TLS certificates."),
     "init": Verb("kbroker.cli.setup.init", "init", "Write ready settings for brokers and their clients."),
     "acl": Verb("kbroker.cli.acl", "acl", "Allow and deny operations to users, list and remove ACLs."),
+    "quota": Verb(
+        "kbroker.cli.quota", "quota", "Set, list and remove limits of users, client ids and addresses."
+    ),
     "export": Verb(
         "kbroker.cli.moving.commands", "export", "Write a cluster's topics, ACLs and quotas to a file."
     ),
@@ -131,12 +134,9 @@ class LazyVerbs(click.Group):
         """The verb, or the one that may have been meant: click looks for it among verbs that are imported."""
         word = args[0]
         if word not in VERBS and not word.startswith("-") and not ctx.resilient_parsing:
-            from kbroker.cli.habits import verb_elsewhere
-            from kbroker.cli.output import did_you_mean
+            from kbroker.cli.habits import hint_for_verb
 
-            known = verb_elsewhere(word)
-            hint = f": {known}" if known else did_you_mean(word, VERBS, otherwise=", ".join(VERBS))
-            raise click.UsageError(f"No such command {word!r}{hint}", ctx)
+            raise click.UsageError(f"No such command {word!r}: {hint_for_verb(word, list(VERBS))}", ctx)
         return super().resolve_command(ctx, args)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:

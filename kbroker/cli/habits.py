@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from difflib import SequenceMatcher
 
 import click
 
@@ -122,17 +124,23 @@ _VERBS = {
 _SUBVERBS = {
     **dict.fromkeys(("show", "info", "get"), ("describe", "get", "status")),
     **dict.fromkeys(("health", "describe", "list", "brokers", "partitions"), ("status",)),
+    "ls": ("list",),
     **dict.fromkeys(("trim", "trim-prefix", "truncate", "purge"), ("delete-records",)),
-    **dict.fromkeys(("decommission", "drain", "unregister", "delete"), ("remove",)),
+    **dict.fromkeys(("decommission", "unregister", "delete"), ("remove",)),
     **dict.fromkeys(("rebalance", "reassign"), ("balance",)),
     **dict.fromkeys(("du", "logdirs"), ("size", "status")),
     **dict.fromkeys(("add-partitions", "alter-config"), ("alter",)),
-    **dict.fromkeys(("rm", "remove", "drop"), ("delete",)),
+    **dict.fromkeys(("rm", "remove", "drop"), ("delete", "remove")),
+    **dict.fromkeys(("offset-delete", "offsets-delete", "remove-offsets"), ("delete-offsets",)),
     **dict.fromkeys(("new", "add"), ("create",)),
-    **dict.fromkeys(("update", "change", "edit", "set"), ("alter", "set")),
+    **dict.fromkeys(("update", "alter", "change", "edit", "set"), ("alter", "set")),
     **dict.fromkeys(("reset", "seek", "rewind"), ("reset-offsets",)),
     **dict.fromkeys(("forceTerminateTransaction", "terminate", "fence"), ("abort",)),
 }
+# rpk's verbs whose work another command does here.
+_MOVED_VERBS = {"topic consume": "consume TOPIC", "topic produce": "produce TOPIC", "cluster quotas": "quota"}
+# How alike a word must be to a verb to be taken for it. `remove` and `recover` have 0.77.
+_ALIKE = 0.8
 
 # By the verb, and the name of an option whose value was refused.
 _OF_VALUES = {
@@ -150,9 +158,9 @@ _NO_COMMAND = re.compile(r"No such command '([^']*)'")  # click has a class for 
 _ADDRESS_ALONE = re.compile(r"Got unexpected extra argument \(\S+:[0-9]+\)")
 
 
-def verb_elsewhere(word: str) -> str:
-    """Return a hint to the verb that an unknown word stands for here; an empty string if none is known."""
-    return _VERBS.get(word.lower(), "")
+def hint_for_verb(word: str, verbs: Sequence[str]) -> str:
+    """Return a hint to the verb that an unknown first word stands for here."""
+    return _VERBS.get(word.lower()) or _guess(word, verbs)
 
 
 def with_hint(error: click.UsageError) -> click.UsageError:
@@ -164,9 +172,8 @@ def with_hint(error: click.UsageError) -> click.UsageError:
         hint = _hint(error.option_name, ctx)
     elif isinstance(error, click.BadParameter) and error.param is not None and ctx.info_name in _OF_RECORDS:
         hint = _OF_VALUES.get((ctx.info_name, error.param.name or ""), "")
-    elif isinstance(ctx.command, click.Group) and (word := _NO_COMMAND.match(error.message)):
-        meant = (verb for verb in _SUBVERBS.get(word[1], ()) if verb in ctx.command.commands)
-        hint = next((f"say {ctx.command_path} {verb}" for verb in meant), "")
+    elif ctx.parent and isinstance(ctx.command, click.Group) and (word := _NO_COMMAND.match(error.message)):
+        hint = _hint_for_subverb(word[1], ctx.command.list_commands(ctx), ctx)
     elif isinstance(error, click.BadParameter) and error.param is not None and error.param.name == "kind":
         hint = f"it stands before the name, as in {ctx.command_path} topic NAME"
     elif _ADDRESS_ALONE.match(error.message):
@@ -179,6 +186,32 @@ def with_hint(error: click.UsageError) -> click.UsageError:
         return error
     words = error.format_message() if isinstance(error, click.BadParameter) else error.message
     return click.UsageError(f"{words.rstrip('.')}: {hint}", ctx)
+
+
+def _hint_for_subverb(word: str, verbs: Sequence[str], ctx: click.Context) -> str:
+    if moved := _MOVED_VERBS.get(f"{_verb_of(ctx)} {word}"):
+        return f"say kbroker {moved}"
+    meant = (f"say {ctx.command_path} {verb}" for verb in _SUBVERBS.get(word, ()) if verb in verbs)
+    return next(meant, "") or _guess(word, verbs)
+
+
+def _guess(word: str, verbs: Sequence[str]) -> str:
+    """Name the verb that was misspelt, or else all verbs.
+
+    A merely similar verb may destroy more than the user meant: `delete` for `delete-config`, or `remove` for `move`.
+    """
+    word = word.lower()
+    likeness = {
+        verb: 1.0 if sorted(word) == sorted(verb) else SequenceMatcher(None, word, verb).ratio()
+        for verb in verbs
+        if abs(len(word) - len(verb)) <= 1
+    }
+    nearest = max(likeness, key=likeness.__getitem__, default="")
+    return (
+        f"did you mean {nearest}?"
+        if likeness.get(nearest, 0) >= _ALIKE
+        else f"choose among {', '.join(verbs)}"
+    )
 
 
 def _hint(option: str, ctx: click.Context) -> str:

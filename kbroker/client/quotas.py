@@ -22,15 +22,17 @@ Entity = Mapping[str, str | None]
 EXACT, DEFAULT, ANY = 0, 1, 2  # DescribeClientQuotas' match types
 
 
-async def describe_quotas(cluster: Cluster, entity: Entity) -> list[EntryData]:
-    """Return the quotas of the matching entities that have exactly these types."""
+async def describe_quotas(cluster: Cluster, entity: Entity, *, strict: bool = True) -> list[EntryData]:
+    """Return the quotas of the matching entities. With `strict` these have no further types."""
     components = [
         ComponentData(
             entity_type=kind, match_type={None: ANY, "": DEFAULT}.get(name, EXACT), match=name or None
         )
         for kind, name in entity.items()
     ]
-    answer = await (await cluster.any()).ask(DescribeClientQuotasRequest(components=components, strict=True))
+    answer = await (await cluster.any()).ask(
+        DescribeClientQuotasRequest(components=components, strict=strict)
+    )
     raise_error(answer)
     return list(answer.entries or ())
 

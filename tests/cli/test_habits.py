@@ -29,6 +29,12 @@ from kbroker.cli.habits import ELSEWHERE
         ("topic rm orders", "say kbroker topic delete"),
         ("topic config orders", "No such command 'config'"),
         ("group reset billing", "say kbroker group reset-offsets"),
+        ("group offset-delete billing", "say kbroker group delete-offsets"),
+        ("group delete-offset billing", "did you mean delete-offsets?"),
+        ("topic lsit", "did you mean list?"),
+        ("topic consume orders", "say kbroker consume TOPIC"),
+        ("cluster quotas alter", "say kbroker quota"),
+        ("consume orders localhost:9092", "the cluster is given by -b HOST:PORT"),
         ("group show billing", "say kbroker group describe"),
         ("list topics", "say kbroker topic list, or kbroker group list"),
         ("help", "say kbroker --help"),
@@ -99,6 +105,25 @@ def test_each_hint_is_for_an_option_that_its_verb_lacks_and_names_options_that_i
         assert hint in cli(*verb.split(), option, code=2).err
         if "kbroker " not in hint:
             assert set(re.findall(r"(?<![\w-])(?:--[a-z-]+|-[a-zK])\b", hint)) <= own, hint
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "topic delete-config",
+        "topic undelete",
+        "topic select",
+        "group delete-member",
+        "cluster move",
+        "cluster drain",
+        "remove",
+    ],
+)
+def test_a_verb_that_destroys_more_is_never_suggested(cli, line):
+    said = cli(*line.split(), code=2).err
+
+    assert "choose among" in said
+    assert not re.search("mean|say", said)
 
 
 def test_a_partition_is_a_number_of_plain_digits(cli, topic):

@@ -1,0 +1,187 @@
+"""`kbroker quota ...`: set, list and remove the limits of users, client ids and addresses."""
+
+from __future__ import annotations
+
+import functools
+import math
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+import click
+
+from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
+from kbroker.cli.config import pairs
+from kbroker.cli.output import did_you_mean, printable, table
+
+# Kafka's entity types, which are also the flags.
+TYPES = {"user": "user", "client-id": "client id", "ip": "IP address"}
+KEYS_OF_CLIENTS = (
+    "producer_byte_rate",
+    "consumer_byte_rate",
+    "request_percentage",
+    "controller_mutation_rate",
+)
+KEYS_OF_ADDRESSES = ("connection_creation_rate",)
+DEFAULT = "<default>"
+
+# The names by type. An empty name is the type's default.
+Entity = Mapping[str, str]
+
+
+def with_entity(command: Callable[..., None]) -> Callable[..., None]:
+    """Give a command the argument `entity`, from two flags for each type."""
+
+    @functools.wraps(command)
+    def naming(**given: Any) -> None:
+        entity = {}
+        for kind in TYPES:
+            name, is_default = (given.pop(flag.replace("-", "_")) for flag in (kind, f"default-{kind}"))
+            if name in ("", DEFAULT):  # a shell's "$UNSET" must not limit all clients
+                raise click.UsageError(f"--{kind} needs a name; the default is --default-{kind}")
+            if name and is_default:
+                raise click.UsageError(f"give either --{kind} or --default-{kind}")
+            if name or is_default:
+                entity[kind] = name or ""
+        if "ip" in entity and len(entity) > 1:
+            raise click.UsageError("an address has limits of its own: leave the user and the client id out")
+        command(entity=entity, **given)
+
+    decorated: Callable[..., None] = naming
+    for kind, noun in reversed(TYPES.items()):
+        default = click.option(
+            f"--default-{kind}", is_flag=True, help=f"Each {noun} without a limit of its own."
+        )
+        named = click.option(f"--{kind}", metavar="NAME", help=f"This {noun}.")
+        decorated = named(default(decorated))
+    return decorated
+
+
+@click.group()
+def quota() -> None:
+    """Set, list and remove limits of users, client ids and addresses."""
+
+
+@quota.command("set")
+@click.argument("assignments", nargs=-1, required=True, metavar="KEY=NUMBER...", callback=pairs)
+@with_entity
+@remote
+async def set_(session: Session, entity: Entity, assignments: dict[str, str]) -> None:
+    """Set limits of a user, a client id, both together, or an address. Its other limits stay.
+
+    \b
+    Each broker counts for itself:
+      producer_byte_rate        bytes a second
+      consumer_byte_rate        bytes a second
+      request_percentage        percent of one thread's time
+      controller_mutation_rate  partitions created or deleted a second
+      connection_creation_rate  connections a second; only of an address
+
+    \b
+    kbroker quota set --user ann producer_byte_rate=1048576
+    """
+    from kbroker.client.quotas import alter_quotas
+
+    _check_keys(entity, assignments)
+    if entity.get("user", "").startswith("User:"):
+        raise click.UsageError("a quota names its user without User:, unlike an ACL: leave that out")
+    limits = {key: _limit_in(key, text) for key, text in assignments.items()}
+    async with session.cluster() as cluster:
+        await alter_quotas(cluster, entity, setting=limits, deleting=())
+    session.done(
+        f"set {', '.join(limits)} of {_in_words(entity)}", {"entity": _as_json(entity), "limits": limits}
+    )
+
+
+@quota.command("list")
+@with_entity
+@remote
+async def list_(session: Session, entity: Entity) -> None:
+    """List all limits, or those that are set for this user, client id or address."""
+    from kbroker.client.quotas import describe_quotas
+
+    async with session.cluster() as cluster:
+        entries = await describe_quotas(cluster, entity, strict=False)
+    found = [
+        (
+            {each.entity_type: each.entity_name or "" for each in entry.entity},
+            dict(sorted((each.key, _whole_if_it_is(each.value)) for each in entry.values)),
+        )
+        for entry in entries
+    ]
+    found.sort(key=lambda each: [(kind not in each[0], each[0].get(kind, "")) for kind in TYPES])
+    if session.json:
+        session.document([{"entity": _as_json(names), "limits": limits} for names, limits in found])
+        return
+    rows = [
+        (*((names[kind] or DEFAULT) if kind in names else None for kind in TYPES), key, limit)
+        for names, limits in found
+        for key, limit in limits.items()
+    ]
+    table(["user", "client id", "ip", "key", ">limit"], rows)
+
+
+@quota.command()
+@click.argument("keys", nargs=-1, metavar="[KEY]...", callback=refuse_dashes)
+@with_entity
+@asks_first("Remove the limits?", "keys")
+@remote
+async def remove(session: Session, entity: Entity, keys: tuple[str, ...]) -> None:
+    """Remove these limits, or all, of exactly this user, client id, pair or address."""
+    from kbroker.client.quotas import alter_quotas, describe_quotas
+
+    _check_keys(entity, keys)
+    async with session.cluster() as cluster:
+        present = {each.key for entry in await describe_quotas(cluster, entity) for each in entry.values}
+        missing = sorted(set(keys) - present)
+        if missing or not present:
+            raise Failure(
+                f"{_in_words(entity)} has no {' or '.join(missing) or 'limit'}: `kbroker quota list` shows all"
+            )
+        removed = sorted(set(keys) or present)
+        await alter_quotas(cluster, entity, setting={}, deleting=removed)
+    session.done(
+        f"removed {', '.join(removed)} of {_in_words(entity)}",
+        {"entity": _as_json(entity), "removed": removed},
+    )
+
+
+def _check_keys(entity: Entity, keys: Iterable[str]) -> None:
+    if not entity:
+        raise click.UsageError(
+            "say whose limits: --user, --client-id or --ip, or a default such as --default-user"
+        )
+    known = KEYS_OF_ADDRESSES if "ip" in entity else KEYS_OF_CLIENTS
+    for key in keys:
+        if key in KEYS_OF_ADDRESSES and key not in known:
+            raise click.UsageError(f"{key} is a limit of addresses: give --ip or --default-ip")
+        if key not in known:
+            hint = did_you_mean(key, known, otherwise=", ".join(known))
+            raise click.UsageError(f"{key!r} is no limit of {_in_words(entity)}{hint}")
+
+
+def _limit_in(key: str, text: str) -> float:
+    try:
+        limit = float(text)
+    except ValueError:
+        limit = math.nan
+    if not 0 < limit < math.inf:
+        raise click.UsageError(
+            f"{key} needs a number above 0 without a unit, not {text!r}; `kbroker quota remove` lifts a limit"
+        )
+    return _whole_if_it_is(limit)
+
+
+def _whole_if_it_is(limit: float) -> float:
+    return int(limit) if limit.is_integer() else limit
+
+
+def _in_words(entity: Entity) -> str:
+    parts = (
+        f"{TYPES[kind]} {name}" if name else f"the default {TYPES[kind]}" for kind, name in entity.items()
+    )
+    return printable(" with ".join(parts))
+
+
+def _as_json(entity: Entity) -> dict[str, str | None]:
+    """Return an entity as `kbroker export` writes it."""
+    return {kind: name or None for kind, name in sorted(entity.items())}

@@ -1,0 +1,81 @@
+"""`kbroker quota`."""
+
+import shlex
+
+import pytest
+
+from kbroker.testing import Broker
+from tests.support.peers import ROOT
+from tests.support.shown_commands import commands_in
+
+
+@pytest.fixture
+def broker():
+    with Broker() as running:
+        yield running
+
+
+@pytest.fixture
+def quota(cli):
+    return lambda line, code=0: cli("quota", *shlex.split(line), code=code)
+
+
+def test_limits_of_each_kind_of_entity_are_listed_as_export_writes_them(quota, cli):
+    quota("set --ip 192.0.2.7 connection_creation_rate=5")
+    quota("set --default-client-id request_percentage=12.5")
+    quota("set --user 'CN=ann, O=shop' consumer_byte_rate=1e7")
+    said = quota("set --default-user --client-id app producer_byte_rate=1024").out
+
+    assert "set producer_byte_rate of the default user with client id app\n" == said
+    assert [
+        ["<default>", "app", "-", "producer_byte_rate", "1024"],
+        ["CN=ann, O=shop", "-", "-", "consumer_byte_rate", "10000000"],
+        ["-", "<default>", "-", "request_percentage", "12.5"],
+        ["-", "-", "192.0.2.7", "connection_creation_rate", "5"],
+    ] == quota("list").rows
+    (listed,) = quota("list --client-id app -o json").json
+    assert {"entity": {"user": None, "client-id": "app"}, "limits": {"producer_byte_rate": 1024}} == listed
+    assert listed in cli("export").json["quotas"]
+
+
+def test_a_removal_takes_only_the_named_limits_of_exactly_its_entity(quota):
+    quota("set --user ann producer_byte_rate=1 consumer_byte_rate=2")
+    quota("set --user ann request_percentage=3")
+    quota("set --user ann --client-id app producer_byte_rate=4")
+
+    assert (
+        "has no controller_" in quota("remove --user ann request_percentage controller_mutation_rate", 1).err
+    )
+    quota("remove --user ann producer_byte_rate")
+    assert "removed consumer_byte_rate, request_percentage of user ann\n" == quota("remove --user ann").out
+
+    assert [["ann", "app", "-", "producer_byte_rate", "4"]] == quota("list").rows
+    assert "user ann has no limit" in quota("remove --user ann", code=1).err
+
+
+def test_a_mistake_is_named_and_sets_nothing(quota):
+    mistakes = {
+        "producer_byte_rate=1": "say whose limits",
+        "--user '' producer_byte_rate=1": "the default is --default-user",
+        "--user ann --default-user producer_byte_rate=1": "give either",
+        "--user User:ann producer_byte_rate=1": "without User:",
+        "--user ann --default-ip producer_byte_rate=1": "an address has limits of its own",
+        "--user ann producer-byte-rate=1": "did you mean producer_byte_rate?",
+        "--user ann connection_creation_rate=1": "give --ip",
+        **{
+            f"--user ann producer_byte_rate={text}": "without a unit"
+            for text in ("1MB", "0", "nan", "inf", "")
+        },
+    }
+    for line, said in mistakes.items():
+        assert said in quota(f"set {line}", code=2).err
+
+    assert "fractional" in quota("set --user ann request_percentage=1 producer_byte_rate=1.5", code=1).err
+    assert [] == quota("list").rows
+
+
+def test_the_commands_of_the_manual_leave_one_default(quota):
+    for command, _ in commands_in((ROOT / "docs/quotas.md").read_text()):
+        quota(command.removeprefix("kbroker quota "))
+
+    assert [["<default>", "-", "-", "request_percentage", "50"]] == quota("list").rows
