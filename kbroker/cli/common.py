@@ -197,6 +197,10 @@ def check_text(given: Any) -> None:
         raise click.UsageError(
             f"{words!r} is not in UTF-8: is this terminal set to another encoding?"
         ) from None
+    if not given.isascii() and sys.getfilesystemencoding() == "ascii":
+        raise click.UsageError(
+            f"{data.decode()!a} does not fit this locale, which has only ASCII: set PYTHONUTF8=1"
+        )
     if len(data) > TEXT_BYTES_MAX:
         raise click.UsageError(f"'{given[:20]}...' is longer than {TEXT_BYTES_MAX:,} bytes, Kafka's limit")
 

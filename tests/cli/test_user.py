@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import sys
 from base64 import b64decode
 
 import pytest
@@ -110,6 +111,15 @@ def test_a_password_with_an_accent_is_read_in_an_ascii_locale(process, environme
 
     assert (b"created user ascii\n", b"") == said
     log_in("sasl.username=ascii", "sasl.password=café")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="macOS reads arguments as UTF-8 whatever the locale")
+def test_a_name_with_an_accent_is_refused_in_an_ascii_locale(process, environment):
+    environment |= {"LC_ALL": "C", "PYTHONUTF8": "0"}
+
+    _, said = process("user", "delete", "zoë", *ADMIN).communicate(timeout=LIMIT_S)
+
+    assert said.endswith(b"set PYTHONUTF8=1\n")
 
 
 def test_a_password_file_may_be_a_pipe(cli, monkeypatch):
