@@ -154,8 +154,11 @@ def _read_line() -> bytes:
 
 
 def _write_answer(answer: Outcome | Failed) -> None:
-    sys.stdout.buffer.write(msgspec.json.encode(answer) + b"\n")
-    sys.stdout.buffer.flush()
+    try:
+        sys.stdout.buffer.write(msgspec.json.encode(answer) + b"\n")
+        sys.stdout.buffer.flush()
+    except BrokenPipeError:
+        os._exit(0)  # the broker is gone, and `_end_with_the_broker` has not run yet
 
 
 def _end_with_the_broker() -> NoReturn:
