@@ -8,7 +8,7 @@ from kbroker.cli import topic_data
 from kbroker.cli.arguments import complete_topics, topic_argument
 from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, refuse_dashes, remote
 from kbroker.cli.config import change, must_be_known, pairs, refuse_set_and_unset
-from kbroker.cli.output import heading, on_terminal, table
+from kbroker.cli.output import heading, on_terminal, printable, table
 from kbroker.client.config_sources import OF_THE_TOPIC
 
 # What requests have room for.
@@ -109,7 +109,7 @@ async def list_(session: Session, internal: bool) -> None:
 async def describe(session: Session, topic: str, all_configs: bool) -> None:
     """Show a topic's partitions, offsets and configs."""
     from kbroker.client import admin
-    from kbroker.client.topics import id_of, partitions_of
+    from kbroker.client.topics import id_of, mirroring_of, partitions_of
     from kbroker.errors import ErrorCode, KafkaError
 
     async with session.cluster() as cluster:
@@ -123,6 +123,8 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
                 raise
             click.echo("configs are left out: they need the operation describe-configs", err=True)
             configs = []
+        if configs and (mirroring := await mirroring_of(cluster, topic)):
+            click.echo(printable(mirroring), err=True)
     shown = [config for config in configs if all_configs or config.config_source == OF_THE_TOPIC]
     if session.json:
         values = {config.name: config.value for config in shown}

@@ -7,6 +7,8 @@ from uuid import UUID
 
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
+from kbroker.config.topic_state import MIRROR_SOURCE, TopicState, mirror_mark
+from kbroker.errors import KafkaError
 from kbroker.model import uuid_text
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 
@@ -33,3 +35,20 @@ async def partitions_of(cluster: Cluster, topic: MetadataResponseTopic) -> list[
 def id_of(topic: MetadataResponseTopic) -> str:
     """The topic's id as Kafka prints it: base64 for URLs, without padding."""
     return uuid_text(UUID(bytes=bytes(topic.topic_id)))
+
+
+async def mirroring_of(cluster: Cluster, name: str) -> str | None:
+    """Return a sentence about a topic that is a mirror's copy; None for another, or if its configs are denied."""
+    try:
+        configs = await admin.describe_configs(cluster, admin.TOPIC, name, [MIRROR_SOURCE])
+    except KafkaError:
+        return None
+    mark = mirror_mark({each.name: each.value or "" for each in configs})
+    if mark is None or not mark.state.is_mirrored:
+        return None
+    if mark.state is TopicState.STOPPED:
+        return (
+            f"{name} has stopped following the cluster {mark.cluster_id} ({mark.detail}). Delete it to copy it anew, "
+            "or open it with: kbroker mirror promote --force"
+        )
+    return f"{name} follows the cluster {mark.cluster_id}, and is read-only until: kbroker mirror promote"

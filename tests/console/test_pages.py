@@ -353,3 +353,12 @@ def test_dev_starts_the_console_at_the_first_request_and_again_after_its_death()
             dev.kill()
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)
+
+
+def test_the_pages_of_a_mirrored_topic_say_that_it_follows_or_why_it_has_stopped(broker, visitor, topic):
+    for state in "following", "stopped":
+        broker.create_topic(f"{topic}-{state}", config={"kbroker.mirror.source": f"{state} old id <why>"})
+
+    assert "follows the cluster old" in visitor.get(f"/topics/{topic}-following").text
+    assert "the cluster old (<why>)" in visitor.get(f"/topics/{topic}-stopped/partitions").text
+    assert "kbroker mirror" not in visitor.get(f"/topics/{topic}").text

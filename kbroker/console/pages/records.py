@@ -18,6 +18,7 @@ from kbroker.client.decoding.names import FORMATS
 from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.log_reader import LogReader
 from kbroker.client.record_json import document
+from kbroker.client.topics import mirroring_of
 from kbroker.console.page import INT64_MAX, Missing, Page
 from kbroker.console.pages.selection import (
     OFFSET_DIGITS_MAX,
@@ -67,6 +68,7 @@ async def browse(page: Page) -> Response:
     return page.render(
         "records.html",
         topic=topic,
+        mirroring=None if page.text("live") else await mirroring_of(page.cluster, page.name),
         selection=selection,
         listing=listing,
         searches=SEARCHES,

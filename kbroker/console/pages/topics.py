@@ -13,7 +13,7 @@ from kbroker.client import admin, maintenance
 from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
 from kbroker.client.errors import ClientError, Unreachable, raise_error
 from kbroker.client.log_dirs import disk_use
-from kbroker.client.topics import id_of, partitions_of
+from kbroker.client.topics import id_of, mirroring_of, partitions_of
 from kbroker.config.hints import with_cure
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Missing, Page
@@ -151,7 +151,10 @@ async def partitions(page: Page) -> Response:
     topic = await page.cluster.topic(page.name)
     order = Order.of(page, PARTITION_KEYS)
     rows = page.rows(order.sorted(await partitions_of(page.cluster, topic)))
-    return page.render("partitions.html", topic=topic, rows=rows, order=order, topic_id=id_of(topic))
+    mirroring = await mirroring_of(page.cluster, page.name)
+    return page.render(
+        "partitions.html", mirroring=mirroring, topic=topic, rows=rows, order=order, topic_id=id_of(topic)
+    )
 
 
 async def add_partitions(page: Page) -> Response:
@@ -251,6 +254,7 @@ def _raise_refusal(name: str, results: Mapping[int, int | KafkaError]) -> None:
     code, words = errors[0].code, errors[0].message
     if code == ErrorCode.POLICY_VIOLATION:
         words = f"{name} is only compacted: add delete to its cleanup.policy under Configs, and empty it then"
+        words += ". Or a mirror or a restore still fills it"
     if len(errors) < len(results):
         words = f"only {len(results) - len(errors)} of {len(results)} partitions were emptied: {words}"
     raise KafkaError(code, words)
