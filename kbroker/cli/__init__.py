@@ -69,6 +69,11 @@ VERBS = {
     "import": Verb(
         "kbroker.cli.moving.commands", "import_", "Apply a file of `kbroker export` to a cluster."
     ),
+    "mirror": Verb(
+        "kbroker.cli.mirror.commands",
+        "mirror",
+        "Copy another cluster's topics and groups, offset for offset.",
+    ),
     "doctor": Verb(
         "kbroker.cli.doctor",
         "doctor",

@@ -47,6 +47,7 @@ def reach(
     password: str | None = None,
     file: Path | None = None,
     by_variable: bool = False,
+    environment: Mapping[str, str] = os.environ,
 ) -> ClientSettings:
     """Flags above the properties, which were read from `file`. `by_variable`: no flag gave `bootstrap`."""
     if LIBRDKAFKA_BOOTSTRAP in properties:
@@ -86,7 +87,7 @@ def reach(
         check_host=identification.strip().lower() not in ("", "none"),
         ssl_options=options,
         typed=typed,
-        sasl=_credentials(properties, sasl_user, sasl_mechanism, password) if has_sasl else None,
+        sasl=_credentials(properties, sasl_user, sasl_mechanism, password, environment) if has_sasl else None,
         notice=_notice(servers, properties, file) if by_variable else "",
         registry_options={
             name: value for name, value in properties.items() if name.startswith(REGISTRY_FAMILIES)
@@ -135,7 +136,11 @@ def _librdkafka_pem(options: Mapping[str, str], prefix: str) -> str:
 
 
 def _credentials(
-    properties: Mapping[str, str], user: str | None, mechanism: str | None, password: str | None
+    properties: Mapping[str, str],
+    user: str | None,
+    mechanism: str | None,
+    password: str | None,
+    environment: Mapping[str, str],
 ) -> Credentials:
     from kbroker.client.sasl import credentials_of
 
@@ -143,8 +148,8 @@ def _credentials(
         raise ClientError("--sasl-user is empty: give a name, or leave it out")
     file = None
     if user or not properties.keys() & {"sasl.password", "sasl.jaas.config"}:
-        password = password or os.environ.get(PASSWORD_VARIABLE)
-        if not password and (name := os.environ.get(PASSWORD_FILE_VARIABLE)):
+        password = password or environment.get(PASSWORD_VARIABLE)
+        if not password and (name := environment.get(PASSWORD_FILE_VARIABLE)):
             file = Path(name)
     flags = {"sasl.username": user, "sasl.mechanism": mechanism, "sasl.password": password}
     return credentials_of({**properties, **{name: value for name, value in flags.items() if value}}, file)

@@ -154,15 +154,28 @@ async def alter_configs(
     cluster: Cluster, kind: int, name: str, *, setting: Mapping[str, str], deleting: Iterable[str]
 ) -> None:
     """Set some configs of a topic or a broker, and take others back to their defaults."""
-    ops = [
-        IncrementalAlterableConfig(name=key, config_operation=SET, value=value)
-        for key, value in setting.items()
-    ]
-    ops += [IncrementalAlterableConfig(name=key, config_operation=DELETE, value=None) for key in deleting]
-    resource = IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=ops)
+    resource = _altered(kind, name, [*setting.items(), *((key, None) for key in deleting)])
     connection = await cluster.broker(int(name)) if kind == BROKER and name else await cluster.controller()
     answer = await connection.ask(IncrementalAlterConfigsRequest(resources=[resource]))
     raise_error(answer.responses[0])
+
+
+async def alter_topics(cluster: Cluster, changes: Mapping[str, Mapping[str, str | None]]) -> None:
+    """Change configs of several topics in one request, and raise the first error. The value None deletes a config."""
+    resources = [_altered(TOPIC, name, values.items()) for name, values in changes.items()]
+    answer = await (await cluster.controller()).ask(IncrementalAlterConfigsRequest(resources=resources))
+    for result in answer.responses:
+        raise_error(result)
+
+
+def _altered(
+    kind: int, name: str, values: Iterable[tuple[str, str | None]]
+) -> IncrementalAlterConfigsResource:
+    ops = [
+        IncrementalAlterableConfig(name=key, config_operation=DELETE if value is None else SET, value=value)
+        for key, value in values
+    ]
+    return IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=ops)
 
 
 async def offsets_at(

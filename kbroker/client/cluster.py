@@ -267,11 +267,15 @@ class Cluster:
 
     # -- metadata
 
-    async def metadata(self, topics: list[str] | None, *, create: bool = False) -> MetadataResponse:
-        """The brokers, and topics by name (None: all of them)."""
+    async def metadata(
+        self, topics: list[str] | None, *, create: bool = False, operations: bool = False
+    ) -> MetadataResponse:
+        """The brokers, and topics by name (None: all of them). `operations`: with the user's rights on each."""
         asked = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
         request = MetadataRequest(topics=asked, allow_auto_topic_creation=create)
-        answer: MetadataResponse = await (await self.any()).ask(request, oldest=4, newest=TOPIC_IDS_FROM)
+        connection = await self.any()
+        request.include_topic_authorized_operations = operations and connection.version(MetadataRequest) >= 8
+        answer: MetadataResponse = await connection.ask(request, oldest=4, newest=TOPIC_IDS_FROM)
         self.brokers = {broker.node_id: Address(broker.host, broker.port) for broker in answer.brokers}
         self.controller_id = answer.controller_id
         self.cluster_id = answer.cluster_id

@@ -105,11 +105,11 @@ _NOT_FOUND = ErrorCode.GROUP_ID_NOT_FOUND
 
 
 async def committed(
-    cluster: Cluster, group: str, places: Iterable[Place] | None = None
+    cluster: Cluster, group: str, places: Iterable[Place] | None = None, *, require_stable: bool = False
 ) -> dict[Place, Committed]:
     """Return a group's committed offsets for `places`, or for all partitions. Partitions without one are left out.
 
-    All partitions of a share group come with their start offsets.
+    All partitions of a share group come with their start offsets. `require_stable` waits for open transactions.
     """
     topics: dict[str, list[int]] = defaultdict(list)
     for topic, partition in places or ():
@@ -122,7 +122,9 @@ async def committed(
     )
 
     async def fetch() -> dict[Place, Committed]:
-        answer = await (await cluster.coordinator(group)).ask(request, oldest=2, newest=ONE_GROUP)
+        coordinator = await cluster.coordinator(group)
+        request.require_stable = require_stable and coordinator.version(OffsetFetchRequest) >= 7
+        answer = await coordinator.ask(request, oldest=2, newest=ONE_GROUP)
         raise_error(answer)
         found = {}
         for topic in answer.topics:

@@ -23,11 +23,11 @@ class TopicWriter(NamedTuple):
     partitions: int
     mark: str
 
-    async def send(self, cluster: Cluster, partition: int, **fields: Any) -> RestoreRecordsResponse:
+    async def send(self, cluster: Cluster, partition: int, /, **fields: Any) -> RestoreRecordsResponse:
         """Send RestoreRecords to a partition's leader, also to the next one if that fails."""
         return await cluster.retry(lambda: self.send_once(cluster, partition, **fields))
 
-    async def send_once(self, cluster: Cluster, partition: int, **fields: Any) -> RestoreRecordsResponse:
+    async def send_once(self, cluster: Cluster, partition: int, /, **fields: Any) -> RestoreRecordsResponse:
         """Send RestoreRecords to the partition's last known leader."""
         request = RestoreRecordsRequest(
             topic=self.name, topic_id=self.id.bytes, partition=partition, source=self.mark, **fields

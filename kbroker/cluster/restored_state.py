@@ -16,20 +16,11 @@ from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.config import Settings
 from kbroker.config.options import ResourceType
 from kbroker.config.topic_state import MARKS, after_cluster_restore, state_of
-from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.config.topics import RETENTION_CONFIGS, TOPIC_OPTIONS
 from kbroker.model import NO_BROKER
 
 # The lost cluster has given out producer ids after the point, which clients may still hold.
 PRODUCER_IDS_SKIPPED = 1_000_000
-# The configs that decide which records a topic keeps. A restored topic must not get them from other defaults.
-RETENTION_CONFIGS = (
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-)
 _MIN_INSYNC = "min.insync.replicas"
 _THROTTLED = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
 

@@ -15,6 +15,15 @@ TIMESTAMP_TYPES = ("CreateTime", "LogAppendTime")
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 RECORD_BYTES_MAX = (1 << 31) - 9  # Java's longest array
 RETENTION_SUSPENDED = "kbroker.retention.suspended"
+# The configs that decide which records a topic keeps. A copy of it must not get them from other defaults.
+RETENTION_CONFIGS = (
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+)
 
 
 def check_retention(value: int) -> str | None:

@@ -1,0 +1,180 @@
+"""The subcommands of `kbroker mirror` and their options. Imports the mirror only to run one."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from typing import Any
+
+import click
+
+from kbroker.cli.common import F, Session, remote
+from kbroker.times import parse_time
+
+
+def _time_ms(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
+    try:
+        return None if text is None else max(0, parse_time(text, time.time_ns() // 1_000_000))
+    except ValueError:
+        raise click.BadParameter("write a time such as 2026-11-24T10:00:00Z, or 1h for an hour ago") from None
+
+
+def _selecting(*, needs_source: bool = True) -> Callable[[F], F]:
+    source = click.option(
+        "--from",
+        "origin",
+        required=needs_source,
+        metavar="FILE|HOST:PORT",
+        help="The source: a client.properties with bootstrap.servers, or an address in plain text.",
+    )
+    included = click.option(
+        "-t",
+        "--topic",
+        "included",
+        multiple=True,
+        metavar="PATTERN",
+        help="Only these topics, such as 'app.*', where * is any text; may be repeated [default: all but internal ones].",
+    )
+    excluded = click.option(
+        "--exclude", "excluded", multiple=True, metavar="PATTERN", help="Not these topics; may be repeated."
+    )
+    return lambda command: source(included(excluded(command)))
+
+
+def _copying(command: F) -> F:
+    since = click.option(
+        "--since",
+        "since_ms",
+        callback=_time_ms,
+        metavar="TIME",
+        help="Begin new copies at this time, such as 1h for an hour ago. Compacted topics are copied whole.",
+    )
+    replicas = click.option(
+        "-r",
+        "--replication-factor",
+        "replicas",
+        type=click.IntRange(1, 32_767),
+        metavar="N",
+        help="Replicas of new topics [default: the target's].",
+    )
+    rate = click.option(
+        "--max-rate",
+        "megabytes_per_second",
+        type=click.FloatRange(0.001),
+        metavar="MB",
+        help="Fetch at most so many megabytes a second.",
+    )
+    return since(replicas(rate(command)))
+
+
+@click.group()
+def mirror() -> None:
+    """Copy another cluster's topics and groups, offset for offset.
+
+    The usual connection options name the target. Nothing is written to the source.
+    """
+
+
+@mirror.command()
+@_selecting()
+@_copying
+@click.option("--once", is_flag=True, help="End at the source's present ends. The copies stay read-only.")
+@click.option(
+    "--metrics-port", type=click.IntRange(1, 65_535), metavar="PORT", help="Serve /metrics on this port."
+)
+@click.option(
+    "--metrics-host", default="127.0.0.1", metavar="ADDRESS", help="Its address [default: 127.0.0.1]."
+)
+@remote
+async def follow(
+    session: Session, once: bool, metrics_port: int | None, metrics_host: str, **options: Any
+) -> None:
+    """Keep read-only copies up to date, until SIGTERM or Ctrl-C."""
+    from kbroker.cli.mirror import connecting, printing
+
+    async with connecting.mirror_of(session, **options) as running, AsyncExitStack() as stack:
+        if metrics_port is not None:
+            from kbroker.mirror.metrics import serving
+            from kbroker.web.listening import listen
+
+            await stack.enter_async_context(
+                serving(running, listen(metrics_host, metrics_port, "the metrics"))
+            )
+        async with printing.progress_of(running, has_bar=once):
+            await (running.once() if once else running.follow())
+    printing.report(session, running.report())
+    printing.fail_on("not all is copied:", running.report().problems())
+
+
+@mirror.command()
+@_selecting()
+@remote
+async def status(session: Session, **options: Any) -> None:
+    """Show the state and lag of each topic and group."""
+    from kbroker.cli.mirror import connecting, printing
+    from kbroker.mirror.status import status
+
+    async with connecting.mirror_of(session, **options) as idle:
+        printing.report(session, await status(idle.topics, idle.groups))
+
+
+@mirror.command()
+@_selecting(needs_source=False)
+@click.option(
+    "--force", is_flag=True, help="Open the copies as they are, without the source. Transactions may tear."
+)
+@click.option("-y", "--yes", is_flag=True, help="Do not ask on a terminal.")
+@remote
+async def promote(
+    session: Session,
+    origin: str | None,
+    included: tuple[str, ...],
+    excluded: tuple[str, ...],
+    force: bool,
+    yes: bool,
+) -> None:
+    """Copy the rest, and open the copies for writing.
+
+    Refuses while producers or groups use the topics at the source.
+    """
+    from kbroker.cli.mirror import connecting, printing
+    from kbroker.mirror import promotion
+    from kbroker.mirror.topics import Selection
+
+    if force == (origin is not None):
+        raise click.UsageError("give either --from for a cut-over, or --force, which does not ask the source")
+    try:
+        if origin is None:
+            async with connecting.target_of(session) as target:
+                confirm = (lambda prospect: None) if yes else printing.confirm
+                result = await promotion.force(target, Selection(included, excluded), confirm)
+        else:
+            async with (
+                connecting.mirror_of(session, origin, included, excluded) as running,
+                printing.progress_of(running),
+            ):
+                result = await promotion.cut_over(running)
+    except promotion.Refused as refusal:
+        printing.fail_on("no topic is promoted:", refusal.obstacles)
+    else:
+        printing.promotion(session, result)
+
+
+@mirror.command()
+@_selecting()
+@_copying
+@remote
+async def copy(session: Session, **options: Any) -> None:
+    """Copy once, and open the copies for writing while the source lives on."""
+    from kbroker.cli.mirror import connecting, printing
+    from kbroker.mirror.promotion import copy_and_open
+    from kbroker.mirror.topics import ONE_TIME
+
+    async with (
+        connecting.mirror_of(session, detail=ONE_TIME, **options) as running,
+        printing.progress_of(running),
+    ):
+        result = await copy_and_open(running)
+    printing.promotion(session, result)
+    printing.fail_on("not all is copied:", result.problems)

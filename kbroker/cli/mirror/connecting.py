@@ -1,0 +1,131 @@
+"""Connects to the two clusters. The source gets only what --from names: no default, no flag and no variable."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import re
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing, asynccontextmanager
+from pathlib import Path
+
+from kbroker.bootstrap import parse_servers
+from kbroker.cli.client_settings import BOOTSTRAP, load_properties, reach
+from kbroker.cli.common import Failure, Session
+from kbroker.cli.output import printable
+from kbroker.client import admin
+from kbroker.client.errors import Cause, ClientError
+from kbroker.client.settings import ClientSettings
+from kbroker.mirror.copier import Copier
+from kbroker.mirror.following import Mirror
+from kbroker.mirror.side import SOURCE, TARGET, Side, SideError, errors_of
+from kbroker.mirror.topic_sync import TopicSync, check_source, check_target
+from kbroker.mirror.topics import Selection
+from kbroker.net.loop import LoopClock
+from kbroker.observe import logs
+
+CLIENT_ID = "kbroker-mirror"
+# The properties to check at the source. The usual fixes name flags, which are the target's here.
+_PROPERTIES = {
+    "security.protocol": (
+        Cause.TLS_EXPECTED,
+        Cause.TLS_UNEXPECTED,
+        Cause.SILENT_WITHOUT_TLS,
+        Cause.SASL_UNEXPECTED,
+    ),
+    "ssl.truststore.location": (Cause.BROKER_CERTIFICATE_UNTRUSTED, Cause.BROKER_CERTIFICATE_EXPIRED),
+    "the host in bootstrap.servers": (Cause.BROKER_CERTIFICATE_FOR_OTHER_NAMES,),
+    "ssl.keystore.location": (
+        Cause.CLOSED_AFTER_HANDSHAKE,
+        Cause.CLIENT_CERTIFICATE_MISSING,
+        Cause.CLIENT_CERTIFICATE_UNTRUSTED,
+        Cause.CLIENT_CERTIFICATE_EXPIRED,
+        Cause.CLIENT_CERTIFICATE_REVOKED,
+        Cause.CLIENT_CERTIFICATE_REFUSED,
+    ),
+    "security.protocol, sasl.mechanism and sasl.jaas.config": (
+        Cause.SASL_EXPECTED,
+        Cause.CREDENTIALS_MISSING,
+    ),
+    "that sasl.mechanism is {}": (Cause.MECHANISM_NOT_OFFERED,),
+    "sasl.oauthbearer.token.endpoint.url": (Cause.TOKEN_ENDPOINT_MISSING,),
+}
+
+
+@asynccontextmanager
+async def target_of(session: Session) -> AsyncIterator[Side]:
+    """Give the connected target."""
+    with errors_of(TARGET):
+        target = Side(TARGET, session.cluster())
+    async with aclosing(target.cluster):
+        await check_target(target)
+        yield target
+
+
+@asynccontextmanager
+async def mirror_of(
+    session: Session,
+    origin: str,
+    included: Sequence[str],
+    excluded: Sequence[str],
+    *,
+    since_ms: int | None = None,
+    replicas: int | None = None,
+    megabytes_per_second: float | None = None,
+    detail: str = "",
+) -> AsyncIterator[Mirror]:
+    """Give a mirror that is connected to both clusters, and logs to stderr."""
+    clock, rate = LoopClock(asyncio.get_running_loop()), (megabytes_per_second or math.inf) * 1e6
+    logs.to_stderr()
+    try:
+        with errors_of(SOURCE):
+            source = Side(SOURCE, Session(_settings_of(origin), "text").cluster())
+        async with aclosing(source.cluster), target_of(session) as target:
+            await check_source(source, target)
+            topics = TopicSync(
+                source,
+                target,
+                Selection(included, excluded),
+                replicas=replicas or admin.DEFAULTS,
+                detail=detail,
+            )
+            yield Mirror(
+                topics,
+                Copier(source, target, clock=clock, since_ms=since_ms, bytes_per_second=rate),
+                clock=clock,
+            )
+    except SideError as error:
+        named = next((name for name, causes in _PROPERTIES.items() if error.cause in causes), None)
+        if error.side != SOURCE or named is None:
+            raise
+        raise Failure(
+            printable(f"{error}; check {named.format(error.detail)} in a file for --from")
+        ) from None
+
+
+def _settings_of(origin: str) -> ClientSettings:
+    file = Path(origin) if os.path.exists(origin) else None
+    if file is not None:
+        properties = load_properties(file, "--from")
+        if not properties.get(BOOTSTRAP, "").strip():
+            raise ClientError(f"{file} names no cluster: write {BOOTSTRAP}=HOST:PORT into it")
+    elif re.search(r".:[0-9]+$", origin):
+        properties = {BOOTSTRAP: origin}
+        try:
+            parse_servers(origin)
+        except ValueError as error:
+            raise ClientError(f"--from: {error}") from None
+    else:
+        raise ClientError(f"--from {origin!r} is neither a file nor HOST:PORT")
+    properties.setdefault("client.id", CLIENT_ID)
+    return reach(
+        bootstrap=None,
+        properties=properties,
+        file=file,
+        tls=False,
+        ca=None,
+        cert=None,
+        key=None,
+        environment={},
+    )

@@ -1,0 +1,102 @@
+"""The output of `kbroker mirror`: progress, reports, and the question before a forced promotion."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
+import click
+
+from kbroker.cli.common import Failure, Session, ask
+from kbroker.cli.output import printable, table
+from kbroker.cli.progress import Progress
+from kbroker.mirror.following import Mirror
+from kbroker.mirror.group_sync import AHEAD, IN_USE
+from kbroker.mirror.promotion import Promotion, Torn
+from kbroker.mirror.status import Report
+from kbroker.observe import logs
+from kbroker.sizes import counted, size_text
+
+BAR_SECONDS, LINE_SECONDS = 0.5, 10.0  # between two displays of progress
+
+
+@asynccontextmanager
+async def progress_of(mirror: Mirror, *, has_bar: bool = True) -> AsyncIterator[None]:
+    """Show the progress while the block runs: as a bar on a terminal, else as a log line whenever there was some."""
+    has_bar &= sys.stderr.isatty()
+
+    async def show(bar: Progress) -> None:
+        while True:
+            before, began = mirror.copier.copied_bytes, time.monotonic()
+            await asyncio.sleep(BAR_SECONDS if has_bar else LINE_SECONDS)
+            size, lag = mirror.copier.copied_bytes, sum(mirror.copier.lags().values())
+            rate = round((size - before) / 1e6 / (time.monotonic() - began), 1)
+            bar.tell(f"{size_text(size)}, {rate:,} MB/s, {counted(lag, 'offset')} behind")
+            if size > before and not has_bar:
+                logs.get_logger("mirror").info(
+                    "progress", copied=size_text(size), mb_per_second=rate, lag=lag
+                )
+
+    with Progress("copying", wanted=has_bar) as bar:
+        showing = asyncio.create_task(show(bar))
+        try:
+            yield
+        finally:
+            showing.cancel()
+
+
+def report(session: Session, found: Report) -> None:
+    """Print topics and groups as one table."""
+    if session.json:
+        session.document({name: [each._asdict() for each in rows] for name, rows in found._asdict().items()})
+        return
+    rows = [("topic", each.topic, each.state, each.lag, each.reason or None) for each in found.topics]
+    rows += [("group", each.group, each.state, None, each.reason or None) for each in found.groups]
+    table(["kind", "name", "state", ">lag", "reason"], rows, folding=("reason",))
+
+
+def promotion(session: Session, result: Promotion) -> None:
+    """Print the opened topics, the groups that need a look, and the aborted transactions."""
+    if session.json:
+        torn, groups = [each._asdict() for each in result.torn], [each._asdict() for each in result.groups]
+        session.document({"promoted": result.promoted, "torn": torn, "groups": groups})
+        return
+    click.echo(
+        f"open for writing: {', '.join(result.promoted)}" if result.promoted else "no topic was left to open"
+    )
+    for each in result.groups:
+        if each.state in (AHEAD, IN_USE):
+            click.echo(printable(f"the group {each.group}: {each.reason}"), err=True)
+    _torn(result.torn, "are")
+
+
+def confirm(prospect: Promotion) -> None:
+    """Ask on a terminal before a forced promotion."""
+    if not (sys.stdin.isatty() and sys.stdout.isatty()):
+        return
+    _torn(prospect.torn, "will be")
+    of_the_loop = signal.signal(
+        signal.SIGINT, signal.default_int_handler
+    )  # that one would leave the question standing
+    try:
+        ask(f"open {', '.join(prospect.promoted)} for good, without what the source has beyond the copies?")
+    finally:
+        signal.signal(signal.SIGINT, of_the_loop)
+
+
+def fail_on(heading: str, problems: Sequence[str]) -> None:
+    """End with status 1 if there are problems."""
+    if problems:
+        raise Failure("\n  ".join([heading, *map(printable, problems)]))
+
+
+def _torn(torn: Sequence[Torn], verb: str) -> None:
+    if torn:
+        click.echo(
+            f"These open transactions {verb} aborted. They are torn if other partitions have their commit:"
+        )
+        table([">producer", "topic", ">partition", ">first offset"], torn)

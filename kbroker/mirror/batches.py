@@ -1,0 +1,89 @@
+"""Decides whether fetched batches continue a copy truly, and which of them are written. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from crc32c import crc32c
+
+from kbroker.errors import ProtocolError
+from kbroker.protocol.messages.own import RESTORED_PRODUCER
+from kbroker.protocol.records import LOG_OVERHEAD, RecordBatch, split_batches
+
+
+class Diverged(Exception):
+    """A partition's copy cannot equal its source any more. The message says why."""
+
+
+class Fingerprint(NamedTuple):
+    """The parts of a batch that are equal at the source and in the copy."""
+
+    header: tuple[int, ...]  # compaction keeps these fields
+    content: tuple[int, ...]
+    is_intact: bool  # compaction has not changed the content
+
+
+def has_batch(records: bytes) -> bool:
+    """Tell whether a Fetch response begins with a whole batch. Kafka cuts a response at any byte."""
+    return len(records) >= LOG_OVERHEAD + int.from_bytes(records[8:LOG_OVERHEAD])
+
+
+def batches_in(records: bytes) -> list[RecordBatch]:
+    """Return the whole batches of a Fetch response."""
+    try:
+        return split_batches(memoryview(records), cut_tail=True)
+    except ProtocolError as error:
+        raise Diverged(
+            f"the source has damaged records, or a format from before Kafka 0.11 ({error})"
+        ) from None
+
+
+def fingerprint_at(offset: int, batches: Sequence[RecordBatch]) -> Fingerprint | None:
+    """Return the fingerprint of the batch that spans an offset; None if compaction has emptied or removed it."""
+    batch = next((each for each in batches if each.base_offset <= offset < each.next_offset), None)
+    if batch is None or not batch.count:
+        return None
+    producer = batch.producer_id | RESTORED_PRODUCER, batch.producer_epoch, batch.base_sequence
+    return Fingerprint(
+        (batch.base_offset, batch.next_offset, batch.is_control, *producer),
+        (batch.count, batch.max_timestamp, crc32c(batch.records)),
+        batch.count == batch.last_offset_delta + 1 and not batch.has_delete_horizon,
+    )
+
+
+def is_same(one: Fingerprint | None, other: Fingerprint | None) -> bool | None:
+    """Tell whether two batches at one offset are the same; None if compaction has left too little to tell."""
+    if one is None or other is None:
+        return None
+    if one == other:
+        return True
+    return False if one.header != other.header or (one.is_intact and other.is_intact) else None
+
+
+def following(batches: Sequence[RecordBatch], end: int, goal: int | None) -> tuple[list[RecordBatch], int]:
+    """Return the batches to append to a copy that ends at `end`, until it reaches `goal`, and its end afterwards."""
+    taken = []
+    for batch in batches:
+        if goal is not None and end >= goal:
+            break
+        if batch.base_offset >= end:
+            taken.append(batch)
+        elif batch.next_offset > end and batch.count:  # an emptied batch may span any offsets
+            raise Diverged(f"the source has other records at offset {end - 1}")
+        end = max(end, batch.next_offset)
+    return taken, end
+
+
+def check_nothing_missed(
+    batches: Sequence[RecordBatch], offsets: int, *, behind_ms: int, retention_ms: int
+) -> None:
+    """Refuse batches that lack some of their `offsets`, if the source may have dropped a tombstone or a marker there.
+
+    The copy would keep a deleted key, or the producer's next marker would commit aborted records.
+    """
+    if behind_ms > retention_ms and sum(each.count for each in batches) < offsets:
+        raise Diverged(
+            f"the copy was behind for longer than delete.retention.ms={retention_ms}, and the source has compacted "
+            "records that it lacks"
+        )

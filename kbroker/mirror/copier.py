@@ -1,0 +1,287 @@
+"""`Copier`: schedules the fetches and writes of all partitions within limits of memory and rate.
+
+Each partition takes one step at a time and has its own pause, so one that fails holds up no other. Fetches never wait
+at the source: a wait for idle partitions would delay those whose write has ended meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+from kbroker.client.admin import Place
+from kbroker.client.cluster import Cluster
+from kbroker.errors import ErrorCode
+from kbroker.mirror import marks, notes
+from kbroker.mirror.batches import Diverged
+from kbroker.mirror.partition import PartitionCopy
+from kbroker.mirror.side import Fetched, Side, SideError
+from kbroker.mirror.topics import Topic
+from kbroker.seams import Clock
+
+# One Fetch response, and those of all the source's brokers together. A larger batch still comes whole.
+FETCH_BYTES_MAX, FETCHING_BYTES_MAX = 4 << 20, 12 << 20
+# Partitions in one Fetch. The first few with a backlog fill the response, and the others only cost CPU.
+FETCH_PARTITIONS_MAX = 256
+# Bytes that wait for one broker of the target. Beyond them its partitions are not fetched.
+WRITING_BYTES_MAX = 8 << 20
+# The bytes that `locate` counts for: it reads one batch.
+LOCATE_BYTES = 512 << 10
+# Between two fetches of a partition at its source's end, after one with records and after one without.
+BUSY_SECONDS, IDLE_SECONDS = 0.1, 0.5
+# The pause after an error grows with the time that the errors have lasted, within these bounds.
+RETRY_SECONDS, RETRY_SECONDS_MAX = 0.2, 3.0
+# An error that may pass is reported after this time, and a copy that is to end gives its topic up after the second.
+REPORT_SECONDS, GIVE_UP_SECONDS = 10.0, 60.0
+
+
+@dataclass(slots=True, eq=False)
+class _Job:
+    """A partition in the schedule."""
+
+    partition: PartitionCopy
+    goal: int | None = None
+    due: float = 0.0
+    is_busy: bool = False
+    is_located: bool = False
+    error: SideError | None = None
+    failing_since: float = 0.0
+
+    @property
+    def is_done(self) -> bool:
+        return self.goal is not None and self.partition.was_checked and self.partition.end >= self.goal
+
+
+class Copier:
+    """The records of all followed topics."""
+
+    def __init__(
+        self,
+        source: Side,
+        target: Side,
+        *,
+        clock: Clock,
+        since_ms: int | None = None,
+        bytes_per_second: float = math.inf,
+    ) -> None:
+        self.copied_bytes = 0
+        self.stopped: dict[str, str] = {}  # the reasons of the topics that were stopped since `assign`
+        self._source = source
+        self._target = target
+        self._clock = clock
+        self._since_ms = since_ms
+        self._rate = bytes_per_second
+        self._jobs: dict[Place, _Job] = {}
+        self._has_goals = False
+        self._fetching: set[int] = set()  # brokers of the source
+        self._writing: Counter[int] = Counter()  # bytes, by broker of the target
+        self._refreshing: set[Side] = set()
+        self._paused_until = 0.0  # by the rate
+        self._changed = asyncio.Event()
+        self._tasks = asyncio.TaskGroup()
+
+    def assign(self, topics: Iterable[tuple[Topic, Topic]]) -> None:
+        """Copy these topics from now on, each into its copy, and no others."""
+        jobs = {}
+        for original, copy in topics:
+            for place in original.places[: copy.partitions]:
+                job = self._jobs.get(place)
+                if job is None or job.partition.copy.id != copy.id:
+                    job = _Job(
+                        PartitionCopy(
+                            self._source,
+                            self._target,
+                            original,
+                            copy,
+                            place[1],
+                            since_ms=self._since_ms,
+                            wall_ms=self._clock.wall_ms,
+                        )
+                    )
+                job.partition.configure(original)
+                jobs[place] = job
+        self._jobs, self.stopped = jobs, {}
+
+    def ends(self) -> dict[Place, int]:
+        """Return the ends of the copies that have been compared with their source."""
+        return {place: job.partition.end for place, job in self._jobs.items() if job.partition.was_checked}
+
+    def lags(self) -> dict[str, int]:
+        """Return the offsets that each topic lacks. One with a partition that was not fetched yet is left out."""
+        lags: Counter[str] = Counter()
+        unknown = set()
+        for (name, _), job in self._jobs.items():
+            if (lag := job.partition.lag) is None:
+                unknown.add(name)
+            lags[name] += lag or 0
+        return {name: lag for name, lag in lags.items() if name not in unknown}
+
+    def problems(self) -> dict[str, str]:
+        """Return an error of each topic that has a lasting one."""
+        return {
+            name: str(job.error)
+            for (name, _), job in self._jobs.items()
+            if self._has_failed(job, REPORT_SECONDS)
+        }
+
+    async def save_notes(self) -> None:
+        """Store the notes that are outdated."""
+        partitions = (job.partition for job in self._jobs.values() if job.error is None)
+        due = {each: note for each in partitions if (note := each.unsaved_note()) is not None}
+        await notes.save(self._target, {each.place: note for each, note in due.items()})
+        for each, note in due.items():
+            each.note_saved(note)
+
+    async def run(self, goals: Mapping[Place, int] | None = None) -> None:
+        """Copy for ever, or until each partition has reached its goal, is stopped or is given up. Runs only once.
+
+        A partition that `goals` lacks gets the first end that it sees.
+        """
+        self._has_goals = goals is not None
+        for place, job in self._jobs.items():
+            job.goal = (goals or {}).get(place)
+        async with self._tasks:
+            while (jobs := self._unfinished()) or not self._has_goals:
+                self._changed.clear()
+                self._start_due(jobs)
+                timer = self._clock.call_at(self._next(BUSY_SECONDS), self._changed.set)
+                await self._changed.wait()
+                timer.cancel()
+
+    def _unfinished(self) -> list[_Job]:
+        if not self._has_goals:
+            return list(self._jobs.values())
+        return [
+            job
+            for job in self._jobs.values()
+            if job.is_busy or not (job.is_done or self._has_failed(job, GIVE_UP_SECONDS))
+        ]
+
+    def _has_failed(self, job: _Job, seconds: float) -> bool:
+        return job.error is not None and (
+            job.error.is_refusal or self._clock.monotonic() - job.failing_since >= seconds
+        )
+
+    def _next(self, seconds: float) -> float:
+        """Return the next multiple of `seconds`, so that partitions share their fetches."""
+        return (self._clock.monotonic() // seconds + 1) * seconds
+
+    def _start_due(self, jobs: list[_Job]) -> None:
+        now = self._clock.monotonic()
+        by_leader: dict[int, list[_Job]] = defaultdict(list)
+        for job in jobs:
+            if job.is_busy or job.due > now:
+                continue
+            place = job.partition.place
+            if self._writing[self._target.leader_of(place).id] >= WRITING_BYTES_MAX:
+                continue
+            if not job.is_located:
+                self._start_step(job, LOCATE_BYTES, partial(self._locate, job))
+            elif (leader := self._source.leader_of(place).id) < 0:
+                self._fail(job, self._source.error_at(place, ErrorCode.LEADER_NOT_AVAILABLE))
+            elif leader not in self._fetching and now >= self._paused_until:
+                by_leader[leader].append(job)
+        for leader, due in by_leader.items():
+            chosen = sorted(due, key=lambda job: job.due)[:FETCH_PARTITIONS_MAX]
+            for job in chosen:
+                job.is_busy = True
+            self._fetching.add(leader)
+            self._tasks.create_task(self._fetch(leader, chosen))
+
+    async def _fetch(self, leader: int, jobs: list[_Job]) -> None:
+        source, began, asked_ms = self._source, self._clock.monotonic(), self._clock.wall_ms()
+        share = min(FETCHING_BYTES_MAX, self._rate) / max(len(source.cluster.brokers), 1)
+        try:
+            connection = await source.call(Cluster.broker, leader, patient=True)
+            partitions = (job.partition for job in jobs)
+            positions = {
+                each.place: each.position(connection, source.leader_of(each.place).epoch)
+                for each in partitions
+            }
+            answers = await source.fetch(connection, positions, math.ceil(min(FETCH_BYTES_MAX, share)))
+        except SideError as error:
+            for job in jobs:
+                self._fail(job, error)
+            return
+        finally:
+            for job in jobs:
+                job.is_busy = False
+            self._fetching.remove(leader)
+            self._changed.set()
+        size = sum(len(each.records) for each in answers.values())
+        self._paused_until = max(self._paused_until, began - BUSY_SECONDS) + size / self._rate
+        for job in jobs:
+            fetched = answers.get(job.partition.place)
+            if fetched is None:
+                job.due = self._next(BUSY_SECONDS)
+                continue
+            if size and job.partition.skip_if_crowded_out(fetched):
+                continue  # it keeps its turn
+            if self._has_goals and job.goal is None and not fetched.error_code:
+                job.goal = fetched.high_watermark
+            if not job.partition.take_if_idle(fetched, asked_ms):
+                self._start_step(job, len(fetched.records), partial(self._take, job, fetched, asked_ms))
+            else:
+                job.error, job.due = None, self._next(IDLE_SECONDS)
+
+    def _start_step(self, job: _Job, size: int, step: Callable[[], Awaitable[None]]) -> None:
+        leader = self._target.leader_of(job.partition.place).id
+
+        async def run() -> None:
+            try:
+                await step()
+            except SideError as error:
+                self._fail(job, error)
+            job.is_busy = False
+            self._writing[leader] -= size
+            self._changed.set()
+
+        job.is_busy = True
+        self._writing[leader] += size
+        self._tasks.create_task(run())
+
+    async def _locate(self, job: _Job) -> None:
+        await job.partition.locate()
+        job.is_located = True
+
+    async def _take(self, job: _Job, fetched: Fetched, asked_ms: int) -> None:
+        partition = job.partition
+        try:
+            size = await partition.take(fetched, asked_ms, job.goal)
+        except Diverged as reason:
+            if not await partition.locate():  # else another mirror has gone on, and the verdict is outdated
+                await self._stop(partition.copy, f"partition {partition.place[1]}: {reason}")
+            return
+        self.copied_bytes += size
+        if size or partition.lag == 0 or job.is_done:
+            is_hurried = partition.lag or size >= FETCH_BYTES_MAX // 4
+            job.error, job.due = None, self._clock.monotonic() if is_hurried else self._next(BUSY_SECONDS)
+
+    async def _stop(self, copy: Topic, reason: str) -> None:
+        await marks.stop(self._target, copy, reason)
+        self.stopped[copy.name] = reason
+        self._jobs = {place: job for place, job in self._jobs.items() if job.partition.copy.id != copy.id}
+
+    def _fail(self, job: _Job, error: SideError) -> None:
+        now = self._clock.monotonic()
+        side = self._source if error.side == self._source.name else self._target
+        is_overtaken = side is self._target and error.code is ErrorCode.OFFSET_OUT_OF_RANGE
+        if job.error is None or is_overtaken:  # another mirror's progress is no lasting failure
+            job.failing_since = now
+        job.error = error.with_traceback(None)  # the frames hold the records
+        error.__context__ = None
+        job.due = now + min(max(RETRY_SECONDS, now - job.failing_since), RETRY_SECONDS_MAX)
+        job.is_located &= side is self._source
+        if side not in self._refreshing and not is_overtaken:
+            self._refreshing.add(side)
+            self._tasks.create_task(self._refresh(side))
+
+    async def _refresh(self, side: Side) -> None:
+        with suppress(SideError):  # the partitions report it
+            await side.refresh()
+        self._clock.call_at(self._next(IDLE_SECONDS), partial(self._refreshing.remove, side))

@@ -1,0 +1,264 @@
+"""`PartitionCopy`: one partition's progress, and its checks against the source. The `Copier` says when each step runs.
+
+The copy's end is the progress. The target appends only at the end that a request names, so two mirrors need no lock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from kbroker.client import admin
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Connection
+from kbroker.client.errors import ClientError
+from kbroker.errors import ErrorCode
+from kbroker.mirror import batches, marks, notes
+from kbroker.mirror.batches import Diverged, Fingerprint
+from kbroker.mirror.notes import Note
+from kbroker.mirror.side import Fetched, Position, Side, SideError
+from kbroker.mirror.topics import Topic
+from kbroker.observe import logs
+from kbroker.protocol.records import RecordBatch
+
+logger = logs.get_logger("mirror")
+
+# An idle partition's note is renewed after this time, or after a tenth of delete.retention.ms.
+NOTE_AGE_MS_MAX = 60_000
+
+
+class PartitionCopy:
+    """One partition. An empty copy of a topic that is not compacted begins at the time `since_ms`."""
+
+    def __init__(
+        self,
+        source: Side,
+        target: Side,
+        original: Topic,
+        copy: Topic,
+        index: int,
+        *,
+        since_ms: int | None,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self.place = original.name, index
+        self.copy = copy
+        self.end = 0
+        self.was_checked = False  # a response has passed the checks
+        self._seen_end: int | None = None  # of the source
+        self._source = source
+        self._target = target
+        self._original = original
+        self._writer = marks.writer_of(copy)
+        self._since_ms = since_ms
+        self._wall_ms = wall_ms
+        self._start = 0  # of the copy
+        self._skip_to = 0  # the source lacks the offsets below it, or they are not wanted
+        self._last: Fingerprint | None = None  # of the copy's last batch
+        self._leader: tuple[Connection, int] | None = None  # and its epoch, of the last fetch
+        self._is_verified = False  # that leader has the copy's last batch
+        self._caught_up_ms = 0
+        self._pursued = 0, 0  # an end of the source, and when it was seen
+        self._epoch = -1
+        self._saved: Note | None = None
+
+    @property
+    def lag(self) -> int | None:
+        """The offsets that the copy lacked at the last fetch."""
+        return None if self._seen_end is None else max(0, self._seen_end - self.end)
+
+    def configure(self, original: Topic) -> None:
+        """Take the source's present configs."""
+        self._original = original
+
+    async def locate(self) -> bool:
+        """Read the copy's end, its last batch and its note from the target. Tell whether any of that is news."""
+        target, place, before = self._target, self.place, (self.end, self._caught_up_ms, self._epoch)
+        end = (await target.call(self._writer.send_once, place[1])).end_offset
+        start, last = await self._last_batch(end) if end else (0, None)
+        note = await notes.load(target, place, self.copy.id) if start < end else None
+        if end < self.end:  # the target has lost records
+            self._caught_up_ms = 0
+        self._saved = note
+        if note is not None:
+            self._epoch = max(self._epoch, note.epoch)
+            if note.end <= end:
+                self._caught_up_ms = max(self._caught_up_ms, note.caught_up_ms)
+        self._start, self.end, self._last, self._leader = start, end, last, None
+        if not end and self._since_ms is not None and not self._is_compacted:
+            latest = await self._source_offset(admin.LATEST)
+            first = await self._source_offset(self._since_ms)
+            self._skip_to = latest if first < 0 else first
+        return before != (self.end, self._caught_up_ms, self._epoch)
+
+    def position(self, connection: Connection, epoch: int) -> Position:
+        """Return where to fetch. After a new connection or epoch that is the last batch, which may be lost."""
+        if self._leader != (connection, epoch):
+            self._leader, self._is_verified = (connection, epoch), False
+        return Position(self._original.id, self._fetch_offset, epoch)
+
+    def skip_if_crowded_out(self, fetched: Fetched) -> bool:
+        """Tell whether a response with records of other partitions had no room for a batch of this one."""
+        if (
+            fetched.error_code
+            or self._fetch_offset >= fetched.high_watermark
+            or batches.has_batch(fetched.records)
+        ):
+            return False
+        self._seen_end = fetched.high_watermark
+        return True
+
+    def take_if_idle(self, fetched: Fetched, asked_ms: int) -> bool:
+        """Take a response that needs no request, and tell whether it was one."""
+        if fetched.error_code or fetched.records or max(fetched.start, self._skip_to) > self._start:
+            return False
+        if not self._fetch_offset == self.end == fetched.high_watermark:
+            return False
+        self._note_progress(fetched, asked_ms)
+        return True
+
+    async def take(self, fetched: Fetched, asked_ms: int, goal: int | None) -> int:
+        """Check a response and write its batches, up to `goal`. Return their bytes. Raises Diverged or SideError."""
+        if fetched.error_code not in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
+            self._is_verified = False
+            raise self._source.error_at(self.place, fetched.error_code)
+        if fetched.error_code or fetched.high_watermark < self.end:
+            await self._find_range()
+            return 0
+        found = batches.batches_in(fetched.records)
+        if not found and self._fetch_offset < fetched.high_watermark:
+            why = f"{self.place[0]}-{self.place[1]} gives no records at offset {self._fetch_offset}, before its end"
+            raise SideError(self._source.name, ClientError(why))
+        if self._fetch_offset < self.end:
+            await self._verify(found)
+        self._is_verified = True
+        taken, end = batches.following(found, self.end, goal)
+        if not found:
+            end = fetched.high_watermark
+        start = min(max(fetched.start, self._skip_to, self._start), end)
+        if start < self.end:
+            behind_ms = self._wall_ms() - self._caught_up_ms
+            batches.check_nothing_missed(
+                taken, end - self.end, behind_ms=behind_ms, retention_ms=self._retention_ms
+            )
+        if (start, end) != (self._start, self.end):
+            await self._write(taken, start, end, asked_ms)
+        self._note_progress(fetched, asked_ms)
+        return sum(each.size for each in taken)
+
+    def unsaved_note(self) -> Note | None:
+        """Return the note, if the stored one is outdated."""
+        saved, age_ms_max = self._saved, min(NOTE_AGE_MS_MAX, self._retention_ms // 10)
+        if self._start == self.end or not self._is_verified:
+            return None
+        if (
+            saved is not None
+            and saved.end == self.end
+            and self._caught_up_ms - saved.caught_up_ms <= age_ms_max
+        ):
+            return None
+        return Note(self.copy.id, self.end, self._caught_up_ms, self._epoch)
+
+    def note_saved(self, note: Note) -> None:
+        """Remember that the target has this note."""
+        self._saved = note
+
+    @property
+    def _fetch_offset(self) -> int:
+        if self._is_verified or max(self._start, self._skip_to) >= self.end:
+            return max(self.end, self._skip_to)
+        return self.end - 1
+
+    @property
+    def _is_compacted(self) -> bool:
+        return "compact" in self._original.config("cleanup.policy")
+
+    @property
+    def _retention_ms(self) -> int:
+        return int(self._original.config("delete.retention.ms"))
+
+    def _note_progress(self, fetched: Fetched, asked_ms: int) -> None:
+        self._seen_end, self.was_checked = fetched.high_watermark, True
+        if self.end >= self._pursued[0]:  # a copy that always lags is only as old as its lag
+            reached_ms = asked_ms if self.end >= fetched.high_watermark else self._pursued[1]
+            self._caught_up_ms = max(self._caught_up_ms, reached_ms)
+        if self.end >= min(self._pursued[0], fetched.high_watermark):
+            self._pursued = fetched.high_watermark, asked_ms
+
+    async def _source_offset(self, when: int) -> int:
+        return (await self._source.offsets([self.place], when))[self.place]
+
+    async def _last_batch(self, end: int) -> tuple[int, Fingerprint | None]:
+        """Return the copy's start, and the fingerprint of its last batch."""
+        target, place = self._target, self.place
+        leader = await target.call(Cluster.leader, *place)
+        fetched = (await target.fetch(leader, {place: Position(self.copy.id, end - 1)}, 1)).get(place)
+        if fetched is None:
+            raise target.error_at(place, ErrorCode.THROTTLING_QUOTA_EXCEEDED)
+        if fetched.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            return end, None
+        if fetched.error_code or not fetched.records:
+            raise target.error_at(place, fetched.error_code or ErrorCode.OFFSET_NOT_AVAILABLE)
+        return fetched.start, batches.fingerprint_at(end - 1, batches.batches_in(fetched.records))
+
+    async def _find_range(self) -> None:
+        """Go on at the source's start if that has passed the copy. Refuse a source that ends before the copy."""
+        offset, self._is_verified = self._fetch_offset, False
+        if (first := await self._source_offset(admin.EARLIEST)) > offset:
+            if first > self.end > 0:
+                lost = f"{self.end}-{first - 1}"
+                logger.warning(
+                    "the source has deleted records before they were copied",
+                    topic=self.place[0],
+                    partition=self.place[1],
+                    offsets=lost,
+                )
+            self._skip_to = first
+        # A new leader's watermark may lag in a Fetch, but ListOffsets waits for it (KIP-207).
+        elif (latest := await self._source_offset(admin.LATEST)) < self.end:
+            raise Diverged(
+                f"the source has lost records: it ends at offset {latest}, and the copy at {self.end}"
+            )
+        else:
+            raise self._source.error_at(self.place, ErrorCode.OFFSET_NOT_AVAILABLE)
+
+    async def _verify(self, found: Sequence[RecordBatch]) -> None:
+        offset = self.end - 1
+        is_same = batches.is_same(self._last, batches.fingerprint_at(offset, found))
+        if is_same is False:
+            raise Diverged(f"the source has other records at offset {offset}")
+        if is_same:
+            self._epoch = max(self._epoch, found[0].epoch)
+            return
+        assert self._leader is not None
+        connection, current = self._leader
+        if (
+            await self._source.end_of_epoch(connection, self.place, self._epoch, current_epoch=current)
+            < self.end
+        ):
+            raise Diverged(
+                f"the source may have other records at offset {offset}: they are compacted, and its leader epochs do not "
+                "confirm the copy's"
+            )
+
+    async def _write(self, taken: Sequence[RecordBatch], start: int, end: int, asked_ms: int) -> None:
+        begins_anew = start >= self.end  # no earlier record stays
+        caught_up_ms = asked_ms if begins_anew else self._caught_up_ms
+        if taken:
+            self._epoch = max(self._epoch, taken[-1].epoch)
+            saved = self._saved
+            # The note comes first: after a kill, a missing or outdated one would stop a sound copy.
+            if saved is None or begins_anew or self._epoch > saved.epoch:
+                note = Note(self.copy.id, self.end, caught_up_ms, self._epoch)
+                await notes.save(self._target, {self.place: note})
+                self._saved = note
+        await self._target.call(
+            self._writer.send_once,
+            self.place[1],
+            start_offset=start,
+            end_offset=end,
+            reached_offset=self.end,
+            records=b"".join([each.view for each in taken]) or None,
+        )
+        if end > self.end:
+            self._last = batches.fingerprint_at(end - 1, taken[-1:])
+        self._start, self.end, self._caught_up_ms = start, end, caught_up_ms

@@ -1,0 +1,260 @@
+"""`Side`: the source or the target. Its errors name it, and its own methods only read."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Concatenate, NamedTuple, ParamSpec, TypeVar
+from urllib.parse import quote
+from uuid import UUID
+
+from kbroker.client import admin
+from kbroker.client.admin import Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.config_sources import OF_THE_TOPIC
+from kbroker.client.connection import Connection
+from kbroker.client.errors import (
+    SENTENCES,
+    ClientError,
+    LoginRefused,
+    TlsRefused,
+    TooOld,
+    code_of,
+    error_about,
+    raise_error,
+)
+from kbroker.client.isolation import READ_UNCOMMITTED
+from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.mirror.topics import Selection, Topic, is_pinned
+from kbroker.protocol.messages.configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResult,
+)
+from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from kbroker.protocol.messages.list_offsets import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
+from kbroker.protocol.messages.metadata import MetadataResponseTopic
+from kbroker.security.acls import Operation
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+SOURCE, TARGET = "source", "target"
+# Topics in one request about configs.
+TOPICS_PER_REQUEST = 200
+# The marker of a committed transaction can lie beyond the last stable offset. If the copy lacked it, a forced promotion
+# would abort records that consumers have read.
+ISOLATION = READ_UNCOMMITTED
+_BY_NAME, _BY_ID = 12, 13  # versions of Fetch
+_ON_TOPICS = {
+    SOURCE: (Operation.READ, Operation.DESCRIBE_CONFIGS),
+    TARGET: (Operation.READ, Operation.WRITE, Operation.ALTER_CONFIGS),
+}
+_RIGHTS = {
+    (SOURCE, ErrorCode.TOPIC_AUTHORIZATION_FAILED): "READ and DESCRIBE_CONFIGS on the topics",
+    (SOURCE, ErrorCode.GROUP_AUTHORIZATION_FAILED): "DESCRIBE on the groups",
+    (
+        TARGET,
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    ): "CREATE, READ, WRITE, ALTER and ALTER_CONFIGS on the topics",
+    (TARGET, ErrorCode.GROUP_AUTHORIZATION_FAILED): "READ on the groups, also on kbroker-mirror",
+    (TARGET, ErrorCode.CLUSTER_AUTHORIZATION_FAILED): "ALTER on the cluster",
+}
+
+
+class SideError(ClientError):
+    """An error of one of the two clusters."""
+
+    def __init__(self, side: str, error: KafkaError | ClientError) -> None:
+        self.side = side
+        self.code = error.code if isinstance(error, KafkaError) else None
+        # Another attempt ends the same way, until somebody changes a login or a right.
+        self.is_refusal = (
+            isinstance(error, LoginRefused | TlsRefused | TooOld) or (side, self.code) in _RIGHTS
+        )
+        if isinstance(error, ClientError):
+            super().__init__(f"the {side}: {error}", error.cause, error.detail)
+            return
+        words = (error.message or SENTENCES.get(error.code, "a request has failed")).rstrip(".")
+        needs = f"; the mirror needs {_RIGHTS[side, error.code]}" if self.is_refusal else ""
+        super().__init__(f"the {side}: {words}{needs} ({error.code.name})")
+
+
+class Leader(NamedTuple):
+    """A partition's leader, as Metadata last named it."""
+
+    id: int = -1
+    epoch: int = -1
+
+
+class Position(NamedTuple):
+    """A partition's entry in a Fetch."""
+
+    topic_id: UUID
+    offset: int
+    leader_epoch: int = -1
+
+
+class Fetched(NamedTuple):
+    """A partition's part of a Fetch response."""
+
+    error_code: int
+    start: int
+    high_watermark: int
+    records: bytes  # a view would keep the whole response in memory while one partition waits
+
+
+@contextmanager
+def errors_of(side: str) -> Iterator[None]:
+    """Turn the client's errors into ones that name a cluster."""
+    try:
+        yield
+    except (KafkaError, ClientError) as error:
+        raise SideError(side, error) from None
+
+
+class Side:
+    """One of the two clusters."""
+
+    def __init__(self, name: str, cluster: Cluster) -> None:
+        self.name = name
+        self.cluster = cluster
+        self._leaders: dict[Place, Leader] = {}
+
+    @property
+    def cluster_id(self) -> str:
+        """The cluster's id as a mark has it."""
+        return quote(self.cluster.cluster_id or "-", safe="")
+
+    async def call(
+        self, ask: Callable[Concatenate[Cluster, P], Awaitable[T]], *args: P.args, **options: P.kwargs
+    ) -> T:
+        """Run a function of the client on this cluster."""
+        with errors_of(self.name):
+            return await ask(self.cluster, *args, **options)
+
+    def error_at(self, place: Place, code: int) -> SideError:
+        """Return the error for a partition's error code."""
+        return SideError(self.name, error_about(f"{place[0]}-{place[1]}", code))
+
+    def leader_of(self, place: Place) -> Leader:
+        """Return a partition's last known leader."""
+        return self._leaders.get(place) or Leader()
+
+    async def refresh(self) -> list[MetadataResponseTopic]:
+        """Learn the leaders anew, and return all topics."""
+        listed = (await self.call(Cluster.retry, lambda: self.cluster.metadata(None, operations=True))).topics
+        self.cluster.forget_silence()
+        self._leaders = {
+            (topic.name or "", each.partition_index): Leader(each.leader_id, each.leader_epoch)
+            for topic in listed
+            for each in topic.partitions
+        }
+        return listed
+
+    async def topics(self, selection: Selection) -> dict[str, Topic]:
+        """Return the selected topics with their configs. Internal ones are never selected."""
+        listed = {each.name or "": each for each in await self.refresh() if not each.is_internal}
+        names, found = list(filter(selection.has, listed)), {}
+        for at in range(0, len(names), TOPICS_PER_REQUEST):
+            for result in await self._configs(names[at : at + TOPICS_PER_REQUEST]):
+                found[result.resource_name] = self._topic(listed[result.resource_name], result)
+        return found
+
+    async def offsets(
+        self, places: Sequence[Place], when: int, *, isolation: int = READ_UNCOMMITTED
+    ) -> dict[Place, int]:
+        """Return each partition's offset at a time, or at EARLIEST or LATEST."""
+        found = await self.call(admin.offsets_at, dict.fromkeys(places, when), isolation=isolation)
+        return {place: each.offset for place, each in found.items()}
+
+    async def fetch(
+        self, connection: Connection, positions: Mapping[Place, Position], max_bytes: int
+    ) -> dict[Place, Fetched]:
+        """Fetch without waiting for new records. A broker that throttles may leave partitions out."""
+        topics: dict[tuple[str, bytes], list[FetchPartition]] = defaultdict(list)
+        for (name, index), at in positions.items():
+            topics[name, at.topic_id.bytes].append(
+                FetchPartition(
+                    partition=index,
+                    current_leader_epoch=at.leader_epoch,
+                    fetch_offset=at.offset,
+                    partition_max_bytes=max_bytes,
+                )
+            )
+        request = FetchRequest(
+            max_bytes=max_bytes,
+            isolation_level=ISOLATION,
+            topics=[FetchTopic(topic=name, topic_id=id, partitions=of) for (name, id), of in topics.items()],
+        )
+        names = {id: name for name, id in topics}
+        with errors_of(self.name):
+            answer = await connection.ask(
+                request, oldest=9, newest=_BY_NAME if bytes(16) in names else _BY_ID
+            )
+            raise_error(answer)
+        return {
+            (topic.topic or names[topic.topic_id], each.partition_index): Fetched(
+                each.error_code, each.log_start_offset, each.high_watermark, bytes(each.records or b"")
+            )
+            for topic in answer.responses
+            for each in topic.partitions
+        }
+
+    async def end_of_epoch(
+        self, connection: Connection, place: Place, epoch: int, *, current_epoch: int
+    ) -> int:
+        """Return the offset at which a leader epoch ends in the leader's log; -1 if the leader does not know it."""
+        asked = OffsetForLeaderPartition(
+            partition=place[1], current_leader_epoch=current_epoch, leader_epoch=epoch
+        )
+        request = OffsetForLeaderEpochRequest(
+            replica_id=-1, topics=[OffsetForLeaderTopic(topic=place[0], partitions=[asked])]
+        )
+        with errors_of(self.name):
+            [found] = (await connection.ask(request)).topics[0].partitions
+        if found.error_code:
+            raise self.error_at(place, found.error_code)
+        return int(found.end_offset)
+
+    async def _configs(self, names: Sequence[str]) -> list[DescribeConfigsResult]:
+        keys = (
+            list(TOPIC_OPTIONS) if self.name == TARGET else None
+        )  # a promoted topic shows its mark only by name
+        resources = [
+            DescribeConfigsResource(resource_type=admin.TOPIC, resource_name=name, configuration_keys=keys)
+            for name in names
+        ]
+
+        async def ask() -> list[DescribeConfigsResult]:
+            connection = await self.cluster.any()
+            return list((await connection.ask(DescribeConfigsRequest(resources=resources), oldest=1)).results)
+
+        return await self.call(Cluster.retry, ask)
+
+    def _topic(self, listed: MetadataResponseTopic, described: DescribeConfigsResult) -> Topic:
+        own: dict[str, str] = {}
+        inherited: dict[str, str] = {}
+        for each in described.configs:
+            is_own = each.config_source == OF_THE_TOPIC
+            if each.value is not None and (is_own or is_pinned(each.name)):
+                (own if is_own else inherited)[each.name] = each.value
+        rights, problem = listed.topic_authorized_operations, ""
+        if lacking := [each.name for each in _ON_TOPICS[self.name] if rights > 0 and not rights >> each & 1]:
+            problem = f"the {self.name}: the mirror's user lacks {' and '.join(lacking)} on the topic"
+        elif code := listed.error_code or described.error_code:
+            problem = str(SideError(self.name, KafkaError(code_of(code))))
+        return Topic(
+            described.resource_name,
+            UUID(bytes=listed.topic_id),
+            len(listed.partitions),
+            own,
+            inherited,
+            problem,
+        )

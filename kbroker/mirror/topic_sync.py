@@ -1,0 +1,169 @@
+"""Compares the topics of both clusters, and creates, adopts, changes and stops the copies. Copies no records."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from kbroker.client import admin
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError
+from kbroker.config.topic_state import (
+    ADOPTED,
+    MIRROR_SOURCE,
+    RESTORE_SOURCE,
+    MirrorMark,
+    TopicState,
+    state_of,
+)
+from kbroker.errors import ErrorCode
+from kbroker.mirror import marks, topics
+from kbroker.mirror.side import Side, SideError, errors_of
+from kbroker.mirror.topics import Action, Selection, Topic, Verdict
+from kbroker.model import uuid_text
+from kbroker.observe import logs
+from kbroker.protocol.messages.own import RestoreRecordsRequest
+
+logger = logs.get_logger("mirror")
+
+
+class Survey(NamedTuple):
+    """The selected topics of both clusters by name, and the verdict on each that concerns the source."""
+
+    originals: Mapping[str, Topic]
+    copies: Mapping[str, Topic]
+    verdicts: dict[str, Verdict]
+
+    @property
+    def followed(self) -> list[tuple[Topic, Topic]]:
+        """Each topic whose records are copied, with its copy."""
+        names = (name for name, each in self.verdicts.items() if each.action is Action.FOLLOW)
+        return [(self.originals[name], self.copies[name]) for name in names]
+
+
+async def check_target(target: Side) -> None:
+    """Connect to the target, and refuse one that is no kbroker."""
+    await target.call(Cluster.metadata, [])
+    connection = await target.call(Cluster.any)
+    if not connection.offers(RestoreRecordsRequest):
+        raise ClientError(
+            f"the target at {connection.address} is no kbroker 0.12 or later: are the two swapped?"
+        )
+
+
+async def check_source(source: Side, target: Side) -> None:
+    """Connect to the source, and refuse one that is the target."""
+    await source.call(Cluster.metadata, [])
+    # A kbroker that has replaced a Kafka in a Compose file has that one's id.
+    if source.cluster_id == target.cluster_id and (await source.call(Cluster.any)).offers(
+        RestoreRecordsRequest
+    ):
+        raise ClientError(
+            f"the source and the target are the same cluster, {source.cluster_id}: check both addresses"
+        )
+
+
+class TopicSync:
+    """The topics of one command. `detail` goes into the marks of its copies."""
+
+    def __init__(
+        self,
+        source: Side,
+        target: Side,
+        selection: Selection,
+        *,
+        replicas: int = admin.DEFAULTS,
+        detail: str = "",
+    ) -> None:
+        self.source = source
+        self.target = target
+        self.selection = selection
+        self._replicas = replicas
+        self._detail = detail
+
+    async def survey(self) -> Survey:
+        """Judge all topics, and change nothing."""
+        # The target comes first: a copy that is newer than the view of its source would look like another topic's.
+        copies = await self.target.topics(self.selection)
+        originals = await self.source.topics(self.selection)
+        verdicts = {}
+        for name in sorted({*originals, *copies}):
+            verdict = topics.judge(
+                originals.get(name), copies.get(name), self.source.cluster_id, detail=self._detail
+            )
+            if verdict is not None:
+                verdicts[name] = verdict
+        candidates = [copies[name] for name, each in verdicts.items() if each.action is Action.ADOPT]
+        places = [place for each in candidates if state_of(each.configs).is_readable for place in each.places]
+        ends = await self.target.call(admin.known_offsets, places, admin.LATEST)
+        verdicts |= {name: topics.HAS_RECORDS for (name, _), end in ends.items() if end}
+        return Survey(originals, copies, verdicts)
+
+    async def sync(self) -> Survey:
+        """Take each topic's next step, and return the result. The error of a step becomes its topic's reason."""
+        survey, errors, has_changed = await self.survey(), {}, False
+        for name in survey.verdicts:
+            try:
+                has_changed |= await self._step(survey, name)
+            except SideError as error:
+                if error.code in (
+                    None,
+                    ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+                    ErrorCode.UNSUPPORTED_VERSION,
+                ):
+                    raise  # all other topics would fail alike
+                errors[name] = str(error)
+        if has_changed or errors:
+            survey = await self.survey()
+        for name in errors.keys() & survey.verdicts.keys():
+            if is_unsettled(survey, name):  # else another mirror was quicker
+                survey.verdicts[name] = survey.verdicts[name]._replace(reason=errors[name])
+        return survey
+
+    async def _step(self, survey: Survey, name: str) -> bool:
+        if not is_unsettled(survey, name):
+            return False
+        verdict, original, copy = survey.verdicts[name], survey.originals[name], survey.copies.get(name)
+        mark = MirrorMark(TopicState.FOLLOWING, self.source.cluster_id, uuid_text(original.id), self._detail)
+        # Each change names the mark, so that the cluster refuses it for a topic that was promoted meanwhile.
+        marked = {MIRROR_SOURCE: str(mark)}
+        configs, refused = topics.configs_for_copy(original)
+        if copy is None:
+            await self.target.call(
+                admin.create_topic,
+                name,
+                partitions=original.partitions,
+                replicas=self._replicas,
+                configs=configs | marked,
+            )
+        elif verdict.action is Action.STOP:
+            await marks.stop(self.target, copy, verdict.reason)
+        elif verdict.action is Action.ADOPT:
+            await self._adopt(copy, topics.config_changes(original, copy) | marked)
+        else:
+            await self.target.call(admin.alter_topics, {name: topics.config_changes(original, copy) | marked})
+            if copy.partitions < original.partitions:
+                await self.target.call(admin.add_partitions, name, original.partitions)
+        if refused and verdict.state == topics.NEW:
+            logger.warning(
+                "configs that kbroker does not take are left out", topic=name, configs=" ".join(refused)
+            )
+        return True
+
+    async def _adopt(self, copy: Topic, changes: Mapping[str, str | None]) -> None:
+        cluster, writer = self.target.cluster, marks.writer_of(copy)
+        with errors_of(self.target.name):
+            async with writer.held(cluster, ADOPTED) as ends:
+                if any(ends):
+                    await writer.open_to_clients(cluster)
+                else:
+                    await admin.alter_topics(cluster, {copy.name: {**changes, RESTORE_SOURCE: None}})
+
+
+def is_unsettled(survey: Survey, name: str) -> bool:
+    """Tell whether a topic needs a change at the target."""
+    action = survey.verdicts[name].action
+    if action is not Action.FOLLOW:
+        return action is not Action.NONE
+    original, copy = survey.originals[name], survey.copies[name]
+    return copy.partitions < original.partitions or bool(topics.config_changes(original, copy))

@@ -1,0 +1,100 @@
+"""`kbroker mirror` between two clusters, in this process or in its own, and the clients that tests of it need."""
+
+import json
+import subprocess
+import sys
+from unittest.mock import patch
+
+from click.testing import CliRunner
+from confluent_kafka import Producer
+
+from kbroker.cli import main
+from kbroker.observe import logs
+from tests.support.waiting import LIMIT_S
+
+QUICK_CLEANER = {"log.cleaner.backoff.ms": 100, "log.initial.task.delay.ms": 100}
+COMPACTED = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0, "internal.segment.bytes": 300}
+
+
+def run(cluster, *words, code=0):
+    """Run a subcommand in this process, and return click's result."""
+    with patch.object(logs, "_outlet", logs.to_logging):
+        result = CliRunner().invoke(
+            main, [*map(str, words), "-b", cluster.bootstrap_servers], catch_exceptions=False
+        )
+    assert code in (result.exit_code, None), result.output
+    return result
+
+
+def transactional(cluster, name):
+    """Return a producer whose transactions outlast a test, and that finds a restarted broker soon."""
+    options = {"bootstrap.servers": cluster.bootstrap_servers, "transactional.id": name, "log_level": 0}
+    producer = Producer(
+        options
+        | {"transaction.timeout.ms": 900_000, "reconnect.backoff.max.ms": 100, "retry.backoff.max.ms": 100}
+    )
+    producer.init_transactions(LIMIT_S)
+    return producer
+
+
+def begin(producer, *records):
+    """Begin a transaction with these records, each as topic, value, key and partition."""
+    producer.begin_transaction()
+    for each in records:
+        producer.list_topics(each[0], LIMIT_S)  # else a new topic waits for librdkafka's timer
+        producer.produce(*each)
+    assert 0 == producer.flush(LIMIT_S)
+
+
+def committed(cluster, topic):
+    return cluster.records(topic, isolation="read_committed")
+
+
+class Mirrors:
+    """The mirrors from `origin`, a value of --from. Their processes first run the code `prelude`."""
+
+    def __init__(self, origin, target, folder, prelude=""):
+        self.origin, self.target, self.running = str(origin), target, []
+        self._log = folder / "mirrors.log"
+        self._log.touch()
+        self._code = f"{prelude}\nfrom kbroker.cli import main\nmain()"
+
+    def __call__(self, verb, *words, code=0):
+        return run(self.target, "mirror", verb, "--from", self.origin, *words, code=code)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+        print(self.log()[-6000:])
+        assert "Traceback" not in self.log()
+
+    def status(self, kind="topic"):
+        """Return the rows of the topics or of the groups, by name."""
+        return {each[kind]: each for each in json.loads(self("status", "-o", "json").stdout)[f"{kind}s"]}
+
+    def follow(self, *words):
+        words = [
+            "mirror",
+            "follow",
+            "--from",
+            self.origin,
+            "-b",
+            self.target.bootstrap_servers,
+            *map(str, words),
+        ]
+        with self._log.open("ab") as log:
+            self.running.append(
+                subprocess.Popen([sys.executable, "-P", "-c", self._code, *words], stdout=log, stderr=log)
+            )
+
+    def kill(self, *processes):
+        """Kill these processes, or all."""
+        for each in processes or list(self.running):
+            each.kill()
+            each.wait(LIMIT_S)
+            self.running.remove(each)
+
+    def log(self):
+        return self._log.read_text()
