@@ -40,17 +40,21 @@ class ExactCounts:
         exactly: bool = True,
     ) -> None:
         self.protocol, self._exactly = protocol, exactly
-        self._stack, self._servers, self._name, self._folder = stack, servers, name, folder
+        self._stack, self._name, self._folder = stack, name, folder
         self._classes = registry.java_classes("streams", [PROGRAMS / "WordCount.java"])
         self._lines, self._counts = f"{name}-lines", f"{name}-counts"
         self.instances: dict[str, Application] = {}
         with ExternalBroker(servers) as broker:
             for topic in (self._lines, self._counts):
                 broker.create_topic(topic, PARTITIONS)
-        self._enough = threading.Event()
+        self.feed(servers)
+        stack.callback(self.stop_feeding)
+
+    def feed(self, servers: str) -> None:
+        """Start the producer. It and all later instances use this cluster."""
+        self._servers, self._enough = servers, threading.Event()
         self._feeder = threading.Thread(target=self._feed, name="feeder")
         self._feeder.start()
-        stack.callback(self._stop_feeding)
 
     def start(self, name: str, *settings: str) -> None:
         """Start an instance, without any local state. One of the same name is killed first."""
@@ -97,7 +101,7 @@ class ExactCounts:
 
         Return the number of words, and that of the counts in aborted transactions.
         """
-        self._stop_feeding()
+        self.stop_feeding()
         with ExternalBroker(self._servers) as broker:
             written = Counter(
                 word for line in broker.records(self._lines) for word in (line.value or b"").split()
@@ -134,6 +138,6 @@ class ExactCounts:
             producer.produce(self._lines, line.encode(), partition=chance.randrange(PARTITIONS))
         producer.flush(WAIT_S)
 
-    def _stop_feeding(self) -> None:
+    def stop_feeding(self) -> None:
         self._enough.set()
         self._feeder.join(2 * WAIT_S)
