@@ -56,6 +56,7 @@ nav:
           - Schema registry: schema-registry.md
           - Sizing: sizing.md
           - Move from Kafka: moving.md
+          - Mirror a cluster: mirror.md
       - Secure:
           - Listeners and users: security.md
           - TLS certificates: certificates.md

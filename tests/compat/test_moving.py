@@ -153,14 +153,16 @@ def assert_group_goes_on(operator, side):
 
 
 def test_a_secured_kafka_moves_by_mirroring_and_by_takeover(operator, old):
-    """One test for both ways, since a Kafka costs many seconds to set up."""
+    """One test for all ways, since a Kafka costs many seconds to set up."""
     assert_guest_is_denied(operator, "old")
     operator.run(*blocks("Export", "console"))
     exported = json.loads((operator.folder / "cluster.json").read_text())
     example = json.loads(*blocks("The file", "json"))
     assert example | {"users": ["admin", "anne", "guest"]} == exported | {"acls": exported["acls"][:-1]}
 
-    mirror(operator, exported)
+    start_new_cluster(operator, exported)
+    mirror(operator)
+    mirror_maker(operator)
     assert exported == operator.export("old")
 
     old.stop()
@@ -168,8 +170,8 @@ def test_a_secured_kafka_moves_by_mirroring_and_by_takeover(operator, old):
     take_over(operator, exported)
 
 
-def mirror(operator, exported):
-    importing, mirroring, watching = blocks("Mirror the records", "console")
+def start_new_cluster(operator, exported):
+    importing = blocks("Mirror the records", "console")[0]
     operator.run(f"kbroker init --secure new --port {free_range(8000)} {'--host 127.0.0.1 ' * 3}")
     operator.run("cp new/client.properties new.properties")
     operator.start_brokers(
@@ -183,7 +185,30 @@ def mirror(operator, exported):
         "new"
     )
 
-    (operator.folder / "mirror.properties").write_text(*blocks("Mirror the records", "properties"))
+
+def mirror(operator):
+    """Take the further steps, and then leave the new cluster as the import made it."""
+    importing, following, promoting = blocks("Mirror the records", "console")
+    follower = Application("follow", ["sh", "-c", f"exec {following}"], operator.folder, env=PROGRAMS)
+    operator.running.callback(follower.kill)
+    follower.until("the group is copied", lambda: "group=billing state=copied" in follower.log_tail(), True)
+
+    assert operator.run(promoting).endswith("group\tbilling\tcopied\t-\t-\nopen for writing: orders\n")
+    follower.end()
+
+    old, new = (
+        sorted(operator.consume(side, "anne", "-o json").stdout.splitlines()) for side in ("old", "new")
+    )
+    assert (old, True) == (new, len(new) >= len(ORDERS))
+    assert_group_goes_on(operator, "new")
+    for kind, name in ("group", "billing"), ("topic", "orders"):
+        operator.run(f"kbroker {kind} delete {name} --command-config new.properties")
+    operator.run(importing.splitlines()[1])
+
+
+def mirror_maker(operator):
+    mirroring, watching = blocks("MirrorMaker", "console")
+    (operator.folder / "mirror.properties").write_text(*blocks("MirrorMaker", "properties"))
     preparing, _, arguments = mirroring.partition("connect-mirror-maker.sh")
     operator.run(preparing)
     main_class = "org.apache.kafka.connect.mirror.MirrorMaker"
