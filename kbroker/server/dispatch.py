@@ -241,6 +241,7 @@ class Dispatcher:
     ) -> Any:
         responses = connection.responses
         if row.is_read and size <= ordered_reads.REQUEST_BYTES_MAX and responses.has_open_slot():
+            call.pause(1)  # it may wait for a minute, and must not keep the budget from others so long
             handle = partial(row.handler, self._services, call, request)
             return ordered_reads.after_earlier(responses, self._services.clock, handle)
         return row.handler(self._services, call, request)

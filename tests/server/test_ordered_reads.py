@@ -5,7 +5,7 @@ import pytest
 from kbroker.net.responses import Slot
 from kbroker.protocol.frames import encode_request
 from kbroker.protocol.messages import APIS as NAMES
-from kbroker.protocol.messages.metadata import MetadataRequest
+from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.server import ordered_reads
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.dispatch import Dispatcher, Peer
@@ -13,6 +13,7 @@ from kbroker.server.request_meters import RequestMeters
 from tests.server.handlers.test_waiting_fetches import wires
 from tests.support.fake_net import Wire
 from tests.support.in_memory_broker import CALLER, InMemoryBroker
+from tests.support.served import LIMIT, Stand, pieces
 
 METADATA = b"".join(encode_request(MetadataRequest(topics=[]), 12, 1, None))
 
@@ -72,6 +73,16 @@ def test_a_read_ends_with_its_connection(house, wire):
     wire.connection.close()
 
     assert 0 == waiting_reads(house)
+
+
+def test_a_read_that_waits_leaves_the_budget_to_other_connections(house):
+    wire = Stand(house).wire()
+    wire.connection.responses.put(Slot())
+    request = MetadataRequest(topics=[MetadataRequestTopic(name="t" * 200)] * 500)
+
+    wire.arrive(*pieces(request, 12))
+
+    assert (1, LIMIT) == (waiting_reads(house), wire.buffers.budget.left)
 
 
 def test_a_large_read_does_not_wait(house, wire, monkeypatch):
