@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import sys
 from collections.abc import Sequence
 from functools import partial
 from threading import Lock
@@ -116,13 +117,13 @@ class JournalFiles:
         header = decode_header(bytes(start[:count]))
         return header is not None and header.journal_id == self.journal_id
 
-    def erase(self, number: int, bytes_max: int = 0) -> None:
-        """Truncate a file behind its live groups; by `bytes_max` at most, unless that is 0. Its writer would wait."""
+    def erase(self, number: int, bytes_max: int = sys.maxsize) -> None:
+        """Truncate a file behind its live groups, by `bytes_max` at most. Its writer would wait."""
         file = self._files[number]
         with self._locks[number]:
             self._check_held()
             if size := self.void_bytes(number):
-                file.truncate(file.size - min(size, bytes_max or size))
+                file.truncate(file.size - min(size, bytes_max))
                 file.sync()
 
     def void_bytes(self, number: int) -> int:

@@ -440,13 +440,18 @@ class Journal:
         if old is not self._retiring or self._health.failed is not None:  # rule J8: the entries stay
             return
         yield in_thread(self._threads, files.void, self._retiring_to)
-        if old is self._retiring and self._must_erase(old.number):
-            yield from self._pacer.run(
-                partial(self._erase_some, files, old), partial(self._is_erasing, files, old)
-            )
+        old.segments, old.offsets = {}, {}  # their logs need not wait for the erasure
+        if self._must_erase(old.number):
+            yield from self._erasure(files, old)
+
+    def _erasure(self, files: JournalFiles, old: _Generation) -> Steps[None]:
+        yield from self._pacer.run(
+            partial(self._erase_some, files, old), partial(self._is_erasing, files, old)
+        )
+        if old is self._retiring:
             yield in_thread(self._threads, files.erase, old.number)
-            if old is self._retiring:
-                del self._oldest[old.number]
+        if old is self._retiring:
+            del self._oldest[old.number]
 
     def _may_pace(self, old: _Generation) -> bool:
         return old is self._retiring and self._has_time()
