@@ -16,10 +16,13 @@ import builtins
 import gc
 import math
 import multiprocessing
+import os
 import random
+import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from importlib import import_module
@@ -175,15 +178,22 @@ class MutationRun:
             target=self._run_here, args=(edits, list(limits), sender.send)
         )
         child.start()
+        sender.close()
         outcomes = {}
         try:
             for test, limit in limits.items():
-                outcomes[test] = (
-                    receiver.recv() if receiver.poll(limit) else Outcome(False, limit, frozenset())
-                )
+                outcomes[test] = Outcome(False, limit, frozenset())
+                if receiver.poll(limit):
+                    with suppress(EOFError):  # the process has crashed
+                        outcomes[test] = receiver.recv()
+                else:
+                    places = [f"{path}:{line}" for path, lines in edits.items() for line in lines]
+                    print(f"counted as a failure: {test.nodeid} hangs with a change of {places[0]}")
                 if not outcomes[test].passed:
                     break
         finally:
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(child.pid, signal.SIGKILL)  # with the brokers of its fixtures
             child.kill()
             child.join()
         return outcomes
@@ -191,6 +201,7 @@ class MutationRun:
     def _run_here(
         self, edits: dict[Path, dict[int, Edit]], tests: list[pytest.Item], report: Callable[[Outcome], None]
     ) -> None:
+        os.setsid()
         reached: set[int] = set()
         setattr(builtins, PROBE, reached.add)
         for path, lines in edits.items():
