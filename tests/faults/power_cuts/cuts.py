@@ -2,6 +2,7 @@
 
 `make power-cuts` runs this file. Its name does not begin with `test_`, so that other targets do not collect it.
 KBROKER_POWER_CUTS says how many cuts (8), KBROKER_FAULT_SEED at which moments and with which options.
+A quarter as many again come in the middle of a paced retirement.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from tests.faults.power_cuts.sequences import (
     FULL,
     KILL,
     KILL_IN_FOLDERS,
+    PACED,
     RESTORE,
     STOP,
     Sequences,
@@ -49,6 +51,13 @@ def histories(cuts):
         yield pytest.param(file_system, brokers, endings, seed, id=f"{file_system}-{brokers}-seed{seed}")
 
 
+def record(record_property, history, file_system, brokers):
+    record_property("set-up", f"{file_system}, {brokers} broker{'s' * (brokers > 1)}")
+    record_property("cuts", dict(history.cuts))
+    record_property("with tails", history.with_tails)
+    record_property("acknowledged", history.load.acknowledged())
+
+
 def summary_of(found):
     return f"{dict(Counter(line.partition(':')[0] for line in found))}: {found[:10]}"
 
@@ -67,13 +76,22 @@ def test_power_cuts_lose_nothing_that_was_acknowledged(
             found = history.load.violations()
             assert not found, summary_of(found)
         finally:
-            record_property("set-up", f"{file_system}, {brokers} broker{'s' * (brokers > 1)}")
-            record_property("cuts", dict(history.cuts))
-            record_property("with tails", history.with_tails)
-            record_property("acknowledged", history.load.acknowledged())
+            record(record_property, history, file_system, brokers)
         assert [] == [
             log[log.index("Traceback") :][:3000] for log in history.machines.logs() if "Traceback" in log
         ]
+
+
+@pytest.mark.parametrize(("file_system", "brokers", "cuts", "seed"), list(histories(max(1, CUTS // 4))))
+def test_power_cuts_in_paced_retirements_lose_nothing(
+    tmp_path, record_property, file_system, brokers, cuts, seed
+):
+    with ExitStack() as stack:
+        history = Sequences(stack, tmp_path, file_system, brokers, seed, PACED)
+        stack.callback(record, record_property, history, file_system, brokers)
+        for _ in cuts:
+            found = history.play_in_retirement()
+            assert not found, summary_of(found)
 
 
 @pytest.mark.parametrize("file_system", ["ext4", "xfs"])

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from kbroker.testing import Cluster, ExternalBroker
-from tests.faults.power_cuts.tails import has_unwritten_tail
+from tests.faults.power_cuts.tails import has_unwritten_tail, paced_retirement
 from tests.support.mounts import run
 from tests.support.small_disk import SmallDisk, mounted
 
@@ -60,6 +60,12 @@ class Machines:
     def have_unwritten_tails(self) -> bool:
         """Tell whether a broker has batches only in its journal and in its memory."""
         return any(has_unwritten_tail(disk.path / "data") for disk in self.disks)
+
+    def paced_retirements(self) -> set[tuple[int, int]]:
+        """Return the brokers that retire a journal file and need not hurry, each with the file's first group."""
+        size = self.cluster.config["kbroker.journal.bytes"]
+        firsts = [paced_retirement(disk.path / "data", size) for disk in self.disks]
+        return {(node_id, first) for node_id, first in enumerate(firsts) if first is not None}
 
     def kill_on_full_disks(self, meanwhile: Callable[[], None]) -> None:
         """Fill all disks below the brokers, and kill these before their tails are due. The disks have room again then."""

@@ -19,6 +19,7 @@ FSYNC_OFF = "a run with fsync off"
 RESTORE = "a restore from tar"
 FULL = "a kill on a full disk"
 FAILED_WRITE = "a write that has failed"
+PACED_STEPS = "some steps of a paced retirement"
 
 # Histories take these in turn. A small journal is reused between the cuts, and its first writes have tails.
 JOURNAL_BYTES = (0, 512 << 10, 256 << 20, 256 << 10, 512 << 10)
@@ -26,6 +27,12 @@ JOURNAL_BYTES = (0, 512 << 10, 256 << 20, 256 << 10, 512 << 10)
 CHECKPOINT_MS = (60_000, 60_000, 300)
 # Every second cut waits for tails, for so many further writes. The default journal allows them after five, or 1 MiB.
 WRITES_FOR_TAILS_MAX = 10
+
+# With these options a paced retirement of about 0.2 s follows each checkpoint. Only a full file is retired at full speed.
+PACED = {"kbroker.journal.bytes": 16 << 20, "log.flush.offset.checkpoint.interval.ms": 500}
+# A retirement counts as paced once it has outlasted so many acknowledged writes, one after the other.
+WRITES_IN_RETIREMENT = 2
+RETIREMENT_SECONDS_MAX = 120
 
 NEW_PARTITIONS = 16
 # The brokers run in steps of this length until a folder is half made. If that is missed, a further topic is tried.
@@ -37,7 +44,15 @@ TOPICS_TRIED_MAX = 3
 class Sequences:
     """One history: the same disks and clients through several sequences."""
 
-    def __init__(self, stack: ExitStack, folder: Path, file_system: str, brokers: int, seed: int) -> None:
+    def __init__(
+        self,
+        stack: ExitStack,
+        folder: Path,
+        file_system: str,
+        brokers: int,
+        seed: int,
+        config: dict[str, int] | None = None,
+    ) -> None:
         self._chance = random.Random(seed)
         self.cuts: Counter[str] = Counter()  # by the ending before them
         self.with_tails = 0  # the cuts that met unwritten tails
@@ -46,6 +61,7 @@ class Sequences:
         self.machines.cluster.config |= {
             "kbroker.journal.bytes": JOURNAL_BYTES[seed % len(JOURNAL_BYTES)],
             "log.flush.offset.checkpoint.interval.ms": self._chance.choice(CHECKPOINT_MS),
+            **(config or {}),
         }
         self.machines.start()
         self.load = Load(stack, folder, self.machines, self._chance)
@@ -62,6 +78,31 @@ class Sequences:
         self.cuts[ending] += 1
         self.start()
         return self.load.violations()
+
+    def play_in_retirement(self) -> list[str]:
+        """Cut the power in the middle of a paced retirement, after a whole one. Return the broken promises."""
+        self.load.write()
+        self._pause_in_retirement()
+        self.with_tails += self.machines.have_unwritten_tails()
+        self.machines.cut_power()
+        self.cuts[PACED_STEPS] += 1
+        self.start()
+        return self.load.violations()
+
+    def _pause_in_retirement(self) -> None:
+        cluster, seen = self.machines.cluster, Counter[tuple[int, int]]()
+        deadline = time.monotonic() + RETIREMENT_SECONDS_MAX
+        while time.monotonic() < deadline:
+            self.load.send_to_each_partition(KEYED, MIDDLE_BYTES // 5)
+            self.load.flush()
+            time.sleep(self._chance.uniform(0, 0.02))
+            cluster.pause()
+            current = self.machines.paced_retirements()
+            if seen.keys() - current and any(seen[each] >= WRITES_IN_RETIREMENT for each in current):
+                return
+            seen.update(current)
+            cluster.resume()
+        raise AssertionError(f"no retirement was paced; the writes during each: {seen}")
 
     def start(self, *, fsync: bool = True) -> None:
         self.load.disconnect()

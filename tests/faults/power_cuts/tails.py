@@ -1,4 +1,4 @@
-"""Tells from a broker's files whether it has unwritten tails, and from a run's counts whether enough cuts met them."""
+"""Tells from a broker's files whether it has unwritten tails or retires, and whether enough cuts of a run met tails."""
 
 from __future__ import annotations
 
@@ -41,10 +41,22 @@ def has_unwritten_tail(data: Path) -> bool:
     return False
 
 
+def paced_retirement(data: Path, journal_bytes: int) -> int | None:
+    """Return the first group of a journal file that is being retired while the other takes groups, and both have room."""
+    by_file = [groups for groups in _live_groups(data) if groups]
+    groups = [group for each in by_file for group in each]
+    if len(by_file) < len(format.FILES) or max(each.position for each in groups) > journal_bytes // 4:
+        return None
+    return min(each.sequence for each in groups)
+
+
+def _live_groups(data: Path) -> list[list[format.Group]]:
+    files = {name: (data / name).read_bytes() for name in format.FILES if (data / name).exists()}
+    header = next(filter(None, map(format.decode_header, files.values())), None)
+    return [] if header is None else list(format.decode(files, header.journal_id).groups.values())
+
+
 def _live_entries(data: Path) -> Iterator[format.Entry]:
     """Yield the journal's entries, oldest first."""
-    files = {name: (data / name).read_bytes() for name in format.FILES if (data / name).exists()}
-    if header := next(filter(None, map(format.decode_header, files.values())), None):
-        by_file = format.decode(files, header.journal_id).groups
-        for group in sorted(group for groups in by_file.values() for group in groups):
-            yield from format.entries_in(group)
+    for group in sorted(group for groups in _live_groups(data) for group in groups):
+        yield from format.entries_in(group)
