@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from kbroker.cooperative import Steps
     from kbroker.server.call import Call
     from kbroker.server.large_requests import Answer
-    from kbroker.server.produce_pass import ProducePass
+    from kbroker.server.produce_fast_path import FastPath
     from kbroker.server.services import Services
 
     Handler = Callable[[Services, Call, Any], Answer | Steps[Answer]]
-    PassOf = Callable[[Services, int], ProducePass | None]
+    FastPathOf = Callable[[Services, int], FastPath | None]
 
 T = TypeVar("T")
 Versions = tuple[int, int]  # first and last
@@ -40,19 +40,19 @@ class Api(NamedTuple):
     advertised: Versions
     served: Versions
     needs: Needs
-    pass_of: PassOf | str | None = None  # makes the pass that serves usual requests without the handler
+    fast_path_of: FastPathOf | str | None = None  # makes the codec for usual requests
     is_read: bool = False  # it shows the broker's state, so it waits for earlier responses (`ordered_reads`)
 
     def load(self) -> Handler:
         """Import the function that `handler` names."""
         return _function(self.handler)
 
-    def load_pass(self, services: Services, version: int) -> ProducePass | None:
-        """Return the pass for one version; None if there is none."""
-        if self.pass_of is None:
+    def load_fast_path(self, services: Services, version: int) -> FastPath | None:
+        """Return the fast path for one version; None if there is none."""
+        if self.fast_path_of is None:
             return None
-        pass_of: PassOf = _function(self.pass_of)
-        return pass_of(services, version)
+        fast_path_of: FastPathOf = _function(self.fast_path_of)
+        return fast_path_of(services, version)
 
 
 def _function(named: T | str) -> T:
@@ -84,7 +84,7 @@ APIS: dict[int, Api] = {
         advertised=(0, 13),
         served=(3, 13),
         needs=on_each(Op.WRITE, TOPIC),
-        pass_of="produce_pass.pass_of",
+        fast_path_of="produce_fast_path.fast_path_of",
     ),
     1: _api("handlers.fetch.handle_fetch", 4, 18, on_each(Op.READ, TOPIC)),
     2: _read("handlers.list_offsets.handle_list_offsets", 1, 11, on_each(Op.DESCRIBE, TOPIC)),

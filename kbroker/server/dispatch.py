@@ -29,7 +29,7 @@ from kbroker.server.services import Services
 
 if TYPE_CHECKING:
     from kbroker.server.handlers.produce import Produce
-    from kbroker.server.produce_pass import ProducePass, RequestPrefix
+    from kbroker.server.produce_fast_path import FastPath, RequestPrefix
     from kbroker.server.request_meters import RequestMeters
 
 logger = logs.get_logger("server")
@@ -117,7 +117,7 @@ class _ServedApi:
         self.key = key
         self.version = version
         self.handler = api.load()
-        self.fast_path: ProducePass | None = None  # reads the usual requests in place of `decode`
+        self.fast_path: FastPath | None = None  # reads the usual requests in place of `decode`
         self.decode: Callable[[memoryview], Any] = decoder_of(REQUESTS[key], version)
         self.flexible = version >= flexible_from(key)
         self.is_read = api.is_read
@@ -282,7 +282,7 @@ class Dispatcher:
         if self._interceptor is not None:
             row.handler = self._interceptor.around(row.handler, key)
         elif self._tracer is None:  # both need the decoded request
-            row.fast_path = api.load_pass(self._services, version)
+            row.fast_path = api.load_fast_path(self._services, version)
         return row
 
     def _refuse_version(

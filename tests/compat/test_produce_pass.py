@@ -37,7 +37,9 @@ def batches_in(node: Node, topic: str) -> int:
 
 
 @each_client("idempotent", "tiny")
-def test_the_requests_of_an_idempotent_producer_take_the_pass(client: Client, broker: Broker, topic: str):
+def test_the_requests_of_an_idempotent_producer_take_the_fast_path(
+    client: Client, broker: Broker, topic: str
+):
     broker.create_topic(topic)
     assert broker.call(lambda node: node.partitions.get(topic, 0).is_leader)  # opens the log
     before = broker.call(passed)

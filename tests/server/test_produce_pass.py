@@ -24,7 +24,7 @@ from kbroker.protocol.messages.produce import (
 from kbroker.protocol.records import build_batch, record
 from kbroker.server.apis import APIS
 from kbroker.server.handlers.produce import STEP_BYTES, WRITE_BYTES
-from kbroker.server.produce_pass import LAST_VERSION
+from kbroker.server.produce_fast_path import LAST_VERSION
 from tests.support.acls import deny
 from tests.support.batches import NOW, with_crc, with_fields, with_records
 from tests.support.fake_net import frame
@@ -262,7 +262,7 @@ class History:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", long_except(range(100), *range(8)))
-def test_the_pass_and_the_handler_answer_store_count_and_audit_alike(tmp_path, seed):
+def test_the_fast_path_and_the_handler_answer_store_count_and_audit_alike(tmp_path, seed):
     twins = Twins(tmp_path, fsync=seed % 4 > 0)
     for name, options in TOPICS.items():
         create(twins, name, **options)
@@ -281,7 +281,7 @@ def test_the_pass_and_the_handler_answer_store_count_and_audit_alike(tmp_path, s
     assert (True, 0) == (twins.passing.passed >= 10, twins.common.passed)
 
 
-# -- which requests take the pass
+# -- which requests take the fast path
 
 
 @pytest.fixture
@@ -289,11 +289,11 @@ def twins(tmp_path) -> Twins:
     return Twins(tmp_path, fsync=True)
 
 
-def test_the_pass_knows_the_layout_of_every_version_that_is_served():
+def test_the_fast_path_knows_the_layout_of_every_version_that_is_served():
     assert (VERSIONS[0], LAST_VERSION) == (VERSIONS[0], VERSIONS[-1]) == APIS[0].served
 
 
-def test_usual_requests_of_every_version_take_the_pass(twins):
+def test_usual_requests_of_every_version_take_the_fast_path(twins):
     create(twins, "wide", 130)
     create(twins, "plain")
     sizes = [(index, batch(size)) for index, size in enumerate([1, 100, 20_000])]
@@ -312,7 +312,7 @@ def test_usual_requests_of_every_version_take_the_pass(twins):
     ]
 
 
-def test_a_request_of_the_pass_is_throttled_by_its_quota(twins):
+def test_a_request_of_the_fast_path_is_throttled_by_its_quota(twins):
     create(twins, "plain")
     twins.do(lambda twin: limit(twin, producer_byte_rate=100.0))
 

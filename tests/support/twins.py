@@ -1,4 +1,4 @@
-"""Two brokers in the same state, of which only one has the pass over a Produce. Both get every event."""
+"""Two brokers in the same state, of which only one has the fast path. Both get every event."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.in_memory_broker import PLAIN, InMemoryBroker
 from tests.support.served import Stand, passed
 from tests.support.storage import region_bytes
 
-WITHOUT_PASS = APIS | {0: APIS[0]._replace(pass_of=None)}
+WITHOUT_FAST_PATH = APIS | {0: APIS[0]._replace(fast_path_of=None)}
 READ_BYTES = 1 << 16
 TURNS = 12  # more than any request of the tests has steps
 
@@ -89,11 +89,11 @@ class Twin:
 
 
 class Twins:
-    """The broker with the pass, and the one without."""
+    """The broker with the fast path, and the one without."""
 
     def __init__(self, folder: Path, *, fsync: bool = False) -> None:
         self.passing = Twin(folder / "passing", APIS, fsync=fsync)
-        self.common = Twin(folder / "common", WITHOUT_PASS, fsync=fsync)
+        self.common = Twin(folder / "common", WITHOUT_FAST_PATH, fsync=fsync)
 
     def do(self, event: Callable[[Twin], object]) -> None:
         """Give both an event, and compare them when their loops have come to rest."""

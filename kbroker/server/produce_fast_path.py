@@ -50,12 +50,12 @@ _RESPONSE_HEADER: Final = Struct(">ii").pack
 _FLEXIBLE_RESPONSE_HEADER: Final = Struct(">iix").pack
 
 
-def pass_of(services: Services, version: int) -> ProducePass | None:
+def fast_path_of(services: Services, version: int) -> FastPath | None:
     """Return the fast path for a version of Produce; None if there is none."""
-    return ProducePass(services, version) if version <= LAST_VERSION else None
+    return FastPath(services, version) if version <= LAST_VERSION else None
 
 
-class ProducePass(Encoder):
+class FastPath(Encoder):
     """Reads the requests of one version, and encodes their responses."""
 
     __slots__ = (
@@ -262,7 +262,7 @@ class RequestPrefix:
 
     __slots__ = ("_acks", "_bytes", "_timeout_ms", "_topics", "fast_path")
 
-    def __init__(self, fast_path: ProducePass, request: Produce, prefix: bytes) -> None:
+    def __init__(self, fast_path: FastPath, request: Produce, prefix: bytes) -> None:
         self.fast_path = fast_path
         self._bytes = prefix
         self._acks = request.acks
