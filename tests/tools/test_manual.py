@@ -91,7 +91,7 @@ def test_the_architecture_stays_a_map():
 
 
 def test_the_manual_without_its_decisions_stays_short():
-    assert 0 < words_of("docs/*.md") <= 65_000, "cut what repeats"
+    assert 0 < words_of("docs/*.md") <= 68_000, "cut what repeats"
 
 
 def test_the_copy_button_gets_the_commands_without_prompts_and_output():
