@@ -192,6 +192,9 @@ class Disk(Protocol):
 
     def total_bytes(self, folder: str) -> int: ...
 
+    def inodes(self, folder: str) -> tuple[int, int]:
+        """Return the free inodes of the folder's file system, and all. Both are 0 where it has no limit, as btrfs."""
+
     def drop_idle_maps(self) -> Callable[[], None] | None:
         """Drop the memory maps that were not used since the last call: their pages count as memory of the process.
 

@@ -311,6 +311,8 @@ class Settings(BrokerOptions):
                 except BadValue as error:
                     self.unfit[name] = f"{text}: {error}"
             values[row.attribute] = self._topic_default(row) if value is None else value
+        if "segment.bytes" not in overrides and not self.is_set("log.segment.bytes"):
+            del values["segment_bytes"]
         return TopicConfig(**values)
 
     def _topic_default(self, row: Option) -> Any:

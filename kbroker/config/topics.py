@@ -53,7 +53,7 @@ class TopicConfig:
 
     segment_bytes: int = option(
         "segment.bytes", INT, 1 << 30, at_least=1 << 20, falls_back_to=[("log.segment.bytes", 1)],
-        doc="Size at which a partition's log goes on in a new segment file.",
+        doc="Size at which a partition's log goes on in a new segment file. Where not set, less on a small volume.",
     )  # fmt: skip
     segment_ms: int = option(
         "segment.ms", LONG, 7 * 24 * HOUR_MS, at_least=1,
@@ -235,12 +235,17 @@ class TopicConfig:
         doc="For tests: takes the place of segment.bytes, without its lower bound.",
     )  # fmt: skip
 
+    is_segment_size_set: bool  # by the topic or the broker; else segments are fitted to the volume
+
     def __init__(self, **values: Any) -> None:
         fields = dict(DEFAULTS)
         unknown = values.keys() - fields.keys()
         if unknown:
             raise TypeError(f"no such topic config: {', '.join(sorted(unknown))}")
         fields.update(values)
+        fields["is_segment_size_set"] = (
+            "segment_bytes" in values or fields["internal_segment_bytes"] is not None
+        )
         if fields["internal_segment_bytes"] is not None:
             fields["segment_bytes"] = fields["internal_segment_bytes"]
         fields["retention_ms"] = max(fields["retention_ms"], -1)
@@ -266,7 +271,7 @@ class TopicConfig:
         return state_of(self.marks)
 
     def __repr__(self) -> str:
-        changed = {name: value for name, value in vars(self).items() if value != _COMPARED[name]}
+        changed = {name: value for name, value in vars(self).items() if value != _COMPARED.get(name, value)}
         return f"TopicConfig({', '.join(f'{name}={value!r}' for name, value in changed.items())})"
 
 

@@ -487,7 +487,7 @@ def _job_for(dirty: DirtyLog, settings: Settings, now_ms: int, tombstones_below:
         upper=upper,
         now_ms=now_ms,
         delete_retention_ms=config.delete_retention_ms,
-        segment_bytes=config.segment_bytes,
+        segment_bytes=plog.segment_bytes,
         index_interval_bytes=config.index_interval_bytes,
         segment_index_bytes=config.segment_index_bytes,
         producers=_batches_to_keep(dirty.partition),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
+from contextlib import suppress
 
 from kbroker.errors import DiskFailed, ErrorCode, KafkaError
 from kbroker.model import TopicPartition
@@ -22,10 +23,13 @@ _MANUAL = "docs/bad-disk.md"
 
 # Free bytes at which a directory that was full takes writes again: with less the next batch might fill it once more.
 FREE_BYTES_AGAIN = 16 * 1024 * 1024
-FREE_SHARE_AGAIN = 100  # or that fraction of a small disk
+FREE_SHARE_AGAIN = 100  # or that fraction of a small disk more than when the write failed,
+FREE_SHARE_ENOUGH = 8  # up to this fraction
+FREE_INODES_AGAIN = 16  # a roll makes four files, and the reserve takes its spare files back
 CHECK_S = 1.0  # how often a directory that refuses writes is checked
 
 RESERVE_FILE = "disk.reserve"
+SPARE_FILES = 8  # the deletion of a topic replaces up to four checkpoints
 
 
 class DirectoryHealth:
@@ -36,18 +40,21 @@ class DirectoryHealth:
         "_clock",
         "_damaged",
         "_disk",
+        "_free_when_full",
+        "_is_out_of_inodes",
         "_on_failure",
         "_path",
         "_repair",
         "_shortage",
         "_unreadable",
+        "_volume_bytes",
         "failed",
         "refusing",
         "reserve",
     )
 
     def __init__(self, path: str, *, disk: Disk, clock: Clock, fsync: bool = True) -> None:
-        self.reserve = Reserve(disk, f"{path}/{RESERVE_FILE}", fsync=fsync)
+        self.reserve = Reserve(disk, f"{path}/{RESERVE_FILE}", fsync=fsync, spare_files=SPARE_FILES)
         self._path = path
         self._disk = disk
         self._clock = clock
@@ -56,6 +63,10 @@ class DirectoryHealth:
         )
         self.refusing = False  # failed, full, or short of something else: `check_writable` says which
         self._checked = 0.0  # when it was found full or short
+        # None: it is not full, or the file system's figures do not show why, as with a user's quota
+        self._free_when_full: int | None = None
+        self._is_out_of_inodes = False  # when it was found full
+        self._volume_bytes: int | None = None  # when the space was last measured
         self._shortage: str | None = None  # the error, when something other than space ran out
         self._damaged: set[TopicPartition] = set()  # logs with damage in the log lines
         self._unreadable: set[TopicPartition] = set()  # logs with a read error in the log lines
@@ -66,6 +77,14 @@ class DirectoryHealth:
     def damaged(self) -> set[TopicPartition]:
         """The logs in which a read has met damage or an I/O error."""
         return self._damaged | self._unreadable
+
+    @property
+    def volume_bytes(self) -> int:
+        """Size of the file system; 0 if it tells none."""
+        if self._volume_bytes is None:
+            with suppress(OSError):
+                self._volume_bytes = self._disk.total_bytes(self._path)
+        return self._volume_bytes or 0
 
     def is_damaged(self, tp: TopicPartition) -> bool:
         """Tell whether a log has damage that a new copy would end."""
@@ -98,9 +117,13 @@ class DirectoryHealth:
         self._checked = now
         if self._shortage is None and not self._has_space():
             return False
-        what = "log directory has space again" if self._shortage is None else "log directory is written again"
-        logger.info(what, path=self._path)
-        self.refusing, self._shortage = False, None
+        if self._shortage is not None:
+            logger.info("log directory is written again", path=self._path)
+        elif self._free_when_full is None:
+            logger.info("log directory is tried again: its file system shows space", path=self._path)
+        else:
+            logger.info("log directory has space again", path=self._path)
+        self.refusing, self._shortage, self._free_when_full = False, None, None
         return True
 
     @property
@@ -116,12 +139,31 @@ class DirectoryHealth:
             return False
 
     def _has_space(self) -> bool:
-        again = min(FREE_BYTES_AGAIN, self._disk.total_bytes(self._path) // FREE_SHARE_AGAIN)
-        return self._disk.free_bytes(self._path) >= again
+        total = self._volume_bytes = self._disk.total_bytes(self._path)
+        gained = (self._free_when_full or 0) + total // FREE_SHARE_AGAIN
+        again = min(FREE_BYTES_AGAIN, gained, total // FREE_SHARE_ENOUGH)
+        return self._disk.free_bytes(self._path) >= again and not self._lacks_inodes()
+
+    def _lacks_inodes(self) -> bool:
+        free, total = self._disk.inodes(self._path)
+        return total > 0 and free < FREE_INODES_AGAIN
+
+    def _note_full(self) -> None:
+        """Measure what a write has lacked. A large write that was taken back leaves free bytes, which are no relief."""
+        self._free_when_full, self._is_out_of_inodes = None, False
+        with suppress(OSError):  # the directory is gone, which fails it soon
+            free = self._disk.free_bytes(self._path)
+            # xfs makes inodes of free blocks, so it shows none when it is full
+            self._is_out_of_inodes = self._lacks_inodes() and free > self.volume_bytes // FREE_SHARE_AGAIN
+            self._free_when_full = 0 if self._is_out_of_inodes else free
+            if self._has_space():
+                self._free_when_full = None
 
     def _refusal(self) -> KafkaError:
         if self._shortage is not None:
             why = f"log directory {self._path} cannot be written now: {self._shortage}"
+        elif self._is_out_of_inodes:
+            why = f"log directory {self._path} is on a disk without free inodes; delete records or topics"
         else:
             why = f"log directory {self._path} is on a full disk; free some space"
         return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, why)
@@ -135,8 +177,13 @@ class DirectoryHealth:
             self.fail(f"a write of {tp} failed: {error}", error)
             return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(self.failed))
         is_shortage = error.errno in SCARCE
+        if not is_shortage and self._free_when_full is None:
+            self._note_full()
         if not self.refusing:
-            what = "log directory cannot be written now" if is_shortage else "log directory full"
+            full = (
+                "log directory full: no inodes are free" if self._is_out_of_inodes else "log directory full"
+            )
+            what = "log directory cannot be written now" if is_shortage else full
             logger.error(what, path=self._path, partition=str(tp), error=str(error), see=_MANUAL)
         self.refusing = True
         self._shortage = str(error) if is_shortage else None

@@ -29,6 +29,7 @@ from kbroker.storage.log_start import LogStart
 from kbroker.storage.log_writer import LogWriter, WrittenLog
 from kbroker.storage.recovery.verdict import Action, Verdict
 from kbroker.storage.segment_list import Segments, has_room
+from kbroker.storage.segment_size import SEGMENT_BYTES_MIN, fitted_bytes
 from kbroker.storage.segments import lookup, scan
 from kbroker.storage.segments.region import Region, base_offset_at, find_region, offset_after
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment, count_below
@@ -98,6 +99,7 @@ class PartitionLog(WrittenLog):
         "installation",
         "lost",
         "observer",
+        "roll_bytes",
         "saved_to",
         "tp",
         "truncations",
@@ -108,6 +110,7 @@ class PartitionLog(WrittenLog):
     tp: TopicPartition
     config: TopicConfig
     flushed: int
+    roll_bytes: int
     broken: BaseException | None
 
     def __init__(
@@ -127,6 +130,7 @@ class PartitionLog(WrittenLog):
         self.observer: Observer = NOBODY
         self.end = 0
         self.flushed = 0
+        self.roll_bytes = 0  # of the last segment; set when it is loaded or made
         self.truncations = 0  # how often written bytes were taken out
         self.broken = None  # we broke a promise here: no more writes
         self.lost = False  # it ends, or has a hole, below what was once flushed: the disk lost something
@@ -191,6 +195,13 @@ class PartitionLog(WrittenLog):
         return self._segments.size
 
     @property
+    def segment_bytes(self) -> int:
+        """Size of a new segment: `segment.bytes`, or less on a small volume."""
+        return fitted_bytes(
+            self.config, volume_bytes=self.health.volume_bytes, closed_bytes=self._segments.closed_bytes
+        )
+
+    @property
     def may_have_gaps(self) -> bool:
         """Whether offsets may be missing between batches: the log is or was compacted, or is a copy of such a one."""
         return self.context.gaps.possible(self.tp, self.config)
@@ -202,6 +213,7 @@ class PartitionLog(WrittenLog):
     def configure(self, config: TopicConfig) -> None:
         """Follow the topic's config, as it is now."""
         self.config = config
+        self._set_roll_bytes()
 
     # -- derived state, for readers
 
@@ -292,7 +304,7 @@ class PartitionLog(WrittenLog):
         config = self.config
         if (
             segment is None
-            or segment.size + size > config.segment_bytes
+            or segment.size + size > self.roll_bytes
             or timestamp - segment.first_timestamp > config.segment_ms - segment.jitter_ms
             or last - segment.base > INT32_MAX
             or segment.full
@@ -322,13 +334,25 @@ class PartitionLog(WrittenLog):
         try:
             segment = self._active or self.activate()
             if segment is not None and has_room(
-                segment, self.config, self.context.clock, size=size, last=last, timestamp=timestamp
+                segment,
+                self.config,
+                self.context.clock,
+                bytes_max=self.roll_bytes,
+                size=size,
+                last=last,
+                timestamp=timestamp,
             ):
                 return segment
             # a copy of a compacted log may have a gap before the batch
             return self._roll_at(self.end if base - self.end <= GAP_IN_SEGMENT_MAX else base)
         except (OSError, scan.Damaged) as error:
             raise self.take_back(error) from error
+
+    def _set_roll_bytes(self) -> None:
+        """Set the last segment's limit. One whose records are mostly deleted ends soon, so that it can be removed."""
+        self.roll_bytes = self.segment_bytes
+        if self.segments and self.start - self.segments[-1].base > self.end - self.start:
+            self.roll_bytes = min(self.roll_bytes, SEGMENT_BYTES_MIN)
 
     def activate(self) -> Segment | None:
         """Load the last segment and what else appending needs. None when there is no segment yet."""
@@ -340,6 +364,7 @@ class PartitionLog(WrittenLog):
             self._sync_cut(segment)
         segment.load()
         self._active = segment
+        self._set_roll_bytes()
         return segment
 
     def _sync_cut(self, segment: Segment) -> None:
@@ -382,6 +407,7 @@ class PartitionLog(WrittenLog):
         segment = self._segments.create(self.folder, base, self.config, is_first=is_first)
         self._segments.append(segment)
         self._active = segment
+        self.roll_bytes = self.segment_bytes
         self.unsynced.add_names()
         return segment
 
@@ -599,6 +625,7 @@ class PartitionLog(WrittenLog):
         """Move the log's start up to `offset`. Readers see it at once; `done` once it is on the disk."""
         assert offset <= self.flushed, f"{self.tp}: {offset} is beyond {self.flushed}"
         self._start.raise_to(offset)
+        self._set_roll_bytes()
         self._save_start(done)
 
     def retain(self, now_ms: int, high_watermark: int, *, urgent: bool = False) -> int:
@@ -626,6 +653,34 @@ class PartitionLog(WrittenLog):
             self._start.raise_to(max(start, self.segments[count].base))
             self._save_start()
         return count
+
+    def oldest_segments(
+        self, *, below: int, now_ms: int, age_ms_min: int, bytes_max: int
+    ) -> list[retention.Old]:
+        """Return the segments that `retention.oldest` finds below an offset; none of a log that cannot be read."""
+        if self.broken is not None or self.health.is_damaged(self.tp):
+            return []
+        offsets = retention.Offsets(self.start, below, self.flushed, self.end)
+        try:
+            return retention.oldest(
+                self._segments, now_ms, offsets, age_ms_min=age_ms_min, bytes_max=bytes_max
+            )
+        except scan.Damaged as error:
+            self.damaged(error)
+        except OSError as error:
+            self.unreadable(error)
+        return []
+
+    def has_sound_timestamps(self, below: int) -> bool:
+        """Check the batches that give the segments below an offset their age, and report damage."""
+        try:
+            for segment in self.segments:
+                if segment.base < below:
+                    lookup.check_last_crc(self.context.disk, segment)
+        except scan.Damaged as error:
+            self.damaged(error)
+            return False
+        return True
 
     def save_found_start(self) -> None:
         """Save the log start offset if the checkpoint has a lower one.

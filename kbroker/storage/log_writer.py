@@ -38,7 +38,6 @@ from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN, SMALL_WRITE_
 from kbroker.turn import Borrower, Writer
 
 if TYPE_CHECKING:
-    from kbroker.config import TopicConfig
     from kbroker.errors import KafkaError
     from kbroker.protocol.records import RecordBatch
     from kbroker.storage.context import LogContext
@@ -80,7 +79,7 @@ class WrittenLog(FlushedLog, Protocol):
     __slots__ = ()
 
     @property
-    def config(self) -> TopicConfig: ...
+    def roll_bytes(self) -> int: ...
 
     @property
     def broken(self) -> BaseException | None: ...
@@ -388,7 +387,7 @@ class LogWriter(Writer, Borrower):
         if self._draining or self._size >= QUEUED_BYTES_MAX:
             return True
         if (self._batches or self._in_flight is not None) and (
-            self._segment.full or self._segment.size + size > self._log.config.segment_bytes
+            self._segment.full or self._segment.size + size > self._log.roll_bytes
         ):
             return True  # a roll would make the loop wait for the writes before it
         return self._context.write_threads.full and self._size + size > SMALL_WRITE_BYTES_MAX

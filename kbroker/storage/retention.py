@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
+from kbroker.storage.segment_size import SEGMENT_BYTES_MIN
 from kbroker.storage.segments.lookup import check_last_crc
-from kbroker.storage.segments.segment import count_below
+from kbroker.storage.segments.segment import Segment, count_below
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -22,6 +24,14 @@ class Offsets(NamedTuple):
     end: int
 
 
+class Old(NamedTuple):
+    """A segment that may go before its time."""
+
+    age_ms: int  # of the newest record in it and in the segments before it
+    end: int  # the offset behind it
+    size: int
+
+
 def decide(
     segments: Segments,
     config: TopicConfig,
@@ -33,7 +43,7 @@ def decide(
 ) -> tuple[int, int]:
     """Return how many of the oldest segments go, and an offset that the log start must reach at least. Raises Damaged.
 
-    If all go, the log rolls first. `urgent`: a replica's disk may be full. Then the last segment goes too if all its
+    If all go, the log rolls first. `urgent`: a replica's disk may be full. Then even a small last segment goes if all its
     records are deleted, and the start moves into an expired segment whose end is not committed: full followers make
     room to copy that end. `check_on`: followers delete what their leader does, so no damaged timestamp may decide.
     """
@@ -42,7 +52,7 @@ def decide(
     if check_on is not None:
         for segment in segments.all[count_below(segments.all, start) : count]:
             check_last_crc(check_on, segment)
-    if urgent and start == offsets.end and segments.all[-1].size:
+    if start == offsets.end and _is_worth_a_roll(segments.all[-1], urgent=urgent):
         return len(segments.all), start
     if (
         urgent
@@ -51,6 +61,37 @@ def decide(
     ):
         return count, limit
     return count, start
+
+
+def removable(segments: list[Segment], log_end: int, *, urgent: bool) -> list[tuple[int, int]]:
+    """Return for each segment the log start at which it is removed, and its bytes. `urgent` is as in `decide`."""
+    found = [(after.base, segment.size) for segment, after in pairwise(segments)]
+    if segments and _is_worth_a_roll(segments[-1], urgent=urgent):
+        found.append((log_end, segments[-1].size))
+    return found
+
+
+def oldest(
+    segments: Segments, now_ms: int, offsets: Offsets, *, age_ms_min: int, bytes_max: int
+) -> list[Old]:
+    """Return the first segments whose records all have a minimum age, until they have `bytes_max`. Raises Damaged."""
+    found: list[Old] = []
+    for number, (end, size) in enumerate(removable(segments.all, offsets.end, urgent=False)):
+        if end <= offsets.start:
+            continue
+        if bytes_max <= 0 or end > min(offsets.committed, offsets.flushed):
+            break
+        age_ms = segments.age_ms(number, now_ms)
+        if age_ms is None or age_ms < age_ms_min:
+            break
+        found.append(Old(min(age_ms, found[-1].age_ms) if found else age_ms, end, size))
+        bytes_max -= size
+    return found
+
+
+def _is_worth_a_roll(last: Segment, *, urgent: bool) -> bool:
+    """Tell whether the last segment goes once all its records are deleted."""
+    return last.size >= (1 if urgent else SEGMENT_BYTES_MIN)
 
 
 def _deletable(segments: Segments, config: TopicConfig, now_ms: int, offsets: Offsets, limit: int) -> int:

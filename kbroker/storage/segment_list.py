@@ -20,18 +20,18 @@ logger = logs.get_logger("storage")
 class Segments:
     """Owns the list of segments, their bytes, and which of their indexes stay in memory."""
 
-    __slots__ = ("_closed_bytes", "_context", "_unsynced", "all")
+    __slots__ = ("_context", "_unsynced", "all", "closed_bytes")
 
     def __init__(self, context: LogContext, unsynced: Unsynced) -> None:
         self._context = context
         self._unsynced = unsynced
         self.all: list[Segment] = []  # by base offset; changed here only
-        self._closed_bytes = 0
+        self.closed_bytes = 0
 
     @property
     def size(self) -> int:
         """Bytes of all segments, batches that are not written yet included."""
-        return self._closed_bytes + self.all[-1].size if self.all else 0
+        return self.closed_bytes + self.all[-1].size if self.all else 0
 
     def end_of(self, number: int, log_end: int) -> int:
         """Return the offset behind a segment."""
@@ -95,7 +95,7 @@ class Segments:
             return
         if last is not None:
             self._context.indexes.keep(last)
-            self._closed_bytes += last.size
+            self.closed_bytes += last.size
         self.all.append(segment)
 
     # -- shrinking
@@ -162,7 +162,7 @@ class Segments:
         self._unsynced.forget(gone)
 
     def _count_closed(self) -> None:
-        self._closed_bytes = sum(segment.size for segment in self.all[:-1])
+        self.closed_bytes = sum(segment.size for segment in self.all[:-1])
 
     # -- their files
 
@@ -178,14 +178,21 @@ class Segments:
 
 
 def has_room(
-    segment: Segment, config: TopicConfig, clock: Clock, *, size: int, last: int, timestamp: int
+    segment: Segment,
+    config: TopicConfig,
+    clock: Clock,
+    *,
+    bytes_max: int,
+    size: int,
+    last: int,
+    timestamp: int,
 ) -> bool:
     """Whether a segment takes one more batch, of `size` bytes up to offset `last`. The rules are Kafka's."""
     if last - segment.base > INT32_MAX:
         return False
     if not segment.size:
         return True
-    if segment.full or segment.size + size > config.segment_bytes:
+    if segment.full or segment.size + size > bytes_max:
         return False
     return _age_ms(segment, clock, timestamp) <= config.segment_ms - segment.jitter_ms
 

@@ -433,6 +433,10 @@ class MemoryDisk:
         self.alive()
         return 1 << 40 if self.capacity is None else self.capacity
 
+    def inodes(self, folder: str) -> tuple[int, int]:
+        self.alive()
+        return 0, 0
+
     def drop_idle_maps(self) -> None:
         return None
 

@@ -13,6 +13,7 @@ from functools import partial
 from kbroker.cooperative import Done, Job, Queue, Steps, in_thread
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, NotOpened, Threads
+from kbroker.storage.files.failures import FULL
 from kbroker.storage.files.text_files import (
     TEMPORARY,
     encode_offsets,
@@ -66,6 +67,7 @@ class CheckpointFile:
         "_disk",
         "_failed",
         "_folder",
+        "_frees_space",
         "_fsync",
         "_health",
         "_outdated",
@@ -92,6 +94,7 @@ class CheckpointFile:
         health: DirectoryHealth,
         fsync: bool,
         checksum: bool = False,
+        frees_space: bool = False,  # segments are removed once it is written
     ) -> None:
         self.name = name
         self.offsets: dict[TopicPartition, int] = {}
@@ -104,6 +107,7 @@ class CheckpointFile:
         self._health = health
         self._fsync = fsync
         self._checksum = checksum
+        self._frees_space = frees_space
         self.had_checksum = False  # when it was read
         self._writing: Job[None] | None = None  # in the background
         self._failed = False  # the last write has failed
@@ -173,7 +177,14 @@ class CheckpointFile:
     def _write_beside(self, content: bytes, suffix: str) -> str:
         """Write a temporary file, with the reserve if need be: nothing is deleted before the checkpoints say so."""
         write = partial(prepare_file, self._disk, self._path, content, fsync=self._fsync, suffix=suffix)
-        return self._health.reserve.spend(write)
+        reserve, path = self._health.reserve, self._path + suffix
+        try:
+            return reserve.spend(write)
+        except OSError as error:
+            is_needed = self._frees_space or self.deleted
+            if not (error.errno in FULL and is_needed and reserve.write_into_spare(path, content)):
+                raise
+        return path
 
     def _write_next(self) -> None:
         if self._waiters and self._writing is None and not self._released:

@@ -55,7 +55,7 @@ class OffsetCheckpoints:
         self._checksums = checksums  # in a cluster, where a wrong offset could reach other replicas
         self._fsync = fsync
         self._recovery = file(RECOVERY_FILE)
-        self._starts = file(STARTS_FILE)
+        self._starts = file(STARTS_FILE, frees_space=True)
         self._watermarks = file(WATERMARKS_FILE)  # hints: min(this, log end)
         self._files = (self._starts, self._recovery, self._watermarks)  # the order of writes: see `save`
         self.compacted = CompactedOffsets(file(COMPACTED_FILE), clock=clock, health=health)

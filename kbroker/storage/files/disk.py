@@ -586,6 +586,10 @@ class RealDisk:
         usage = os.statvfs(folder)
         return usage.f_blocks * usage.f_frsize
 
+    def inodes(self, folder: str) -> tuple[int, int]:
+        usage = os.statvfs(folder)
+        return usage.f_favail, usage.f_files
+
     def lock(self, path: str) -> RealLock:
         if self._ownership is not None:
             self._ownership.create(path)

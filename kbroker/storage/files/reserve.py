@@ -1,6 +1,7 @@
 """`Reserve`: a file that keeps some disk space for the writes without which a full disk cannot be freed.
 
 The file shrinks only by what such a write lacks, so that records cannot take the rest. Its content means nothing.
+Spare files beside it serve where a shorter file does not: when inodes run out, or when others get the blocks that it frees.
 """
 
 from __future__ import annotations
@@ -20,34 +21,53 @@ T = TypeVar("T")
 PORTION_BYTES = 4096
 # Bytes written at once. No larger unit is compressed by btrfs, or by ZFS with its defaults.
 CHUNK_BYTES = 128 << 10
+# A spare file has this part of the reserve's size.
+SPARE_PART = 16
 
 
 class Reserve:
     """One reserve file. Any thread may call the methods."""
 
-    __slots__ = ("_disk", "_fsync", "_mutex", "_path", "_size")
+    __slots__ = ("_disk", "_fsync", "_mutex", "_path", "_size", "_spares")
 
-    def __init__(self, disk: Disk, path: str, *, fsync: bool = True) -> None:
+    def __init__(self, disk: Disk, path: str, *, fsync: bool = True, spare_files: int = 0) -> None:
         self._disk = disk
         self._path = path
         self._fsync = fsync
         self._size = 0  # that `refill` aims at
         self._mutex = threading.RLock()  # keeps a refill from taking a portion before its write does
+        self._spares = [Reserve(disk, f"{path}.{number}", fsync=False) for number in range(spare_files)]
+        for spare in self._spares:
+            spare._mutex = self._mutex
+
+    @property
+    def names(self) -> list[str]:
+        """The names of the file and the spare files in their folder."""
+        return [each._path.rpartition("/")[2] for each in (self, *self._spares)]
 
     def resize(self, size: int) -> None:
         """Set the size up to which `refill` writes the file. 0 ends all refills."""
         self._size = size
+        for spare in self._spares:
+            spare.resize(size // SPARE_PART // PORTION_BYTES * PORTION_BYTES)
 
     @property
     def missing(self) -> int:
-        """Bytes that the file lacks."""
+        """Bytes that the file and the spare files lack."""
+        return self._lacking() + sum(spare.missing for spare in self._spares)
+
+    def _lacking(self) -> int:
         try:
             return max(0, self._size - self._disk.size(self._path))
         except OSError:
             return self._size
 
     def refill(self, bytes_max: int = sys.maxsize) -> None:
-        """Write what the file lacks, as far as the disk has room. Blocks; errors are left to the writes that matter."""
+        """Write what the files lack, as far as the disk has room. Blocks; errors are left to the writes that matter."""
+        for each in (self, *self._spares):
+            each._refill(bytes_max)
+
+    def _refill(self, bytes_max: int) -> None:
         with suppress(OSError):
             if not self._room():
                 return
@@ -64,7 +84,7 @@ class Reserve:
                     file.sync()
 
     def _room(self) -> int:
-        missing = self.missing
+        missing = self._lacking()
         return missing and min(missing, self._disk.free_bytes(self._path.rpartition("/")[0]))
 
     def spend(self, write: Callable[[], T], *, keep: float = 0.0, after: type[OSError] = OSError) -> T:
@@ -79,13 +99,44 @@ class Reserve:
             failure = error
         portion = PORTION_BYTES
         with self._mutex:
-            while failure.errno in FULL and passes(failure) and self._shrink(portion, int(keep * self._size)):
+            while (
+                failure.errno in FULL
+                and passes(failure)
+                and (self._free_inode(keep) or self._shrink(portion, int(keep * self._size)))
+            ):
                 try:
                     return write()
                 except after as error:
                     failure = error
                 portion *= 2
         raise failure
+
+    def write_into_spare(self, path: str, content: bytes) -> bool:
+        """Make the file `path` of a spare file's inode and blocks. False: none is left. OSError."""
+        with self._mutex:
+            spares = [each for each in self._spare_paths() if self._disk.size(each) >= len(content)]
+            if not spares:
+                return False
+            self._disk.rename(spares[-1], path)
+        with closing(self._disk.open(path)) as file:
+            file.write_at([content], 0)
+            file.truncate(len(content))
+            if self._fsync:
+                file.sync()
+        return True
+
+    def _spare_paths(self) -> list[str]:
+        return [spare._path for spare in self._spares if self._disk.exists(spare._path)]
+
+    def _free_inode(self, keep: float) -> bool:
+        """Remove a spare file if the disk has no inode left."""
+        with suppress(OSError):
+            spares = self._spare_paths()
+            free, total = self._disk.inodes(self._path.rpartition("/")[0])
+            if total and not free and len(spares) > keep * len(self._spares):
+                self._disk.remove(spares[-1])
+                return True
+        return False
 
     def _shrink(self, by: int, at_least: int) -> bool:
         try:

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from kbroker.cooperative import Job, Queue, Steps, in_thread
 from kbroker.storage.files.failures import FULL
 from kbroker.storage.files.reserve import Reserve
-from kbroker.storage.journal.files import FREE_BYTES_MIN
 
 if TYPE_CHECKING:
     from kbroker.seams import Disk, Threads
@@ -31,6 +31,8 @@ TAILS_BYTES_MAX: Final = 16 << 20
 TAILS_BYTES_MIN: Final = 64 << 10
 # Tails begin when this part of the journal's size has gone through it between two checkpoints: 1 MiB by default.
 BEGINS_AT_PART: Final = 256
+# With less free space there are no tails. The file is no promise: a snapshot or root may get the blocks that it frees.
+FREE_BYTES_MIN: Final = 64 << 20
 
 
 class TailReserve:
@@ -106,6 +108,13 @@ class TailReserve:
         self.idle = True
         if self._allowance != wanted:  # until the next checkpoint
             self._suspended = True
+
+    def check_space(self) -> bool:
+        """End the allowance if little space is free, and tell whether it lasts. Safe in any thread."""
+        with suppress(OSError):  # the directory is gone, which fails it soon
+            if self.allowance and self._disk.free_bytes(self._folder) < FREE_BYTES_MIN:
+                self._suspended = True
+        return not self._suspended
 
     def spend(self, write: Callable[[], None]) -> None:
         """Call `write`, and again with space of the reserves while it finds the disk full. Safe in any thread."""

@@ -62,7 +62,10 @@ class Tails:
     def has_room(self, batches: int, size: int) -> bool:
         """Tell whether so many batches of `size` bytes together may be held (rule J15)."""
         needed = size + BATCH_OVERHEAD_BYTES * batches + BLOCK_BYTES
-        return self._disk_bytes + needed <= self.reserve.allowance
+        if self._disk_bytes + needed > self.reserve.allowance:
+            return False
+        # While there are tails, the thread checks the space at least once a second.
+        return self._timer is not None or self.reserve.check_space()
 
     def hold(self, log: TailLog, file: SegmentFile, batches: list[bytes]) -> None:
         """Append batches to a file's tail."""
@@ -100,8 +103,12 @@ class Tails:
             left -= file.counted_bytes + BLOCK_BYTES
             if left <= 0:
                 break
-        self._threads.run(partial(_write, files), partial(self._round_ended, files))
+        self._threads.run(partial(self._write_round, files), partial(self._round_ended, files))
         self._writing = True
+
+    def _write_round(self, files: list[SegmentFile]) -> dict[SegmentFile, OSError]:
+        self.reserve.check_space()
+        return _write(files)
 
     def _round_ended(
         self, files: list[SegmentFile], errors: dict[SegmentFile, OSError] | None, error: BaseException | None

@@ -18,8 +18,9 @@ from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.protocol.records import RecordBatch
 from kbroker.seams import Disk, File
+from kbroker.sizes import size_text
 from kbroker.storage.files.durable import cache_shows, drop_unwritten
-from kbroker.storage.files.failures import OF_DAMAGE
+from kbroker.storage.files.failures import FULL, OF_DAMAGE
 from kbroker.storage.journal import format
 from kbroker.storage.segments.segment import STRAY, segment_name
 
@@ -33,6 +34,8 @@ PART_BYTES = 16 << 20
 RUN_BYTES = 1 << 20
 # Bytes of a journal's file that are read at once, at least.
 READ_BYTES = 256 << 10
+# Space for the other writes of a start, once a replay has used the reserves up.
+START_BYTES = 1 << 20
 
 
 class Spend(Protocol):
@@ -92,20 +95,34 @@ def replay(
         segments = _Segments(
             disk, path, contents, partitions=partitions, starts=starts, deleted=deleted, spend=spend
         )
-        runs: _Runs = {}
-        size = 0
-        for group in groups:
-            if size + group.size > PART_BYTES:
-                yield from segments.write(runs)
-                runs, size = {}, 0
-            _collect(group, runs)
-            size += group.size
-            yield group.size // ITEM_BYTES
-        yield from segments.write(runs)
+        try:
+            yield from _write_in_parts(groups, segments)
+        except OSError as error:
+            if error.errno not in FULL:
+                raise
+            raise StartError(
+                f"the data directory {path} cannot be used ({error.strerror}). Acknowledged records in its journal need "
+                f"{size_text(segments.lacking_bytes(groups))}: enlarge the volume, or free some space until df shows "
+                "that much as available. A snapshot or another program may take every block that is freed. "
+                f"Never remove {' or '.join(format.FILES)}, which hold this broker's only copy of these records"
+            ) from error
     yield from _sync(disk, segments.written)
     if groups:
         logger.info("journal replayed", path=path, groups=len(groups), segments=len(segments.written))
     return Replayed(contents.journal_id, contents.next_sequence, segments.ends, segments.compared)
+
+
+def _write_in_parts(groups: list[format.Group], segments: _Segments) -> Work[None]:
+    runs: _Runs = {}
+    size = 0
+    for group in groups:
+        if size + group.size > PART_BYTES:
+            yield from segments.write(runs)
+            runs, size = {}, 0
+        _collect(group, runs)
+        size += group.size
+        yield group.size // ITEM_BYTES
+    yield from segments.write(runs)
 
 
 class _JournalFile:
@@ -234,6 +251,21 @@ class _Segments:
                 folder = f"{path}/{topic_id.hex()}-{partition}.{self._stray_suffix}"
                 self._spend(partial(_put_aside, disk, folder, left))
             yield 0
+
+    def lacking_bytes(self, groups: list[format.Group]) -> int:
+        """Return the space that a start needs for the entries beyond the ends of their segments."""
+        spans: dict[tuple[bytes, int, int], tuple[int, int]] = {}
+        for group in groups:
+            for topic_id, partition, base, position, _, batches in format.entries_in(group):
+                first, _ = spans.get((topic_id, partition, base), (position, 0))
+                spans[topic_id, partition, base] = first, position + len(batches)
+        lacking = START_BYTES
+        for (topic_id, partition, base), (first, end) in spans.items():
+            tp = self._names.get((topic_id, partition))
+            if tp is not None and self._disk.exists(file := f"{self._path}/{tp}/{segment_name(base)}.log"):
+                first = max(first, self._disk.size(file))
+            lacking += format.whole_blocks(max(0, end - first))
+        return lacking
 
     def _write_file(self, path: str, runs: list[_Run]) -> list[_Run]:
         """Write the runs that the disk lacks. Return those that the file does not reach.

@@ -19,7 +19,7 @@ from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.files.durable import drop_unwritten, sync_found
 from kbroker.storage.files.failures import passes
 from kbroker.storage.flushing.tail_reserve import TAIL_RESERVE_FILE, TailReserve
-from kbroker.storage.health import RESERVE_FILE, DirectoryHealth
+from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.identity import LOCK_FILE, META_FILE, CleanStop, read_clean_stop
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.journal.journal import Journal
@@ -73,7 +73,8 @@ class LastRun:
         self.is_careful |= any(disk.exists(f"{path}/{name}") for name in JOURNAL_FILES)
         if not self.is_careful:
             return mark
-        names = [name for name in disk.list(path) if name not in (LOCK_FILE, RESERVE_FILE, TAIL_RESERVE_FILE)]
+        unimportant = (LOCK_FILE, TAIL_RESERVE_FILE, *self._health.reserve.names)
+        names = [name for name in disk.list(path) if name not in unimportant]
         with self._failing_the_directory():
             yield from sync_found(disk, path, names, synced_before_ns=mark.synced_before_ns if mark else 0)
             for name in () if self.clean else names:

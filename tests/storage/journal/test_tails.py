@@ -13,7 +13,7 @@ from uuid import UUID
 import pytest
 
 from kbroker import is_compiled
-from kbroker.errors import KafkaError
+from kbroker.errors import KafkaError, StartError
 from kbroker.protocol.records import RecordBatch
 from kbroker.storage.checks.log_check import LogCheck
 from kbroker.storage.checks.verification import verify
@@ -378,7 +378,7 @@ def test_a_planted_defect_is_found(rule, monkeypatch):
     for defect in defects:
         monkeypatch.setattr(*defect)
 
-    with pytest.raises((AssertionError, KafkaError, OSError)):
+    with pytest.raises((AssertionError, KafkaError, OSError, StartError)):
         scenario()
 
 
@@ -585,3 +585,27 @@ def test_a_busy_log_stays_in_the_journal_while_many_logs_share_it(partitions, ow
     logs.settle()
 
     assert own_syncs == [path for path in logs.syncs(before) if path.endswith(".log")]
+
+
+@pytest.mark.parametrize("idle_seconds", [0, 3])
+def test_tails_end_while_little_space_is_free(logs, idle_seconds):
+    for _ in range(idle_seconds):
+        wait(logs)
+    logs.disk.capacity = logs.disk.used() + tail_reserve.FREE_BYTES_MIN - 1
+    wait(logs)
+
+    logs.write()
+
+    assert [0, 0, 0] == [lacks(logs, number) for number in range(3)]
+
+
+def test_a_start_that_gets_no_freed_block_names_the_bytes_that_it_needs(logs):
+    logs.write(size=10_000)
+    logs.disk.capacity = 0
+
+    with pytest.raises(StartError, match=r"need 1\.0 MiB.*snapshot.*Never remove flush-journal\.0"):
+        kill(logs)
+
+    logs.disk.capacity = logs.disk.used() + (1 << 20)
+    kill(logs)
+    assert [4, 4, 4] == [logs.logs[number].end for number in range(3)]
