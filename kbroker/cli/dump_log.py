@@ -49,6 +49,8 @@ def dump_log(files: tuple[str, ...], deep_iteration: bool, print_data_log: bool,
             kind = "a folder" if os.path.isdir(path) else "a file of another kind"
             click.echo(f"{path}: not checked, {kind}")
         damaged = sum([_print(path, dump(path, depth), quiet=verify) for path, dump in known.items()])
+    for path, note in journal.notes_on(path for path in known if path.endswith(".log")).items():
+        click.echo(f"{path}: {note}", err=True)
     if damaged:
         raise click.exceptions.Exit(1)
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import cache
 from io import BytesIO
+from itertools import chain
 from pathlib import Path
 from uuid import UUID
 
@@ -20,7 +23,7 @@ from kbroker.storage.segments.segment import segment_name
 def dump_journal(path: str, depth: Depth) -> Iterator[str]:
     """The live groups of one file. The other file is read too: only both tell which groups are void or missing."""
     folder, name = os.path.split(path)
-    files = {each: Path(folder, each).read_bytes() for each in format.FILES if Path(folder, each).exists()}
+    files = _read(folder)
     own = format.decode_header(files[name])
     if own is None:
         yield Damage("position=0: the header is torn or damaged; a start needs only that of the other file")
@@ -46,6 +49,44 @@ def dump_journal(path: str, depth: Depth) -> Iterator[str]:
             for line in dump_batches(BytesIO(batches), len(batches), depth, at=position):
                 yield line if isinstance(line, Damage) else f"    {line}"
     yield f"{len(contents.groups[name])} live groups, {entries} entries, {len(files[name])} bytes"
+
+
+def notes_on(segments: Iterable[str]) -> dict[str, str]:
+    """Return a note for each segment that lacks records which the journal of its data directory holds."""
+    notes, ends_in = {}, cache(_ends)
+    for path in segments:
+        file = Path(path).resolve()
+        with suppress(OSError, ValueError):  # a dump of the journal says what is wrong with it
+            position, end = ends_in(file.parent.parent).get(file, (0, 0))
+            if (lacking := position - file.stat().st_size) > 0:
+                notes[path] = (
+                    f"the journal holds {lacking} more bytes of this segment, up to offset {end - 1}. The broker writes "
+                    f"them here, at its next start if it has crashed; dump {' and '.join(format.FILES)} to see them"
+                )
+    return notes
+
+
+def _ends(directory: Path) -> dict[Path, tuple[int, int]]:
+    """Return the position and the offset behind the live entries of each segment."""
+    files = _read(str(directory))
+    header = next(filter(None, map(format.decode_header, files.values())), None)
+    if header is None:
+        return {}
+    ends: dict[tuple[bytes, int, int], tuple[int, int]] = {}
+    for group in chain(*format.decode(files, header.journal_id).groups.values()):
+        for topic_id, partition, base, position, end, batches in format.entries_in(group):
+            key = topic_id, partition, base
+            ends[key] = max(ends.get(key, (0, 0)), (position + len(batches), end))
+    folders = _folders(str(directory))
+    return {
+        directory / folders[key[:2]] / f"{segment_name(key[2])}.log": end
+        for key, end in ends.items()
+        if key[:2] in folders
+    }
+
+
+def _read(folder: str) -> dict[str, bytes]:
+    return {each: Path(folder, each).read_bytes() for each in format.FILES if Path(folder, each).exists()}
 
 
 def _folders(directory: str) -> dict[tuple[bytes, int], str]:
