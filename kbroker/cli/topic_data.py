@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -10,11 +11,13 @@ import click
 from kbroker.cli.arguments import topic_argument, topics_argument
 from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, remote
 from kbroker.cli.output import size_cell, table
+from kbroker.sizes import size_text
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
     from kbroker.client.log_dirs import DiskUse
     from kbroker.client.positions import Position
+    from kbroker.client.segments import TopicSegments
     from kbroker.protocol.messages.metadata import MetadataResponsePartition
 
 
@@ -102,24 +105,37 @@ def _parsed(ctx: click.Context, param: click.Parameter, value: str | None) -> Po
 async def delete_records(
     session: Session, topic: str, where: Position, partitions: tuple[int, ...], dry_run: bool
 ) -> None:
-    """Delete the records before an offset or a time."""
+    """Delete the records before an offset or a time.
+
+    "frees" is the space on the disks of all replicas. A segment file is removed only when all its records are deleted.
+    """
     from kbroker.cli.fixes import say
     from kbroker.client import maintenance
+    from kbroker.client.segments import segments_of
     from kbroker.errors import ErrorCode
 
     async with session.cluster() as cluster:
         indexes = await _chosen(cluster, topic, partitions)
         starts, wanted = await _cuts(cluster, topic, indexes, where)
         cuts = {index: offset for index, offset in wanted.items() if offset > starts[index]}
+        segments = await segments_of(cluster, topic)
         results = {} if dry_run else await maintenance.delete_records(cluster, topic, cuts)
+        if results and segments is not None:  # a last segment that has taken new records meanwhile stays
+            segments = segments.updated(await segments_of(cluster, topic) or segments)
     name_silent_brokers(cluster)
     errors = [each for each in results.values() if not isinstance(each, int)]
     after = wanted | {index: each if isinstance(each, int) else None for index, each in results.items()}
     rows = [{"partition": index, "from": starts.get(index), "to": after.get(index)} for index in indexes]
+    rows = [row | _space(row, segments) for row in rows]
     if session.json:
         session.document({"topic": topic, "dry_run": dry_run, "partitions": rows})
     else:
-        table([">partition", ">first offset was", ">is"], [tuple(row.values()) for row in rows])
+        table(
+            [">partition", ">first offset was", ">is", ">frees"],
+            [(row["partition"], row["from"], row["to"], size_cell(row["freed_bytes"])) for row in rows],
+        )
+        if segments is not None and not errors:
+            click.echo(_space_in_words(rows, segments, dry_run=dry_run), err=True)
     if errors and errors[0].code == ErrorCode.POLICY_VIOLATION:
         raise Failure(
             f"{topic} is only compacted: its cleanup.policy must include delete. Or a mirror or a restore "
@@ -129,6 +145,41 @@ async def delete_records(
         raise Failure(say(errors[0]))
     if missing := [str(index) for index in indexes if index not in wanted]:
         raise Failure(f"nothing was deleted in partition {', '.join(missing)}: see kbroker cluster status")
+
+
+def _space(row: dict[str, Any], segments: TopicSegments | None) -> dict[str, int | None]:
+    """Return the bytes that a partition's deletion frees, and the next first offset that would free more."""
+    if segments is None or row["to"] is None:
+        return {"freed_bytes": None, "frees_more_at": None}
+    return {
+        "freed_bytes": sum(segments.freed_bytes(row["partition"], row["from"], row["to"]).values()),
+        "frees_more_at": segments.frees_from(row["partition"], row["to"]),
+    }
+
+
+def _space_in_words(rows: list[dict[str, Any]], segments: TopicSegments, *, dry_run: bool) -> str:
+    """Say what a deletion frees. If some broker gains nothing, name the smallest deletion that would help it."""
+    freed: Counter[int] = Counter()
+    for row in rows:
+        if row["to"] is not None:
+            freed.update(segments.freed_bytes(row["partition"], row["from"], row["to"]))
+    without = sorted(node for node, size in freed.items() if not size)
+    amount = f"{size_text(freed.total())} on all disks together" if freed.total() else "no space"
+    words = f"this {'would free' if dry_run else 'frees'} {amount}"
+    if freed.total() and without:
+        words += f", but nothing on broker {', '.join(map(str, without))}"
+    further = [
+        row for row in rows if row["frees_more_at"] and segments.replicas[row["partition"]].keys() & without
+    ]
+    if not further:
+        return words
+    row = min(further, key=lambda row: row["frees_more_at"] - row["to"])
+    partition, offset = row["partition"], row["frees_more_at"]
+    size = sum(segments.freed_bytes(partition, row["to"], offset).values())
+    return (
+        f"{words}: only whole segments are removed. The smallest deletion that removes one is "
+        f"-p {partition} --before {offset}, which frees {size_text(size)}"
+    )
 
 
 async def _chosen(cluster: Cluster, topic: str, asked: tuple[int, ...]) -> list[int]:

@@ -36,8 +36,8 @@ def test_records_are_deleted_before_an_offset_or_a_time(cli, filled, words, expe
 
 
 def test_a_deletion_prints_the_first_offset_before_and_after(cli, filled):
-    assert [["0", "0", "3"]] == cli("topic", "delete-records", filled, "--before", 3, "-p", 0).rows
-    assert [["0", "3", "3"]] == cli("topic", "delete-records", filled, "--before", 1, "-p", 0).rows
+    assert [["0", "0", "3", "0"]] == cli("topic", "delete-records", filled, "--before", 3, "-p", 0).rows
+    assert [["0", "3", "3", "0"]] == cli("topic", "delete-records", filled, "--before", 1, "-p", 0).rows
 
 
 @pytest.mark.parametrize(
@@ -70,3 +70,21 @@ def test_the_size_of_a_topic_is_that_of_its_segments(cli, broker, filled):
         each["size_bytes"] for each in cli("topic", "size", filled, "--by-partition", "-o", "json").json
     ]
     assert "there is no topic" in cli("topic", "size", "missing", code=1).err
+
+
+def test_a_deletion_says_what_it_frees_or_which_deletion_would_free_space(cli, broker, topic):
+    cli("topic", "alter", topic, "-c", f"segment.bytes={2 << 20}")
+    for _ in range(5):
+        broker.produce(topic, bytes(600_000), partition=0)
+    first, last = (path.stat().st_size for path in sorted(broker.data_dir.glob(f"{topic}-0/*.log")))
+    delete = "topic", "delete-records", topic, "-p", 0, "--before"
+
+    assert (
+        "this would free no space: only whole segments are removed. "
+        "The smallest deletion that removes one is -p 0 --before 3, which frees 1.7 MiB\n"
+    ) == cli(*delete, 2, "--dry-run").err
+    assert [["0", "0", "3", str(first)]] == cli(*delete, 3).rows
+    assert "-p 0 --before 5, which frees 1.1 MiB" in cli(*delete, 4).err
+    assert [{"partition": 0, "from": 4, "to": 5, "freed_bytes": last, "frees_more_at": None}] == cli(
+        *delete, "end", "-o", "json"
+    ).json["partitions"]

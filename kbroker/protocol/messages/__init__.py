@@ -95,6 +95,7 @@ APIS: dict[int, tuple[str, str]] = {
     27511: ("own", "DescribeRetries"),
     27520: ("own", "DescribeLostPartitions"),
     27521: ("own", "AcceptLoss"),
+    27530: ("own", "DescribeSegments"),
 }
 
 

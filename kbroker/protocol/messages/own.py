@@ -310,3 +310,28 @@ class AcceptLossResponse(Message, key=27521, valid="0", flexible=0):
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", default=None)
     topics: list[str] = array(STRING)
+
+
+class DescribeSegmentsRequest(Message, key=27530, valid="0", flexible=0):
+    """A topic whose segments are asked for."""
+
+    topic: str = string()
+
+
+class RemovableSegment(Struct):
+    base_offset: int = int64()
+    end_offset: int = int64()  # it is removed when the log starts here
+    size_bytes: int = int64()
+
+
+class PartitionSegments(Struct):
+    partition: int = int32()
+    segments: list[RemovableSegment] = array(RemovableSegment)
+
+
+class DescribeSegmentsResponse(Message, key=27530, valid="0", flexible=0):
+    """The segments that a deletion of records can remove from this broker's disk."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    partitions: list[PartitionSegments] = array(PartitionSegments)
