@@ -131,11 +131,14 @@ def _storage(sources: Sources) -> Parts:
     replicator = sources.services.partitions.replicator
     yield render(m.TOMBSTONES_HELD, 0 if replicator is None else replicator.tombstones.held)
     yield render(m.SCRUBBED, sources.scrubber.bytes) + render(m.SCRUB_PASSES, sources.scrubber.passes)
+    yield render(m.DELETED_FOR_SPACE, sources.services.disk_retention.deleted_records)
     try:
+        free_inodes, inodes = directory.disk.inodes(directory.path)
         free, size = directory.disk.free_bytes(directory.path), directory.disk.total_bytes(directory.path)
     except OSError:  # the directory is gone, and the broker is about to end
         return
     yield render(m.DISK_FREE, free) + render(m.DISK_SIZE, size)
+    yield render(m.INODES_FREE, free_inodes) + render(m.INODES, inodes)
 
 
 def _backup(sources: Sources) -> Parts:

@@ -9,13 +9,16 @@ from collections.abc import Callable
 
 from kbroker.bucket.asked import AskedPoint
 from kbroker.bucket.departure import Departure
+from kbroker.bucket.layout import Key
 from kbroker.bucket.leader import Leader
-from kbroker.bucket.methods import REPORT, Advice, Report, Step
+from kbroker.bucket.methods import ASK_SAVED, REPORT, Advice, AskSaved, Report, Saved, Step
 from kbroker.bucket.stops import Stops
 from kbroker.bucket.store import Bucket
 from kbroker.bucket.term import BackupStatus, Term, newest_whole
+from kbroker.bucket.waits import answers
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
+from kbroker.cooperative import Steps
 from kbroker.coordination.calls import Calls
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe.health import Health
@@ -66,6 +69,7 @@ class Backup:
         self._term: Term | None = None
         self._stops: Stops | None = None  # with the term
         calls.serve(REPORT, self._advise)
+        calls.serve(ASK_SAVED, self._tell_saved)
 
     @property
     def status(self) -> BackupStatus:
@@ -97,6 +101,19 @@ class Backup:
         return AskedPoint(
             self._term, seconds, done, state=self._cluster.state, calls=self._calls, clock=self._clock
         )
+
+    def saved_ends(self) -> Steps[dict[Key, int]]:
+        """Return the offsets up to which the bucket has the logs. Without the controller's answer it has none."""
+        controller = self._cluster.leader
+        if controller not in self._cluster.state.brokers:
+            return {}
+        saved = (yield answers(self._calls, ASK_SAVED, {controller: AskSaved(self.url)}))[controller]
+        return {} if saved is None else dict(saved.ends)
+
+    def _tell_saved(self, request: AskSaved, answer: Callable[[Saved], None]) -> None:
+        if self._term is None or request.url != self.url:
+            return answer(Saved("is not the controller of this backup"))
+        answer(Saved("", self._term.saved_ends))
 
     def _advise(self, report: Report, answer: Callable[[Advice], None]) -> None:
         stops = self._stops

@@ -129,8 +129,22 @@ class Advice(Struct, array_like=True):
     point: int = 0  # the last one; 0 without a problem: the backup goes on without this broker
 
 
+class AskSaved(Struct, array_like=True):
+    """A broker asks the controller how far the newest point in this bucket holds each log."""
+
+    url: str
+
+
+class Saved(Struct, array_like=True):
+    """The answer to `AskSaved`."""
+
+    refusal: str
+    ends: list[tuple[Key, int]] = []
+
+
 TAKE_MARKS = Method(BACKUP_METHODS[0], TakeMarks, Marks)
 RELEASE = Method(BACKUP_METHODS[1], Release, Released)
 UPLOAD = Method(BACKUP_METHODS[2], Upload, Uploaded)
 AWAIT_COMMITS = Method(BACKUP_METHODS[3], AwaitCommits, Committed)
 REPORT = Method(BACKUP_METHODS[4], Report, Advice)
+ASK_SAVED = Method(BACKUP_METHODS[5], AskSaved, Saved)

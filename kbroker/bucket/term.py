@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from kbroker.bucket.cuts import Cut, Cutter
+from kbroker.bucket.layout import Key
 from kbroker.bucket.points import OwnPoints
 from kbroker.bucket.rounds import Rounds
 from kbroker.bucket.running_time import RunningTime
@@ -117,6 +118,12 @@ class Term:
         unsaved = self._clock.monotonic() - self._saved_until
         whole = newest_whole(self._cluster, self._bucket.url)
         return BackupStatus(unsaved, *whole, True, self._long_round or self._problem, self._sweep_problem)
+
+    @property
+    def saved_ends(self) -> list[tuple[Key, int]]:
+        """The offsets up to which the newest point has the records of the logs."""
+        point = self._points.newest
+        return [(row.key, row.end) for row in point.rows if row.start < row.end] if point else []
 
     @property
     def _long_round(self) -> str:

@@ -48,6 +48,7 @@ RECORD_LIMITS = MIRRORS  # share groups whose fetches acquire no more records th
 LOST_PARTITIONS = MIRRORS  # the cluster remembers the partitions whose only replica came back empty
 SESSIONS = MIRRORS  # each broker registers its own session
 DEMOTIONS = MIRRORS  # slow brokers hand over their leaderships
+DISK_RETENTION = MIRRORS  # retention by the disk's share, and its calls between brokers
 
 LEVEL = MIRRORS  # the highest that this version knows
 

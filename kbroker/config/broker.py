@@ -1056,6 +1056,14 @@ class BrokerOptions:
         doc="Whether retention deletes nothing by age or size (--suspend-retention). Compaction goes on. "
         "A topic may have this config too.",
     )  # fmt: skip
+    kbroker_retention_disk_percent: int = option(
+        "kbroker.retention.disk.percent", INT, -1, at_least=10, at_most=99, also=-1, dynamic=CLUSTER_WIDE,
+        doc="A disk that is fuller than this loses its oldest records before their time, on all replicas; -1: never.",
+    )  # fmt: skip
+    kbroker_retention_disk_min_age_ms: int = option(
+        "kbroker.retention.disk.min.age.ms", LONG, HOUR_MS, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Age below which kbroker.retention.disk.percent deletes no record.",
+    )  # fmt: skip
     kbroker_fsync_before_ack: bool = option(
         "kbroker.fsync.before.ack", BOOLEAN, True,
         doc="Whether records are synced to disk before they are acknowledged and read. Without, a power cut loses "

@@ -16,6 +16,7 @@ from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.cooperative import Awaited, Done
 from kbroker.coordination.calls import Calls
+from kbroker.coordination.disk_retention import DiskRetention
 from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.errors import KafkaError
 from kbroker.groups.coordinator import GroupCoordinator
@@ -51,6 +52,7 @@ class Background(NamedTuple):
     """The work on the logs that no request asks for, in the order of its start."""
 
     log_maintenance: LogMaintenance
+    disk_retention: DiskRetention
     cleaner: Cleaner
     scrubber: Scrubber
 
@@ -140,6 +142,7 @@ def build_services(
         groups=groups,
         transactions=transactions,
         directory=directory,
+        disk_retention=DiskRetention(partitions, settings=settings, state=state, calls=calls, backup=backup),
         clock=clock,
         random=random,
         sessions=FetchSessions(
@@ -171,6 +174,7 @@ def build_background(services: Services, *, compact_in_process: bool = False) ->
     settings, partitions, directory = services.settings, services.partitions, services.directory
     return Background(
         log_maintenance=LogMaintenance(partitions, directory, settings=settings, clock=services.clock),
+        disk_retention=services.disk_retention,
         scrubber=Scrubber(directory, settings),
         cleaner=Cleaner(
             partitions,

@@ -220,6 +220,18 @@ DISK_SIZE = _storage.add(
     Gauge, "kbroker_log_dir_capacity_bytes",
     help="Size of the file system of the log directory.",
 )
+INODES_FREE = _storage.add(
+    Gauge, "kbroker_log_dir_free_inodes",
+    help="Files that can still be made in the file system of the log directory.",
+)
+INODES = _storage.add(
+    Gauge, "kbroker_log_dir_capacity_inodes",
+    help="Inodes of that file system; 0 if it has no limit.",
+)
+DELETED_FOR_SPACE = _storage.add(
+    Counter, "kbroker_disk_retention_deleted_records_total",
+    help="Records that this leader has deleted because of kbroker.retention.disk.percent.",
+)
 WRITABLE = _storage.add(
     Gauge, "kbroker_log_dir_writable",
     help="0 while writes are refused for lack of disk space, file descriptors or memory; else 1.",

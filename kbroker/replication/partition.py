@@ -140,6 +140,7 @@ class Partition(Observer, Settler):
         "topic_id",
         "tp",
         "traffic",
+        "was_in_sync",
     )
 
     def __init__(
@@ -184,6 +185,7 @@ class Partition(Observer, Settler):
         self.has_deadlines = False  # `Replicas` watches the deadlines of this partition's waiters
         self.is_held = False  # the high watermark does not rise: a backup takes its cut
         self.is_leader = False
+        self.was_in_sync = False  # at some time since its log was opened: it is no copy in the making
         state = config.state
         self.is_readable = state.is_readable
         self.is_writable = state.is_writable  # else only `append_restored` writes
@@ -241,6 +243,7 @@ class Partition(Observer, Settler):
         before, led = self.leader_epoch, self.is_leader
         assert epoch >= before, f"{self.tp}: leader epoch {epoch} after {before}"
         self.leader, self.leader_epoch, self.is_leader = leader, epoch, leads
+        self.was_in_sync = self.was_in_sync or leads
         self._role_start = self.log.end
         self._replace_roles(leading, following)
         if self.is_replicated:
@@ -269,6 +272,10 @@ class Partition(Observer, Settler):
         self.is_leader = False
         self._replace_roles(None, None)
         self._fail_waiters(why)
+
+    def note_in_sync(self) -> None:
+        """Take note that this follower is a member of the in-sync set."""
+        self.was_in_sync = True
 
     def hold(self, *, held: bool) -> None:
         """Keep a leader's high watermark where it is, or let it rise again. Appends go on, and their answers wait."""

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from kbroker.cluster.log import ReplicatedLog
     from kbroker.config import Settings
     from kbroker.cooperative import Awaited
+    from kbroker.coordination.disk_retention import DiskRetention
     from kbroker.coordination.feature_gate import FeatureGate
     from kbroker.groups.coordinator import GroupCoordinator
     from kbroker.model import BrokerId
@@ -47,6 +48,7 @@ class Services:
     transactions: TransactionCoordinator
     shares: Shares
     directory: LogDirectory
+    disk_retention: DiskRetention
     clock: Clock
     random: Random
     sessions: FetchSessions

@@ -112,6 +112,8 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.bucket.stop.timeout.ms",
         "kbroker.bucket.sweep.interval.ms",
         "kbroker.restore.url",
+        "kbroker.retention.disk.min.age.ms",
+        "kbroker.retention.disk.percent",
         "kbroker.retention.suspended",
         "kbroker.restore.at",
         "kbroker.restore.partial.enable",

@@ -83,6 +83,8 @@ class Following(FollowerRole):
     def update(self, *, in_sync: bool) -> bool:
         """Follow the cluster state within the epoch. Return whether anything has changed."""
         before, self.in_sync = self.in_sync, in_sync
+        if in_sync:
+            self.partition.note_in_sync()
         return before != in_sync
 
     def end(self) -> None:
