@@ -32,6 +32,12 @@ DENIAL_CODES = {
 }
 
 
+def audit_log_full(node_id: int) -> KafkaError:
+    """Return the retriable error for a change whose audit line would find no room."""
+    why = f"Nothing was changed: the audit log of broker {node_id} is full. Check what reads its stderr."
+    return KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
+
+
 def denial(resource: Resource) -> KafkaError:
     """Return the error for a client that lacks a permission on a resource of this type."""
     return KafkaError(

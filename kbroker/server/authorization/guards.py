@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Any
 
 from kbroker.cooperative import Steps, sleep
-from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import stderr
 from kbroker.protocol.error_places import refusal_of
 from kbroker.protocol.wire import Message
@@ -14,7 +13,7 @@ from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.authorization.changes import CHANGES
 from kbroker.server.call import Call
 from kbroker.server.large_requests import response_of
-from kbroker.server.needs import Needs, denial
+from kbroker.server.needs import Needs, audit_log_full, denial
 
 Handler = Callable[[Any, Call, Any], Any]
 
@@ -72,10 +71,7 @@ def _when_auditable(handler: Handler, services: Any, call: Call, request: Messag
     end = services.clock.monotonic() + AUDIT_WAIT_SECONDS_MAX
     while not stderr.has_room():
         if services.clock.monotonic() >= end:
-            why = f"Nothing was changed: the audit log of broker {services.node_id} is full. Check what reads its stderr."
-            return (
-                yield from refusal_of(request, call.version, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why))
-            )
+            return (yield from refusal_of(request, call.version, audit_log_full(services.node_id)))
         yield sleep(services.clock, AUDIT_POLL_SECONDS)
     return (yield from _audit(call, request, handler(services, call, request)))
 

@@ -17,6 +17,7 @@ from kbroker.config.topics import TopicConfig
 from kbroker.cooperative import ITEM_BYTES, Awaited, Steps
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError, wait_for_code
 from kbroker.net.responses import Slot
+from kbroker.observe import stderr
 from kbroker.protocol.messages.own import (
     RESTORED_PRODUCER,
     RestoredGap,
@@ -30,7 +31,7 @@ from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.proposals import catch_up, outcome_of
-from kbroker.server.needs import denial
+from kbroker.server.needs import audit_log_full, denial
 from kbroker.server.services import Services
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX
@@ -60,6 +61,8 @@ def handle_restore_records(
         if not call.holds(Operation.WRITE, Resource.TOPIC, request.topic, report=True):
             raise denial(Resource.TOPIC)
         services.gate.check(features.TOPIC_RESTORE)
+        if not stderr.has_room():  # the client waits, so that its batches hold no memory here
+            raise audit_log_full(services.node_id)
         if request.partition < 0:
             if request.leader_epoch_min:
                 yield from _raise_epochs(services, call, request)
