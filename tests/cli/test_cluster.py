@@ -49,7 +49,10 @@ def test_status_names_a_lost_partition_with_a_command_that_brings_its_records_ba
         assert ["lost", "ledger", "0", str(only)] == cli("cluster", "status").rows[-1][:4]
         shown = on_terminal(process, "cluster", "status", "-b", cluster.bootstrap_servers).decode()
         assert f"{loss['restore_command']} -b {cluster.bootstrap_servers}" in shown
-        cli(*shlex.split(loss["restore_command"])[1:])
+        words = shlex.split(loss["restore_command"])[1:]
+        at = words.index("--point")
+        assert f"--point {words[at + 1]} takes" in cli(*words[:at], "--as", "newest").err
+        assert "came back empty" not in cli(*words).err
         assert ["one", "two"] == cli("consume", "ledger-restored", "-e").out.split()
 
         assert "no topic typo" in cli("cluster", "accept-loss", "typo", code=1).err

@@ -37,6 +37,14 @@ class Origin(NamedTuple):
         summary = self.point.summary
         return f"{summary.number}/{summary.token.hex()[:16]}/{uuid_text(self.topic.id)}"
 
+    def lost_partitions(self) -> dict[int, list[str]]:
+        """Return the topic's partitions with a loss that was not accepted, by the last point before it."""
+        found: dict[int, list[str]] = {}
+        for each in self.state.lost_partitions:
+            if each.topic_id == self.topic.id and each.point and not each.is_accepted:
+                found.setdefault(each.point, []).append(f"{self.topic.name}-{each.partition}")
+        return found
+
     def __str__(self) -> str:
         summary = self.point.summary
         return f"point {summary.number} of {points.time_text(summary.time_ms)}"

@@ -30,6 +30,7 @@ from kbroker.cli.restore.origin import Origin
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import groups, share_offsets
 from kbroker.client.cluster import Cluster
+from kbroker.client.health import some
 from kbroker.client.resets import obstacle_to_reset
 from kbroker.client.topic_writer import TopicWriter, id_of
 from kbroker.cluster.names import INTERNAL_TOPICS
@@ -104,6 +105,11 @@ class _Restore:
             notice(f"the point is partial, so transactions may be torn: {origin.point.summary.flaw}")
         if any(row.is_left_out for row in topic.rows):
             notice("the backup has none of its records: the topic had remote.log.copy.disable=true")
+        for number, partitions in origin.lost_partitions().items():
+            notice(
+                f"this point lacks the former records of {some(partitions)}, whose only replica came back empty: "
+                f"--point {number} takes the last point before that loss"
+            )
         offsets = await self._saved_offsets() if wish.offsets else {}
         target = there if there is not None and goes_on else await targets.create(cluster, origin, wish)
         try:
