@@ -113,7 +113,8 @@ def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets
         deleted = wait_for_point(url, lambda row: row.end > 100)
         # `Cluster.delete_topic` waits until the name is gone, and the producer may be faster.
         output(started(cluster, "kbroker topic delete orders"))
-        wait_for_point(url, lambda row: row.topic_id != deleted.topic_id and row.end)
+        successor = wait_for_point(url, lambda row: row.topic_id != deleted.topic_id and row.end)
+        wait_for_point(url, lambda row: row.end > successor.end)  # the page shows it in several points
 
         refused = reader.types("kbroker backup restore", status=1)
         beside, saving, copy, deletion, in_place = re.findall(r"(?m)^ +(kbroker .*)$", refused)
