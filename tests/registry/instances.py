@@ -5,12 +5,15 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
+from kbroker.net.loop import LoopClock
 from kbroker.registry import changes
+from kbroker.registry.audit import Auditor
 from kbroker.registry.model import Content
 from kbroker.registry.registration import Submission
 from kbroker.registry.service import Registry
 from kbroker.registry.store import Store
 from kbroker.registry.topic import SchemaTopic
+from kbroker.security.audit import AuditLog, writer_of
 
 TOPIC = "_schemas"
 AT_ONCE = {
@@ -42,6 +45,11 @@ class Instance(Registry):
     def __init__(self, cluster, topic):
         super().__init__(Store(HeldTopic(cluster, topic)))
         self.cluster = cluster
+
+    async def register(self, subject, submission):
+        log = AuditLog(writer_of("off"), node_id=None, clock=LoopClock(asyncio.get_running_loop()))
+        auditor = Auditor(log, "POST", "User:ANONYMOUS", "127.0.0.1", None)
+        return await super().register(subject, submission, auditor)
 
     async def add(self, subject, schema):
         version = await self.register(subject, Submission(Content("AVRO", schema)))
