@@ -61,8 +61,13 @@ def beside_deletion(bench: Bench, name: str) -> None:
         with _beside(bench, name, "deletion", peer.plain, DELETED_BYTES):
             client.delete_topics(peer.plain, [BULK])
             until(lambda: not any(peer.data.glob(f"{BULK}-*")), pause_s=POLL_S)
+            until(lambda: not _holds_removed_segment(peer.pid), pause_s=POLL_S)
             RealDisk().sync_dir(str(peer.data))  # the file system frees the blocks when it commits
-            time.sleep(ALONE_S / 2)
+            time.sleep(ALONE_S / 5)
+
+
+def _holds_removed_segment(pid: int) -> bool:
+    return any(link.readlink().name.endswith(".log (deleted)") for link in Path(f"/proc/{pid}/fd").iterdir())
 
 
 def beside_catch_up(bench: Bench, name: str) -> None:

@@ -137,6 +137,18 @@ class FileSystem(Protocol):
     def close(self) -> None: ...
 
 
+class RemovedFile(Protocol):
+    """A file without a name that still has its blocks. Any thread may use it."""
+
+    size: int
+
+    def shrink(self) -> None:
+        """Free a few megabytes, and wait for the disk. OSError."""
+
+    def close(self) -> None:
+        """Free the rest."""
+
+
 class Disk(Protocol):
     """A file system. Paths are absolute. `File.sync` makes data durable, `sync_dir` the names in a folder."""
 
@@ -155,6 +167,9 @@ class Disk(Protocol):
     def read_uncached(self, path: str, at: int, size: int) -> bytes:
         """Read from the device itself, where the file system can, and leave the page cache alone. Short at the end."""
 
+    def load(self, path: str, at: int, size: int) -> None:
+        """Read these bytes into the page cache, and none ahead. An error is left to the read that follows."""
+
     def drop_cached(self, path: str) -> None:
         """Have the page cache forget what it counts as written of a file, where the system has a call for it."""
 
@@ -169,6 +184,9 @@ class Disk(Protocol):
 
     def remove(self, path: str) -> None:
         """Remove a file, or an empty folder."""
+
+    def remove_and_hold(self, path: str) -> RemovedFile | None:
+        """Remove a large file that nothing else uses, and keep its blocks. None: call `remove` if the name is left."""
 
     def sync_dir(self, folder: str) -> None:
         """Put the names in a folder on the disk. NotOpened or FileNotFoundError before the fsync; else FolderSyncFailed."""

@@ -14,6 +14,7 @@ from kbroker.protocol.crc import crc32c_from
 from kbroker.protocol.records import HEADER
 from kbroker.seams import Threads
 from kbroker.storage.derived.epochs import EpochCache
+from kbroker.storage.pacing.loading import load_paced
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.region import Region, find_region
 
@@ -126,8 +127,16 @@ class LogReader:
                 raise self._failure(error, offset) from error
 
     def _add(self, piece: Piece, region: Region, buffer: memoryview) -> Steps[Piece]:
-        gaps = self._log.may_have_gaps
+        gaps, context = self._log.may_have_gaps, self._log.context
         try:
+            yield from load_paced(
+                region.file,
+                region.at,
+                region.size,
+                disk=context.disk,
+                threads=self._threads,
+                pacer=context.pacer,
+            )
             piece = yield in_thread(
                 self._threads, _with_region, piece, region, buffer, self.epochs, self.mark.end, gaps
             )

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
     from kbroker.storage.flushing.flusher import Flusher
     from kbroker.storage.health import DirectoryHealth
+    from kbroker.storage.pacing.pacer import Pacer
     from kbroker.storage.recovery.gaps import Gaps
     from kbroker.storage.removal import Removals
     from kbroker.storage.segments.index_cache import IndexCache
@@ -34,6 +35,7 @@ class LogContext(FlushContext):
     flusher: Flusher
     indexes: IndexCache
     removals: Removals
+    pacer: Pacer
     health: DirectoryHealth
     checkpoints: OffsetCheckpoints
     compacted: CompactedOffsets

@@ -40,6 +40,7 @@ from kbroker.storage.identity import (
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.journal.journal import JOURNAL_BYTES, Journal
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.pacing.freeing import Freeing
 from kbroker.storage.pacing.pacer import Pacer
 from kbroker.storage.partition_folders import PartitionFolders
 from kbroker.storage.recovery.gaps import Gaps
@@ -104,8 +105,11 @@ class LogDirectory:
         self.logs: dict[TopicPartition, PartitionLog] = {}
         self.indexes = IndexCache()
         self.health = DirectoryHealth(path, disk=disk, clock=clock, fsync=fsync)
-        self.pacer = Pacer(clock)
-        self.removals = Removals(disk=disk, clock=clock, threads=threads, reserve=self.health.reserve)
+        self.pacer = Pacer(clock, self._free_share)
+        freeing = Freeing(disk=disk, clock=clock, threads=threads, queue=queue, pacer=self.pacer)
+        self.removals = Removals(
+            disk=disk, clock=clock, threads=threads, reserve=self.health.reserve, freeing=freeing
+        )
         self.journal = Journal(
             path,
             disk=disk,
@@ -174,6 +178,7 @@ class LogDirectory:
             write_threads=WriteThreads(threads),
             indexes=self.indexes,
             removals=self.removals,
+            pacer=self.pacer,
             health=self.health,
             checkpoints=self.checkpoints,
             compacted=self.checkpoints.compacted,
@@ -493,6 +498,14 @@ class LogDirectory:
             self.folders.delete(tp, gone)
 
     # -- state
+
+    def _free_share(self) -> float:
+        """Return the share of the disk that is free; 0 while writes are refused."""
+        try:
+            free = 0 if self.health.refusing else self.disk.free_bytes(self.path)
+            return free / max(1, self.disk.total_bytes(self.path))
+        except OSError:
+            return 0.0
 
     def keep_reserve(self) -> None:
         """Have a thread write what the reserve file lacks. Call it now and then."""

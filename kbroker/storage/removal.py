@@ -13,6 +13,7 @@ from kbroker.storage.files.failures import passes
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Disk, Threads, Timer
     from kbroker.storage.files.reserve import Reserve
+    from kbroker.storage.pacing.freeing import Freeing
     from kbroker.storage.segments.segment import Segment
 
 logger = logs.get_logger("storage")
@@ -22,13 +23,17 @@ RETRY_MS = 5000
 # Removals that begin in one turn. Those of a deleted topic are due together.
 BEGINS_MAX = 100
 
+RemoveFile = Callable[[str], None]
+
 
 class _Removal:
     """One removal: `prepare` runs on the loop, and then `remove` in a thread."""
 
     __slots__ = ("prepare", "remove", "what")
 
-    def __init__(self, what: object, prepare: Callable[[], None], remove: Callable[[], None]) -> None:
+    def __init__(
+        self, what: object, prepare: Callable[[], None], remove: Callable[[RemoveFile], None]
+    ) -> None:
         self.what = what
         self.prepare = prepare
         self.remove = remove
@@ -37,11 +42,14 @@ class _Removal:
 class Removals:
     """The removals of one log directory that wait for their time."""
 
-    def __init__(self, *, disk: Disk, clock: Clock, threads: Threads, reserve: Reserve) -> None:
+    def __init__(
+        self, *, disk: Disk, clock: Clock, threads: Threads, reserve: Reserve, freeing: Freeing
+    ) -> None:
         self._disk = disk
         self._clock = clock
         self._threads = threads
         self._reserve = reserve
+        self._freeing = freeing
         self._waiting: dict[_Removal, Timer] = {}
         self._due: deque[_Removal] = deque()
         self._begun = 0  # since the last turn that was left to `_due`
@@ -69,6 +77,7 @@ class Removals:
     def release(self) -> None:
         """Begin no further removal: another broker may have the directory now."""
         self._released = True
+        self._freeing.release()
         self._due.clear()  # the next start removes them
         while self._waiting:
             self._waiting.popitem()[1].cancel()
@@ -88,7 +97,9 @@ class Removals:
             removal.prepare()
         except OSError as error:
             return self._ended(removal, None, error)
-        self._threads.run(partial(self._remove, removal), partial(self._ended, removal))
+        self._threads.run(
+            partial(self._remove, removal, self._freeing.remover()), partial(self._ended, removal)
+        )
 
     def _begin_due(self) -> None:
         self._begun = 0
@@ -97,11 +108,12 @@ class Removals:
         if self._due:
             self._clock.call_at(self._clock.monotonic(), self._begin_due)
 
-    def _remove(self, removal: _Removal) -> None:
-        self._reserve.spend(removal.remove)
+    def _remove(self, removal: _Removal, remove_file: RemoveFile) -> None:
+        self._reserve.spend(partial(removal.remove, remove_file))
         self._reserve.refill()  # before records take the space
 
     def _ended(self, removal: _Removal, _: None, error: BaseException | None) -> None:
+        self._freeing.go_on()
         if error is None:
             return
         if passes(error) and not self._released:
@@ -116,14 +128,14 @@ def _close(segments: Sequence[Segment]) -> None:
         segment.release()  # an open descriptor would keep a removed file's bytes on the disk
 
 
-def _remove_files(disk: Disk, paths: list[str]) -> None:
+def _remove_files(disk: Disk, paths: list[str], remove_file: RemoveFile) -> None:
     for path in paths:
         if disk.exists(path):
-            disk.remove(path)
+            remove_file(path)
 
 
-def remove_tree(disk: Disk, folder: str) -> None:
+def remove_tree(disk: Disk, folder: str, remove_file: RemoveFile | None = None) -> None:
     """Remove a folder with its files."""
     for name in disk.list(folder):
-        disk.remove(f"{folder}/{name}")
+        (remove_file or disk.remove)(f"{folder}/{name}")
     disk.remove(folder)

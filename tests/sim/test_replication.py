@@ -15,6 +15,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication import frames
 from kbroker.replication.leader import reviews, session
+from kbroker.storage.pacing.pacer import Pacer
 from tests.sim.client import EARLIEST, records_in
 from tests.sim.cluster import SimCluster
 from tests.support.storage import region_bytes
@@ -646,3 +647,21 @@ def test_a_follower_of_more_partitions_than_begin_in_one_turn_joins_all_sets_by_
         lambda: [1] * count == [each.log.end for each in sim[2].node.partitions if each.tp.topic == "t"]
     )
     assert 50 == max(sizes)
+
+
+@pytest.mark.parametrize("is_busy", [True, False])
+def test_beside_producers_a_replica_catches_up_no_faster_than_it_flushes(sim, monkeypatch, is_busy):
+    monkeypatch.setattr(session, "ANSWER_BYTES_MAX", 200_000)
+    monkeypatch.setattr(Pacer, "paces_bulk", lambda pacer: is_busy)
+    create(sim, replicas=(0, 1))
+    for _ in range(6):
+        write(sim, bytes(150_000))
+    large_syncs = sim[2].threads.pools["large-sync"].work
+    large_syncs.hold()
+
+    move(sim, 0, 1, 2)
+    sim.run(2)
+
+    assert (frames.ANSWERS_IN_FLIGHT_MAX if is_busy else 6) == replica(sim[2]).log.end
+    large_syncs.release()
+    until_in_sync(sim)

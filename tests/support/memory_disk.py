@@ -339,6 +339,9 @@ class MemoryDisk:
         inode = self.find(path)
         return inode.uncached()[at : at + size] if inode.unwritten else bytes(view[:count])
 
+    def load(self, path: str, at: int, size: int) -> None:
+        self.log.append(("load", f"{path}@{at}"))
+
     def drop_cached(self, path: str) -> None:
         self.alive()
         self.find(path).drop_cached()
@@ -402,6 +405,9 @@ class MemoryDisk:
         self.operation("remove", path)
         del folder.names[name]
         self.touch(folder)
+
+    def remove_and_hold(self, path: str) -> None:
+        return None
 
     def sync_dir(self, folder: str) -> None:
         self.hold(folder).sync()

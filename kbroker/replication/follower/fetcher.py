@@ -30,7 +30,6 @@ from kbroker.replication.frames import (
     unpack_part,
 )
 from kbroker.replication.throttle import PORTION_SECONDS
-from kbroker.storage.log import PartitionLog
 from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
 from kbroker.turn import Settler
 
@@ -58,7 +57,7 @@ class Fetcher(Fetching, LinkUser, Settler):
         self._to_retry: dict[Following, None] = {}
         # leader epochs of partitions that could not be opened yet
         self._invited: dict[tuple[bytes, int], int] = {}
-        self._congested: list[PartitionLog] = []  # no answer is confirmed while their writes are behind
+        self._congested: list[Following] = []  # no answer is confirmed while their writes are behind
         self._taken = 0  # answers with records that are not confirmed yet
         self._portion = 0  # of the throttle, as the leader is told
         self._ticks = 0
@@ -174,8 +173,8 @@ class Fetcher(Fetching, LinkUser, Settler):
                 following.take(
                     frame[at - size : at] if size else _NO_RECORDS, epoch, offset, watermark, start
                 )
-                if following.partition.log.writer.is_congested(0):
-                    self._congested.append(following.partition.log)
+                if following.is_congested:
+                    self._congested.append(following)
         if total:
             self._count(total, throttled)
 
@@ -244,7 +243,7 @@ class Fetcher(Fetching, LinkUser, Settler):
         if connection is None:
             return
         if self._congested:
-            self._congested = [log for log in self._congested if log.writer.is_congested(0)]
+            self._congested = [each for each in self._congested if each.is_congested]
             self._request_due = not self._congested
         while self._request_due or self._ping_due or self._to_report or self._to_fetch or self._to_forget:
             connection.responses.put(self._request())

@@ -13,6 +13,8 @@ from kbroker.replication.context import ReplicationContext
 from kbroker.replication.frames import FETCH, pack_progress
 from kbroker.replication.roles import FollowerRole
 from kbroker.storage.checks.spot_checks import check_epochs
+from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
+from kbroker.storage.pacing.pace import RATE_TIMES
 from kbroker.storage.salvage import salvage
 from kbroker.storage.truncation import Truncation
 
@@ -52,6 +54,7 @@ class Following(FollowerRole):
         "_fetcher",
         "_has_readers",
         "_leader_start",
+        "_paced_to",
         "_reported",
         "_saved_start",
         "_truncation",
@@ -70,6 +73,7 @@ class Following(FollowerRole):
         self.number = NO_FETCH
         self._end = 0  # of the log, as the leader knows it
         self._reported = 0  # the flushed end, likewise
+        self._paced_to = 0  # the leader is to send more only once the log is flushed up to here
         self._saved_start = partition.log.start
         # Both are known only once the leader has found that this log agrees with its own.
         self.leader_watermark = self._leader_start = 0
@@ -155,7 +159,7 @@ class Following(FollowerRole):
     def _end_fetch(self) -> None:
         if self._fetcher is not None:
             self._fetcher.forget(self)
-        self.number = NO_FETCH
+        self.number, self._paced_to = NO_FETCH, 0
 
     def _fail(self, error: BaseException) -> None:
         """End the fetch, and try again after a while. The leader takes this replica out of the set meanwhile."""
@@ -179,6 +183,8 @@ class Following(FollowerRole):
         partition = self.partition
         if partition.log.end != self._end:  # rule 14: the answer was made for another end
             return self.fetch_again()
+        if not self.in_sync and len(records) >= LARGE_BYTES_MIN and self._can_be_paced(below, watermark):
+            self._paced_to = below
         self.leader_watermark, self._leader_start = watermark, start
         partition.log_moved()
         if len(records):
@@ -186,6 +192,20 @@ class Following(FollowerRole):
                 self._append(records, epoch, below)
             except (KafkaError, ProtocolError) as error:
                 self._fail(error)
+
+    def _can_be_paced(self, below: int, watermark: int) -> bool:
+        """Tell whether this replica catches up much faster than its leader's log grows, beside producers that wait."""
+        grown = watermark - self.leader_watermark if self.leader_watermark else 0
+        gains = below < watermark and below - self._end >= RATE_TIMES * grown
+        return gains and self.partition.log.context.pacer.paces_bulk()
+
+    @property
+    def is_congested(self) -> bool:
+        """Whether the leader is to wait for this log's writes, or for its flush: that would else grow into a burst."""
+        log = self.partition.log
+        if log.flushed < self._paced_to and log.flushed < log.end and log.broken is None:
+            return True
+        return log.writer.is_congested(0)
 
     def _append(self, records: memoryview, named_epoch: int, below: int) -> None:
         log, newest = self.partition.log, self.partition.leader_epoch

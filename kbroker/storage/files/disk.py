@@ -16,8 +16,8 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from kbroker.seams import Buffer, File, FolderSyncFailed, NotOpened
-from kbroker.storage.files import page_cache
+from kbroker.seams import Buffer, File, FolderSyncFailed, NotOpened, RemovedFile
+from kbroker.storage.files import page_cache, removed_file
 from kbroker.storage.files.failures import FoldersNotSynced
 from kbroker.storage.files.file_system import RealFileSystem
 from kbroker.storage.files.locks import RealLock
@@ -535,6 +535,10 @@ class RealDisk:
         except (IsADirectoryError, PermissionError):
             os.rmdir(path)
 
+    def remove_and_hold(self, path: str) -> RemovedFile | None:
+        """Remove a large file, and keep its blocks. See `seams.Disk`."""
+        return removed_file.remove_and_hold(path)
+
     def sync_dir(self, folder: str) -> None:
         held = RealHeldFolder(folder, None)
         try:
@@ -570,6 +574,10 @@ class RealDisk:
     def write_back(self, path: str) -> None:
         """Hand a file's dirty pages to the disk. See `seams.Disk`."""
         _call_on(path, page_cache.begin_write_back)
+
+    def load(self, path: str, at: int, size: int) -> None:
+        """Read bytes into the page cache. See `seams.Disk`."""
+        page_cache.load(path, at, size)
 
     def drop_cached(self, path: str) -> None:
         """Drop a file's clean pages. See `seams.Disk`."""

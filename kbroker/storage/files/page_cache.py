@@ -6,6 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
 from mmap import PAGESIZE
 from typing import Any
@@ -58,6 +59,14 @@ def begin_write_back(fd: int) -> None:
     libc = _libc()
     if libc is not None:
         libc.sync_file_range(fd, 0, 0, _SYNC_FILE_RANGE_WRITE)
+
+
+def load(path: str, at: int, size: int) -> None:
+    """Read a part of a file without read-ahead, which would give the disk megabytes at once."""
+    if sys.platform == "linux":
+        with suppress(OSError), open(path, "rb", buffering=0) as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+            os.pread(file.fileno(), size, at)
 
 
 def drop(fd: int) -> None:

@@ -24,6 +24,11 @@ ARISING_SECONDS_MAX: Final = 20.0
 BUSY_SECONDS: Final = 0.5
 # The journal's rate is measured over this time.
 WINDOW_SECONDS: Final = 0.25
+# Bulk work has no rate of its own. It goes in steps of this size, and pauses as long as a step took, up to a limit.
+BULK_STEP_BYTES: Final = 1 << 20
+BULK_PAUSE_SECONDS_MAX: Final = 0.05
+# Bulk work is not paced while less than this share of the disk is free.
+FREE_SHARE_MIN: Final = 0.1
 
 
 class Pace:
@@ -57,6 +62,11 @@ class Pace:
         rate = max(RATE_TIMES * max(arising, self._journal_rate), float(BYTES_PER_SECOND_MIN))
         step_bytes = min(max(STEP_BYTES, int(rate * seconds)), STEP_GROWTH_MAX * STEP_BYTES)
         return max(0.0, size / rate - seconds), step_bytes
+
+
+def bulk_pause(seconds: float) -> float:
+    """Return the pause after a step of bulk work, which so gets half of the disk's time."""
+    return min(seconds, BULK_PAUSE_SECONDS_MAX)
 
 
 def arising_rate(size: int, syncs: int, seconds: float) -> float:

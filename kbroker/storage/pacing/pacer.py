@@ -6,9 +6,10 @@ A job is paced only while producers wait for fsyncs and nobody waits for the job
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
-from kbroker.cooperative import Awaited, Steps
+from kbroker.cooperative import Awaited, Resume, Steps, Wait
 from kbroker.storage.pacing import pace
 
 if TYPE_CHECKING:
@@ -21,7 +22,9 @@ Step = Callable[[int], Steps[int]]
 class Pacer:
     """The step in progress, and the jobs that wait for its end or for the end of their pause."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, free_share: Callable[[], float]) -> None:
+        self._free_share = free_share  # of the disk
+        self._bulk_due = 0.0
         self._clock = clock
         self._pace = pace.Pace()
         self._is_stepping = False
@@ -54,6 +57,34 @@ class Pacer:
             now = self._clock.monotonic()
             pause, step_bytes = self._pace.after_step(size, now - began, arising)
             due = now + pause
+
+    def paces_bulk(self) -> bool:
+        """Tell whether bulk work, such as compaction, is to go in steps now."""
+        return (
+            self._pace.is_busy(self._clock.monotonic())
+            and not self._is_stopped
+            and self._free_share() >= pace.FREE_SHARE_MIN
+        )
+
+    def bulk_step(self, work: Wait) -> Steps[bool]:
+        """Do one step of bulk work in its turn. Return False, without doing it, if the caller may go at full speed."""
+        while self.paces_bulk():
+            if not self._is_stepping and self._clock.monotonic() >= self._bulk_due:
+                yield partial(self._begin_bulk, work)
+                return True
+            yield from self._wait(self._bulk_due)
+        return False
+
+    def _begin_bulk(self, work: Wait, resume: Resume) -> None:
+        began, self._is_stepping = self._clock.monotonic(), True
+
+        def ended(result: object, error: BaseException | None) -> None:  # also if the job was cancelled
+            now = self._clock.monotonic()
+            self._bulk_due = now + pace.bulk_pause(now - began)
+            self._step_ended()
+            resume(result, error)
+
+        work(ended)
 
     def _wait(self, due: float) -> Awaited[None]:
         if not self._is_stepping:
