@@ -26,7 +26,7 @@ from kbroker.storage.segments import scan
 from kbroker.storage.segments.segment import count_below
 
 if TYPE_CHECKING:
-    from kbroker.storage.compaction.cleaner import Cleaned, Job
+    from kbroker.storage.compaction.cleaner import Cleaned, Finished, Job
     from kbroker.storage.compaction.thread import Round
     from kbroker.storage.segments.segment import Segment
 
@@ -342,7 +342,7 @@ class _Cleaning:
 
         log, began = self.partition.log, self._clock.monotonic()
         before = after = 0  # bytes of the replaced segments, and of those in their place
-        while isinstance(outcome := (yield in_thread(self._threads, self._round.next)), Cleaned):
+        while isinstance(outcome := (yield from self._next_segment()), Cleaned):
             yield from self._list_gap(outcome)
             yield from self._wait_for_upload()
             if not self.wanted or not (yield partial(self._swap, outcome)):
@@ -363,6 +363,17 @@ class _Cleaning:
         if listing is not None and self.partition.gone is None:
             yield in_thread(self._threads, listing)
         self._end = outcome.end
+
+    def _next_segment(self) -> Steps[Cleaned | Finished]:
+        """Let the round go on to its next segment or its end. While producers write, its writes are synced in steps."""
+        from kbroker.storage.compaction.cleaner import Outcome, Written
+
+        context = self.partition.log.context
+        while True:
+            outcome: Outcome = yield in_thread(self._threads, self._round.next)
+            if not isinstance(outcome, Written):
+                return outcome
+            yield from context.pacer.bulk_step(in_thread(self._threads, context.disk.sync_path, outcome.path))
 
     def _list_gap(self, cleaned: Cleaned) -> Steps[None]:
         """In a cluster, list the gap that a compacted segment leaves: a start takes any other for a lost file."""

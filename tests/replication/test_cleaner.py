@@ -90,6 +90,23 @@ def test_a_dirty_log_is_compacted_at_the_next_check(hosted):
     assert f"0\n1\norders 0 {end}\n" == raw
 
 
+@pytest.mark.parametrize(("is_busy", "syncs"), [(True, 3), (False, 1)])
+def test_a_compacted_segment_is_synced_in_steps_only_while_producers_write(hosted, is_busy, syncs):
+    hosted.create("orders", configs=COMPACTED | {"segment.bytes": str(3 * MIB)})
+    partition = hosted.get("orders")
+    fill(hosted, partition, 4, keys=11)
+    saved(hosted)
+    cleaner(hosted)
+    hosted.broker.clock.advance(BACKOFF_MS)
+    if is_busy:
+        hosted.broker.directory.pacer.note_group(100)
+
+    hosted.broker.settle()
+
+    assert list(range(1, 16)) == offsets(partition)
+    assert syncs == hosted.disk.log.count(("sync", f"/data/orders-0/{0:020}.log.cleaned"))
+
+
 def dirty_and_not_saved() -> tuple[InMemoryBroker, Partition, Cleaner]:
     """A look has just asked for the checkpoint; the next one is far away."""
     hosted = new_hosted(log_cleaner_backoff_ms="60000")

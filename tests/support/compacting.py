@@ -47,6 +47,8 @@ def compact(broker: Any, log: PartitionLog, asked: Job | None = None) -> Finishe
     for outcome in clean(broker.disk, asked, no_pace):
         if isinstance(outcome, Finished):
             return outcome
+        if not isinstance(outcome, Cleaned):
+            continue
         swapped: list[bool] = []
         log.swap(outcome, truncations, swapped.append)
         broker.settle()

@@ -98,6 +98,12 @@ class Cleaned(msgspec.Struct, frozen=True, tag="cleaned"):
     aborted: list[int]  # offsets of the markers in it that say so
 
 
+class Written(msgspec.Struct, frozen=True, tag="written"):
+    """A new segment has grown by about WRITE_BYTES. The caller may sync it now, so that its last sync is no burst."""
+
+    path: str
+
+
 class Finished(msgspec.Struct, frozen=True, tag="finished"):
     """The end of a round: the log is dirty from offset `end` on."""
 
@@ -108,11 +114,11 @@ class Finished(msgspec.Struct, frozen=True, tag="finished"):
 
 # Called with the number of bytes read or written: waits when they are too many, raises Stopped when the round must end.
 Pace = Callable[[int], None]
-Outcome = Cleaned | Finished
+Outcome = Written | Cleaned | Finished
 
 
 def clean(disk: Disk, job: Job, pace: Pace) -> Generator[Outcome, None, None]:
-    """Run the round: yield each new segment, then `Finished`. Raises OSError, Uncleanable, or what `pace` raises."""
+    """Run the round: yield its writes and new segments, then `Finished`. Raises OSError, Uncleanable, or as `pace`."""
     try:
         round_ = _Round(disk, job, pace)
         round_.index_dirty_keys()
@@ -211,7 +217,7 @@ class _Round:
 
     # -- second pass
 
-    def copy(self) -> Iterator[Cleaned]:
+    def copy(self) -> Iterator[Outcome]:
         """Copy what is kept of the segments up to `end` into as few new ones as their size limits allow."""
         job = self._job
         output: _Output | None = None
@@ -227,7 +233,7 @@ class _Round:
                     output = _Output(self._disk, job, base, self._pace)
                 output.replace(base, size)
                 with self._read(base, size) as batches:
-                    self._copy(batches, base, beyond, output)
+                    yield from self._copy(batches, base, beyond, output)
             if output is not None:
                 yield from self._finish(output)
                 output = None
@@ -235,15 +241,19 @@ class _Round:
             if output is not None:
                 output.close()
 
-    def _finish(self, output: _Output) -> Iterator[Cleaned]:
-        cleaned = output.finish()
+    def _finish(self, output: _Output) -> Iterator[Outcome]:
+        cleaned = yield from output.finish()
         if cleaned is not None:
             self.bytes_written += cleaned.size
             yield cleaned
 
-    def _copy(self, batches: Iterator[RecordBatch], base: int, beyond: int, output: _Output) -> None:
+    def _copy(
+        self, batches: Iterator[RecordBatch], base: int, beyond: int, output: _Output
+    ) -> Iterator[Written]:
         end = base
         for batch in batches:
+            if output.waiting >= WRITE_BYTES:
+                yield from output.write_out()
             self._check(batch, end, beyond)
             end = batch.next_offset
             begins_epoch, self._epoch = batch.epoch != self._epoch, batch.epoch
@@ -376,7 +386,8 @@ class _Output:
         self._aborted = AbortedIndex()  # whose markers are in it
         self._segment.recover_below(base)  # nothing: its indexes begin empty
         self._parts: list[bytes] = []
-        self._waiting = 0  # bytes in these
+        self.waiting = 0  # bytes in these
+        self._same_bytes = 0  # at the beginning of the first segment, which are copied before these
         self._dropped: RecordBatch | None = None  # the last one that did not stay
         self._file: File | None = None  # None: so far it is what the first segment is
         self._replaced: list[tuple[int, int]] = []
@@ -404,15 +415,15 @@ class _Output:
         self._index_batch(batch, batch.size, batch.max_timestamp if batch.count else -1)
         if self._file is not None:
             # a copy: a view of it would keep all that was read with it, until there is enough to write
-            self._put(self._file, bytes(batch.view))
+            self._put(bytes(batch.view))
 
     def write(self, batch: RecordBatch, fresh: bytes) -> None:
         """Keep `fresh` of the batch."""
-        file = self._differs()
+        self._differs()
         view = memoryview(fresh)
         newest = RecordBatch(view).max_timestamp if len(fresh) > HEADER_BYTES else -1
         self._index_batch(batch, len(fresh), newest)
-        self._put(file, fresh)
+        self._put(fresh)
 
     def keep_header(self, batch: RecordBatch, header: bytes) -> None:
         """Keep `header` of the batch, which an earlier round may have left already."""
@@ -439,43 +450,48 @@ class _Output:
         if batch.base_offset in self._markers and size > HEADER_BYTES:
             self._aborted.add(self._markers[batch.base_offset])
 
-    def _put(self, file: File, part: bytes) -> None:
+    def _put(self, part: bytes) -> None:
         self._parts.append(part)
-        self._waiting += len(part)
-        if self._waiting >= WRITE_BYTES:
-            self._write_out(file)
+        self.waiting += len(part)
 
-    def _write_out(self, file: File) -> None:
+    def write_out(self) -> Iterator[Written]:
+        """Write all that is kept so far."""
+        file, size = self._differs(), self.waiting
+        if file.size < self._same_bytes:
+            yield from self._copy_beginning(file)
         if self._parts:
             file.append(self._parts)
-            self._pace(self._waiting)
-            self._parts, self._waiting = [], 0
+            self._pace(size)
+            self._parts, self.waiting = [], 0
+        if size >= WRITE_BYTES:
+            yield Written(file.path)
 
     def _differs(self) -> File:
-        """Return the file of a segment that differs from the first one it replaces; create it with what both begin with."""
+        """Return the file of a segment that differs from the first one it replaces; create it if need be."""
         file = self._file
         if file is None:
             file = self._file = self._disk.open(cleaned_paths(self._job.folder, self.base)[0], create=True)
             if file.size:  # left by a round that came to nothing
                 file.truncate(0)
-            if self.size:
-                self._copy_beginning(file)
+            self._same_bytes = self.size
         return file
 
-    def _copy_beginning(self, file: File) -> None:
+    def _copy_beginning(self, file: File) -> Iterator[Written]:
         source = self._disk.open(f"{self._job.folder}/{segment_name(self.base)}.log")
-        view = memoryview(bytearray(min(WRITE_BYTES, self.size)))
+        view = memoryview(bytearray(min(WRITE_BYTES, self._same_bytes)))
         try:
-            while file.size < self.size:
-                some = view[: self.size - file.size]
+            while file.size < self._same_bytes:
+                some = view[: self._same_bytes - file.size]
                 if source.read_into(some, file.size) < len(some):
                     raise scan.Damaged(file.size, "the file is shorter than it was")
                 file.append([some])
                 self._pace(2 * len(some))  # read and written
+                if len(some) == WRITE_BYTES:
+                    yield Written(file.path)
         finally:
             source.close()
 
-    def finish(self) -> Cleaned | None:
+    def finish(self) -> Generator[Written, None, Cleaned | None]:
         """Sync the segment with its indexes. Returns None when it equals the one it would replace."""
         if not self.size:  # no segment but the last may be empty
             assert self._dropped is not None
@@ -483,7 +499,7 @@ class _Output:
         file = self._file
         if file is None:
             return None
-        self._write_out(file)
+        yield from self.write_out()
         file.sync()
         file.close()
         folder, disk, base = self._job.folder, self._disk, self.base

@@ -2,6 +2,7 @@
 
 The job goes to the stdin of the process as one line of JSON, each outcome comes from its stdout as another. Stdin stays
 open as long as the broker lives: when the broker ends, for whatever reason, so does the process.
+After `Written` the process waits for a byte there.
 """
 
 from __future__ import annotations
@@ -12,11 +13,21 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import suppress
 from typing import NoReturn
 
 import msgspec
 
-from kbroker.storage.compaction.cleaner import Cleaned, Finished, Job, Outcome, Stopped, Uncleanable, clean
+from kbroker.storage.compaction.cleaner import (
+    Cleaned,
+    Finished,
+    Job,
+    Outcome,
+    Stopped,
+    Uncleanable,
+    Written,
+    clean,
+)
 from kbroker.storage.compaction.thread import Pacer
 from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.files.ownership import kept_by_root
@@ -40,7 +51,7 @@ class Failed(msgspec.Struct, frozen=True, tag="failed"):
     uncleanable: bool
 
 
-_ANSWER = msgspec.json.Decoder(Cleaned | Finished | Failed)
+_ANSWER = msgspec.json.Decoder(Written | Cleaned | Finished | Failed)
 
 
 class ProcessRound:
@@ -50,6 +61,7 @@ class ProcessRound:
         self._task = msgspec.json.encode(Task(job, per_second)) + b"\n"
         self._process: subprocess.Popen[bytes] | None = None
         self._stopped = False
+        self._is_paused = False
 
     def next(self) -> Outcome:
         if self._stopped:
@@ -58,6 +70,9 @@ class ProcessRound:
         if process is None:
             process = self._process = self._start()
         assert process.stdout is not None
+        if self._is_paused and process.stdin is not None:
+            with suppress(BrokenPipeError):  # it has ended: reading its answer tells so
+                os.write(process.stdin.fileno(), b"\n")
         line = process.stdout.readline()
         if not line:
             status = self._reap(process)
@@ -65,7 +80,8 @@ class ProcessRound:
                 raise Stopped
             raise OSError(f"the process that compacts ended with status {status}")
         answer = _ANSWER.decode(line)
-        if isinstance(answer, Cleaned):
+        self._is_paused = isinstance(answer, Written)
+        if isinstance(answer, Written | Cleaned):
             return answer
         self._reap(process)
         if isinstance(answer, Finished):
@@ -130,12 +146,15 @@ def main() -> None:
     os.nice(NICENESS)
     gc.disable()  # nothing here makes cycles, and there are millions of keys to look at in vain
     task = msgspec.json.decode(_read_line(), type=Task)
-    threading.Thread(target=_end_with_the_broker, daemon=True).start()
+    go_on = threading.Semaphore(0)
+    threading.Thread(target=_end_with_the_broker, args=[go_on], daemon=True).start()
     pacer = Pacer(task.per_second, time.monotonic, time.sleep)
     try:
         disk = RealDisk(ownership=kept_by_root(task.job.folder))
         for outcome in clean(disk, task.job, pacer.count_bytes):
             _write_answer(outcome)
+            if isinstance(outcome, Written):
+                go_on.acquire()
     except Uncleanable as error:
         _write_answer(Failed(str(error), 0, True))
     except OSError as error:
@@ -161,7 +180,7 @@ def _write_answer(answer: Outcome | Failed) -> None:
         os._exit(0)  # the broker is gone, and `_end_with_the_broker` has not run yet
 
 
-def _end_with_the_broker() -> NoReturn:
+def _end_with_the_broker(go_on: threading.Semaphore) -> NoReturn:
     while os.read(0, 1):
-        pass
+        go_on.release()
     os._exit(0)  # the other thread may be anywhere: what it made is removed by the next start

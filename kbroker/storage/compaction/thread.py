@@ -22,7 +22,7 @@ class Round(Protocol):
     """A round of compaction in progress. `next` blocks: call it in a thread."""
 
     def next(self) -> Outcome:
-        """Return the next new segment, or the end. Raises OSError, Uncleanable, Stopped."""
+        """Return the next write or new segment, or the end. Raises OSError, Uncleanable, Stopped."""
 
     def stop(self) -> None:
         """Let the round end soon; its files stay. Idempotent, from any thread."""

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from kbroker.protocol.records import RecordBatch, build_batch, record
-from kbroker.storage.compaction.cleaner import Cleaned, Finished, Job, Stopped, Uncleanable
+from kbroker.storage.compaction.cleaner import Cleaned, Finished, Job, Stopped, Uncleanable, Written
 from kbroker.storage.compaction.process import ProcessRound, Task, command
 from kbroker.storage.compaction.thread import Pacer, ThreadRound
 from kbroker.storage.files.disk import RealDisk
@@ -58,6 +58,22 @@ def test_a_process_makes_the_same_segments_as_a_thread(broker):
     broker.settle()
     assert [True] == swapped
     assert [27, 28, 29] == [each.offset for each in records(log)][-3:]
+
+
+def test_a_process_reports_each_megabyte_also_of_an_unchanged_beginning(broker):
+    log = broker.directory.log(TP, TOPIC_ID, config(cleanup_policy=("compact",), segment_bytes=4 << 20))
+    for key in b"abcdeef":
+        of = [record(bytes([key]) * 650_000, key=bytes([key]))]
+        log.append(RecordBatch(memoryview(bytearray(build_batch(of)))), 0)
+    broker.settle()
+    process = ProcessRound(job(log), FAST)
+
+    outcomes = [process.next() for _ in range(4)]
+
+    assert [Written, Written, Cleaned, Finished] == [type(outcome) for outcome in outcomes]
+    old = broker.disk.read(log.segments[0].paths[0])
+    size = len(old) // 6
+    assert old[: 4 * size] + old[5 * size :] == broker.disk.read(outcomes[0].path)
 
 
 def test_the_process_reports_a_damaged_log_as_uncleanable(broker):
