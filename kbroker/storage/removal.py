@@ -69,7 +69,8 @@ class Removals:
             self._wait(removal, delay_ms)
 
     def hurry(self) -> None:
-        """Begin all removals now."""
+        """Begin all removals now, and free their blocks at once."""
+        self._freeing.hurry()
         for removal, timer in list(self._waiting.items()):
             timer.cancel()
             self._begin(removal)

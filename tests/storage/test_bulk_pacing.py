@@ -108,13 +108,17 @@ def test_a_large_file_loses_its_name_at_once_and_its_blocks_in_steps(removing, t
 
 
 @on_linux
-@pytest.mark.parametrize("event", ["little space", "no producer", "the deadline", "a stop", "a release"])
+@pytest.mark.parametrize(
+    "event", ["little space", "a call for space", "no producer", "the deadline", "a stop", "a release"]
+)
 def test_the_rest_of_a_removed_file_is_freed_at_once_after(removing, tmp_path, monkeypatch, event):
     removing.threads.step()
     assert [4] == sizes_held_in(tmp_path)
 
     if event == "little space":
         monkeypatch.setattr(RealDisk, "free_bytes", lambda disk, path: disk.total_bytes(path) // 11)
+    elif event == "a call for space":
+        removing.directory.removals.hurry()
     elif event == "no producer":
         removing.clock.advance(1000)
     elif event == "the deadline":

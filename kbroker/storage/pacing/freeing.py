@@ -23,6 +23,8 @@ FILES_MAX = 64
 SECONDS_MAX = 60.0
 # Between two steps. A file system discards blocks after its sync has returned, so a step's time does not show its cost.
 PAUSE_SECONDS = 0.02
+# `hurry` holds for this time. Its callers repeat it while they lack space.
+HURRY_SECONDS = 5.0
 
 
 class Freeing:
@@ -37,10 +39,15 @@ class Freeing:
         self._files: deque[tuple[RemovedFile, float]] = deque()  # with their deadlines; threads append
         self._is_running = False
         self._is_released = False
+        self._hurried_until = 0.0
+
+    def hurry(self) -> None:
+        """Free files at once for a while: their blocks must not make retention delete further records."""
+        self._hurried_until = self._clock.monotonic() + HURRY_SECONDS
 
     def remover(self) -> Callable[[str], None]:
         """Return the call with which a thread is to remove files now. `go_on` follows it on the loop."""
-        if not self._pacer.paces_bulk():
+        if self._clock.monotonic() < self._hurried_until or not self._pacer.paces_bulk():
             return self._disk.remove
         return partial(self._remove, self._clock.monotonic() + SECONDS_MAX)
 
@@ -64,7 +71,7 @@ class Freeing:
         while self._files:
             file, deadline = self._files[0]
             with suppress(OSError):  # closing frees the rest
-                while file.size and self._clock.monotonic() < deadline:
+                while file.size and self._hurried_until <= self._clock.monotonic() < deadline:
                     if not (yield from self._pacer.bulk_step(in_thread(self._threads, file.shrink))):
                         break
                     yield sleep(self._clock, PAUSE_SECONDS)
