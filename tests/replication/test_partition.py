@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import errno
 import random
+from unittest.mock import Mock
 
 import pytest
 
+from kbroker import is_compiled
 from kbroker.cooperative import Job
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
 from kbroker.replication.partition import COMMITTED, WRITTEN, Appended, Partition
-from kbroker.replication.roles import RESIGNED
+from kbroker.replication.roles import RESIGNED, LeaderRole
 from kbroker.replication.transaction_rules import EndMarker
 from tests.support.batches import with_fields, writable
 from tests.support.partitions import NODE, Bell, Stand
@@ -960,3 +962,15 @@ def test_a_duplicate_that_waited_behind_a_batch_is_answered_when_that_batch_is_t
     stand.settle()
 
     assert {"first": NONE, "second": STORAGE, "first again": NONE} == stand.answers
+
+
+@pytest.mark.skipif(is_compiled(), reason="stands in for a compiled class")
+def test_a_leader_tells_its_role_of_records_that_a_failed_write_has_taken_back(three):
+    role = Mock(LeaderRole, shortage=None, settle=lambda: 3)
+    three.partition.lead(NODE, 5, role)
+    three.send("lost")
+    three.broker.disk.fail = lambda what, path: errno.ENOSPC
+
+    three.turn()
+
+    role.log_cut.assert_called_once_with(3)
