@@ -3,9 +3,11 @@
 Stages
 ------
 1. Queued. `append` keeps the batch until the end of the turn, which is one iteration of the event loop. A small batch is
-   copied. A larger one stays a view of the receive buffer, and goes on before that buffer is reused.
+   copied. A larger one stays a view of the receive buffer, and goes on before that buffer is reused: when the
+   connection has handled all requests in it, or within `append` if the caller has not lent the buffer to the turn.
+   `append` and `write_through` rule out the routes that do not suit a batch.
 2. Readable. The whole queue takes one route, which `_choose_write` picks:
-   - buffered: into the segment's write buffer in memory, its *tail*. `Tails` writes that to the file within a second.
+   - buffered: into the segment's write buffer in memory, its *tail*. The file gets it within a second, and before its sync.
    - direct: the loop writes it to the file.
    - by a thread, where the write may block. Later batches queue behind it.
 3. Flushed. The `Flusher` runs one fsync for all that is readable. `_choose_sync` picks its file:
@@ -143,9 +145,7 @@ class LogWriter(Writer, Borrower):
         self._backlog_bytes = 0  # counted in the backlog of the write threads
         self._draining = False
         self._is_scheduled = False  # the turn will call `write_out` at its end
-        self._is_borrowing = (
-            False  # the turn will call `return_views`: views in the queue are good until then
-        )
+        self._is_borrowing = False  # the turn will call `return_views`; views are good until then
 
     # -- the two choices
 
@@ -184,6 +184,7 @@ class LogWriter(Writer, Borrower):
         self._segment, self._end = segment, end
         self._size += size
         self._schedule()
+        # Tails have an allowance only under load.
         if size <= COPIED_BATCH_BYTES_MAX or (
             size <= JOURNALLED_BATCH_BYTES_MAX
             and self._unsynced.uses_journal
