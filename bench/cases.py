@@ -78,7 +78,7 @@ FRESH_BY_ROUNDS = frozenset(
 KEYED = frozenset({"keyed", "deployed"})
 
 # These are long. Of two builds, each runs all of the case once.
-COMPARED_ONCE = frozenset({"wide", "compaction"})
+COMPARED_ONCE = frozenset({"wide", "compaction", "silence"})
 
 # These loads leave groups behind. When two builds take turns, each round gets a new broker.
 OWN_BROKER_BY_ROUNDS = frozenset({"rebalance", "commits", "group-consume"})

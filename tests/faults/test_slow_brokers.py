@@ -20,11 +20,8 @@ pytestmark = [pytest.mark.faults, pytest.mark.long, pytest.mark.timeout(1200)]
 
 
 @pytest.fixture
-def cluster(new_cluster):
-    cluster = new_cluster(
-        3, dict.fromkeys(STEADY_CONFIG), log_retention_check_interval_ms=1000, log_initial_task_delay_ms=0
-    )
-    return cluster.start()
+def cluster(new_cluster, tmp_path):
+    return new_cluster(3, dict.fromkeys(STEADY_CONFIG), data_dir=tmp_path / "cluster").start()
 
 
 @contextmanager
@@ -61,7 +58,9 @@ def test_a_broker_whose_fsyncs_take_two_seconds_hands_over_all_that_it_leads(clu
     assert load.check() > 0
 
 
-def test_full_speed_beside_two_busy_processes_raises_no_alarm(cluster):
+def test_full_speed_beside_two_busy_processes_raises_no_alarm(new_cluster):
+    quick_retention = {"log.retention.check.interval.ms": 1000, "log.initial.task.delay.ms": 0}
+    cluster = new_cluster(3, dict.fromkeys(STEADY_CONFIG) | quick_retention).start()
     cluster.create_topic("t", 6, {"segment.bytes": 32 << 20, "retention.bytes": 64 << 20})
     options = {"bootstrap.servers": cluster.bootstrap_servers, "enable.idempotence": True}
     producer = Producer(options | {"queue.buffering.max.kbytes": 64 << 10})
