@@ -13,8 +13,9 @@ from contextlib import contextmanager
 import pytest
 from confluent_kafka import Producer
 
+from bench.common import franz_program
 from kbroker.testing.cluster import STEADY_CONFIG
-from tests.faults.clusters import WAIT_SECONDS, alarms, eventually, metadata, send
+from tests.faults.clusters import WAIT_SECONDS, alarms, eventually, metadata
 
 pytestmark = [pytest.mark.faults, pytest.mark.long, pytest.mark.timeout(1200)]
 
@@ -31,6 +32,12 @@ def running(*command):
             yield
         finally:
             process.kill()
+
+
+def write_to_each(broker, count):
+    """Write a record to each partition of t with franz-go. librdkafka would send a request for each."""
+    options = ["-once", "-topic=t", f"-partitions={count}", f"-broker={broker.bootstrap_servers}"]
+    subprocess.run([franz_program("keyed"), *options], check=True, timeout=300)
 
 
 def partitions(broker):
@@ -83,11 +90,11 @@ def test_full_speed_beside_two_busy_processes_raises_no_alarm(new_cluster):
 
 def test_a_failover_with_10_000_partitions_fences_only_the_killed_broker(cluster):
     cluster.create_topic("t", 10_000)
-    send(cluster, "t", b"before", range(10_000))
+    write_to_each(cluster[0], 10_000)
     killed = cluster.controller()
 
     cluster.kill(killed)
-    send(cluster, "t", b"after", range(10_000))
+    write_to_each(cluster[(killed + 1) % 3], 10_000)
     cluster.start(killed)
     eventually(
         lambda: all(len(each.isr_nodes) == 3 for each in partitions(cluster[killed])),
