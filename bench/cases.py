@@ -61,7 +61,7 @@ KBROKER_ONLY = frozenset(
 )
 
 # They run only if --only names them.
-ON_REQUEST = frozenset({"bucket", "stalls", "profiles", *bursts.CASES})
+ON_REQUEST = frozenset({"bucket", "stalls", "profiles", "transaction-round", *bursts.CASES})
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
 # do all of theirs at once.
@@ -81,7 +81,7 @@ KEYED = frozenset({"keyed", "deployed"})
 COMPARED_ONCE = frozenset({"wide", "compaction", "silence"})
 
 # These loads leave groups behind. When two builds take turns, each round gets a new broker.
-OWN_BROKER_BY_ROUNDS = frozenset({"rebalance", "commits", "group-consume"})
+OWN_BROKER_BY_ROUNDS = frozenset({"rebalance", "commits", "group-consume", "transaction-round"})
 
 FRESH: dict[str, Callable[[Bench, str], None]] = {
     "start": fresh.start_up,
@@ -131,6 +131,7 @@ LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "rebalance": groups.rebalance,
     "commits": groups.commits,
     "group-consume": groups.consume,
+    "transaction-round": transactions.one_round,
     "topics": loaded.topics,
     "loaded": loaded.loaded,
 }
