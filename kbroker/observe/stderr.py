@@ -64,7 +64,12 @@ class LineBuffer:
             return True
         # A writable pipe or socket has room for PIPE_BUF bytes, but a terminal perhaps for one.
         fits = len(line) <= select.PIPE_BUF and not self._is_terminal
-        return fits and bool(select.select([], [self._fd], [], 0)[1])
+        return fits and self._is_writable(0)
+
+    def _is_writable(self, timeout_ms: int | None) -> bool:
+        poll = select.poll()
+        poll.register(self._fd, select.POLLOUT)
+        return bool(poll.poll(timeout_ms))
 
     def _write_waiting(self) -> None:
         has_more = True
@@ -87,7 +92,7 @@ class LineBuffer:
                 try:
                     line = line[os.write(self._fd, line) :]
                 except BlockingIOError:  # another process has changed the mode
-                    select.select([], [self._fd], [])
+                    self._is_writable(None)
 
 
 _buffer: LineBuffer | None = None
