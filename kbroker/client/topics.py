@@ -49,6 +49,6 @@ async def mirroring_of(cluster: Cluster, name: str) -> str | None:
     if mark.state is TopicState.STOPPED:
         return (
             f"{name} has stopped following the cluster {mark.cluster_id} ({mark.detail}). Delete it to copy it anew, "
-            "or open it with: kbroker mirror promote --force"
+            "or open it as it is by forcing: kbroker mirror promote"
         )
     return f"{name} follows the cluster {mark.cluster_id}, and is read-only until: kbroker mirror promote"
