@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 from pathlib import Path
 from uuid import UUID
 
@@ -66,7 +67,13 @@ def test_a_directory_in_use_is_refused(tmp_path_factory: pytest.TempPathFactory)
     first = Broker(RealDisk(), path)
     first.directory.open(0, None)
 
-    with pytest.raises(StartError, match="in use by another broker of this process"):
+    # Only Linux tells which process has a lock.
+    holder = (
+        "broker of this process"
+        if os.path.exists("/proc/locks")
+        else "process, or by another broker of this one"
+    )
+    with pytest.raises(StartError, match=f"in use by another {holder}"):
         Broker(RealDisk(), path).directory.open(0, None)
     first.directory.abandon()
     Broker(RealDisk(), path).directory.open(0, None)
