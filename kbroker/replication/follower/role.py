@@ -48,6 +48,7 @@ class Following(FollowerRole):
     """One leader epoch of a follower. Without a fetcher the partition has no leader."""
 
     __slots__ = (
+        "_catch_up_start",
         "_context",
         "_end",
         "_failing",
@@ -74,6 +75,7 @@ class Following(FollowerRole):
         self._end = 0  # of the log, as the leader knows it
         self._reported = 0  # the flushed end, likewise
         self._paced_to = 0  # the leader is to send more only once the log is flushed up to here
+        self._catch_up_start: tuple[int, int] | None = None  # the log's end and the leader's watermark then
         self._saved_start = partition.log.start
         # Both are known only once the leader has found that this log agrees with its own.
         self.leader_watermark = self._leader_start = 0
@@ -89,6 +91,7 @@ class Following(FollowerRole):
         before, self.in_sync = self.in_sync, in_sync
         if in_sync:
             self.partition.note_in_sync()
+            self._catch_up_start = None
         return before != in_sync
 
     def end(self) -> None:
@@ -160,6 +163,7 @@ class Following(FollowerRole):
         if self._fetcher is not None:
             self._fetcher.forget(self)
         self.number, self._paced_to = NO_FETCH, 0
+        self._catch_up_start = None
 
     def _fail(self, error: BaseException) -> None:
         """End the fetch, and try again after a while. The leader takes this replica out of the set meanwhile."""
@@ -195,8 +199,11 @@ class Following(FollowerRole):
 
     def _can_be_paced(self, below: int, watermark: int) -> bool:
         """Tell whether this replica catches up much faster than its leader's log grows, beside producers that wait."""
-        grown = watermark - self.leader_watermark if self.leader_watermark else 0
-        gains = below < watermark and below - self._end >= RATE_TIMES * grown
+        # One answer says nothing about the growth: those that the leader sends together have the same watermark.
+        if self._catch_up_start is None:
+            self._catch_up_start = self._end, watermark
+        first_end, first_watermark = self._catch_up_start
+        gains = below < watermark and below - first_end >= RATE_TIMES * (watermark - first_watermark)
         return gains and self.partition.log.context.pacer.paces_bulk()
 
     @property
