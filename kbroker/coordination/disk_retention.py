@@ -34,6 +34,8 @@ SWITCHED_OFF_SECONDS = 10.0  # the option is dynamic
 # Other bytes than those of the logs count once they have stayed so long. A file system may show freed space that late,
 # and the temporary files of compaction should cost no records.
 OTHER_BYTES_SECONDS = 40.0
+# Between two measurements of them on a disk below its share. Without these, a new file would look like an old one.
+MEASURE_SECONDS = 5.0
 
 
 class Deletion(NamedTuple):
@@ -105,6 +107,7 @@ class DiskRetention:
         self._is_serving = False
         self._was_above = False  # at the last check
         self._other_bytes: deque[tuple[float, int]] = deque()  # with the times of their measurements
+        self._measure_at = 0.0
         self._asked: set[BrokerId] = set()  # leaders that have not answered yet
         self._obstacles: set[str] = set()  # logged since the disk was last below the share
         calls.serve(DELETE_OLDEST, self._serve)
@@ -112,6 +115,7 @@ class DiskRetention:
     def start(self) -> None:
         """Start the checks."""
         self._is_serving = True
+        self._measure_at = self._clock.monotonic() + MEASURE_SECONDS  # a new broker first writes its reserves
         self._jobs.every(CHECK_SECONDS, self._check)
 
     def stop(self) -> None:
@@ -137,13 +141,15 @@ class DiskRetention:
         allowed = total * percent // 100
         if used <= allowed:
             self._obstacles.clear()
-            return
-        self._was_above = True
-        self._directory.removals.hurry()  # the next check shows whether that was enough
+            if self._clock.monotonic() < self._measure_at:
+                return
+        else:
+            self._was_above = True
+            self._directory.removals.hurry()  # the next check shows whether that was enough
         kept, unsettled = yield from self._log_bytes()
         other = self._lasting(used - kept - unsettled - journal_bytes)
         if was_above and (excess := kept + journal_bytes + other - allowed) > 0:
-            yield from self._free(excess)
+            yield from self._free(excess, present_excess=used - unsettled - allowed)
 
     def _log_bytes(self) -> Steps[tuple[int, int]]:
         """Return the bytes of the replicas that stay here, and of all others and of deleted segments."""
@@ -176,11 +182,13 @@ class DiskRetention:
         """Take note of the bytes beside the logs and the journal. Return their recent minimum."""
         now, measured = self._clock.monotonic(), self._other_bytes
         measured.append((now, other_bytes))
+        self._measure_at = now + MEASURE_SECONDS
         while measured[0][0] < now - OTHER_BYTES_SECONDS:
             measured.popleft()
         return min(size for _, size in measured)
 
-    def _free(self, excess: int) -> Steps[None]:
+    def _free(self, excess: int, *, present_excess: int) -> Steps[None]:
+        """Delete `excess` bytes, unless deletions cannot cover `present_excess`, which includes new other bytes."""
         if self._state.feature_level < features.DISK_RETENTION:
             return self._note_obstacle("a broker runs an earlier version")
         starts = {each: each.log.start for each in self._partitions}
@@ -190,17 +198,17 @@ class DiskRetention:
         for partition in starts:
             if below := self._deletable_end(partition, saved):
                 segments[partition] = partition.log.oldest_segments(
-                    below=below, now_ms=now_ms, age_ms_min=age_ms_min, bytes_max=excess
+                    below=below, now_ms=now_ms, age_ms_min=age_ms_min, bytes_max=present_excess
                 )
             yield 1
         if any(each.log.start != starts[each] for each, old in segments.items() if old):
             return None  # another broker's deletion may have been enough
-        if not (chosen := choose(segments, excess)):
+        if not choose(segments, present_excess):
             return self._note_obstacle(
                 "too few records may go: the rest is too young, not backed up, of other topics, or of another program"
             )
         by_leader: dict[BrokerId, list[Deletion]] = {}
-        for partition, old in chosen.items():
+        for partition, old in choose(segments, excess).items():
             if old.end <= self._deletable_end(partition, saved) and partition.log.has_sound_timestamps(
                 old.end
             ):

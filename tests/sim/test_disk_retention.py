@@ -22,6 +22,8 @@ def loaded(size=1, options=None, replicas=None, **config):
     with SimCluster(
         size, voters=size if size > 1 else 0, options={PERCENT: "50", MIN_AGE: "0"} | (options or {})
     ) as sim:
+        for broker in sim.brokers:
+            broker.disk.capacity = 1 << 40  # without one, the disk shows no used bytes
         sim.start()
         create(sim, replicas or range(size), **SEGMENTS, **config)
         for _ in range(10):
@@ -119,6 +121,30 @@ def test_nothing_goes_when_another_program_has_taken_more_than_could_be_freed():
         sim.run(90)
 
         assert ([0], 1) == (starts(sim), len(sim[0].lines("disk stays above")))
+
+
+def test_nothing_goes_when_another_program_takes_that_much_over_some_seconds():
+    with loaded() as sim:
+        exceed(sim[0], 0)
+        sim.run(10)
+        ballast = sim[0].disk.open("/ballast", create=True)
+        for _ in range(11):
+            ballast.append([VALUE])
+            sim.run(2)
+        sim.run(60)
+
+        assert [0] == starts(sim)
+
+
+@pytest.mark.parametrize("seconds, start", [(20, 0), (50, 3)])
+def test_another_file_costs_records_only_if_it_stays(seconds, start):
+    with loaded() as sim:
+        exceed(sim[0], 0)
+        sim.run(10)
+        sim[0].disk.open("/other", create=True).append([VALUE * 3])
+        sim.run(seconds)
+
+        assert [start] == starts(sim)
 
 
 def test_space_that_the_file_system_frees_late_costs_no_further_records():
