@@ -121,7 +121,12 @@ def test_a_healthy_broker_raises_no_alert(watched, tmp_path):
     raw_groups.commit(client, "billing", {("orders", 0): 2}, raw_groups.join(client, "billing"))
     raw_groups.commit(client, "without members", {("orders", 0): 0})
     prometheus.wait_for("count by (instance) (kbroker_group_lag) == 2")
-    of_the_machine = {"KbrokerDiskAlmostFull", "KbrokerFsyncSlow", "KbrokerEventLoopDelayed"}
+    of_the_machine = {
+        "KbrokerDiskAlmostFull",
+        "KbrokerDiskFillingUp",
+        "KbrokerFsyncSlow",
+        "KbrokerEventLoopDelayed",
+    }
 
     for alert in {rule["alert"] for rule in RULES} - of_the_machine:
         assert eventually(lambda alert=alert: prometheus.is_quiet(alert), f"{alert} is quiet")
@@ -159,6 +164,11 @@ def test_a_full_disk_raises_alerts_that_end_when_space_is_freed(watched_process,
     with connect(broker) as client:
         client.create("orders")
         produce(client, "orders")
+        ballast.write_bytes(bytes(4 << 20))
+        assert "is full in" in prometheus.fired("KbrokerDiskFillingUp")
+        assert prometheus.is_quiet("KbrokerDiskAlmostFull")
+        assert prometheus.query("0 < kbroker_log_dir_free_inodes < kbroker_log_dir_capacity_inodes")
+        ballast.unlink()
         ballast.write_bytes(bytes(shutil.disk_usage(ballast.parent).free))
 
         assert ErrorCode.KAFKA_STORAGE_ERROR == produce(client, "orders", LARGE)

@@ -66,6 +66,18 @@ groups:
           runbook: >-
             Enlarge the volume, or lower `retention.ms` or `retention.bytes` of the largest topics. See docs/bad-disk.md.
 
+      - alert: KbrokerDiskFillingUp
+        expr: kbroker_log_dir_free_bytes / (-deriv(kbroker_log_dir_free_bytes[30m]) > 0) < 6 * 3600
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk will be full within six hours
+          description: >-
+            At its present growth, the disk of {{ $labels.instance }} is full in {{ $value | humanizeDuration }}.
+          runbook: >-
+            Enlarge the volume, lower the retention of the growing topics, or set `kbroker.retention.disk.percent`. See docs/bad-disk.md.
+
       - alert: KbrokerWritesRefused
         expr: kbroker_log_dir_writable == 0
         for: 1m
