@@ -4,6 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.testing import Cluster
 from tests.faults.stock_load import StockLoad
 from tests.support.broker_process import BrokerProcess
@@ -23,9 +24,12 @@ def new_cluster():
     """Make clusters with fsync, not started. Their logs go into the report, and none may hold a traceback."""
     made = []
 
-    def make(*arguments, kind=Cluster, **options):
+    def make(*arguments, kind=Cluster, defaults=False, **options):
+        """`defaults`: the brokers have the options of `kbroker start`, but for ports and the waits of groups."""
+        usual = {"log_segment_delete_delay_ms": BROKER_OPTIONS["log.segment.delete.delay.ms"].default}
+        quick = {"offsets_topic_num_partitions": 3}
         made.append(
-            kind(*arguments, kbroker_fsync_before_ack=True, offsets_topic_num_partitions=3, **options)
+            kind(*arguments, kbroker_fsync_before_ack=True, **(usual if defaults else quick), **options)
         )
         return made[-1]
 

@@ -6,12 +6,14 @@ the widths of columns, for `...`, which stands for any text, and for the values 
 
 import re
 import shlex
+from contextlib import ExitStack, contextmanager
 
 from kbroker.children.spawning import child_command
 from kbroker.testing import Cluster
 from tests.faults.clusters import WAIT_SECONDS, known_to_releases
 from tests.support.peers import ROOT
 from tests.support.shown_commands import as_pattern, commands_in, type_into_terminal
+from tests.support.small_disk import mounted
 from tests.support.waiting import eventually
 
 # Values that differ from run to run.
@@ -45,6 +47,19 @@ class FiledCluster(Cluster):
         file.write_text("".join(f"{name}={value}\n" for name, value in options.items()))
         arguments = self.typed.pop(broker.id, ["start", "--config", str(file)])
         return child_command(arguments, home=self.homes.get(broker.id))
+
+
+@contextmanager
+def data_volumes(folder, kind, size_mb):
+    """Yield small disks as the data directories of a `FiledCluster` of three in this folder."""
+    with ExitStack() as stack:
+        disks = []
+        for broker in range(3):
+            (volume := folder / f"volume-{broker}").mkdir()
+            disks.append(mounted(volume, kind, size_mb))
+            stack.callback(disks[-1].unmount)
+            (folder / f"broker-{broker}").symlink_to(disks[-1].path)
+        yield disks
 
 
 class Reader:

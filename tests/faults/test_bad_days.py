@@ -1,4 +1,4 @@
-"""The manual's pages for bad days, each followed to the letter. That of a deleted topic has a file of its own."""
+"""The manual's pages for bad days, followed with default options. That of a deleted topic has a file of its own."""
 
 import shutil
 import subprocess
@@ -11,28 +11,25 @@ from kbroker.protocol.messages.topics import CreatableReplicaAssignment
 from kbroker.testing import external
 from tests.faults.buckets import kbroker
 from tests.faults.clusters import WAIT_SECONDS, ask, eventually, metadata, partition_of, quorum, values
-from tests.faults.reader import FiledCluster, Reader
+from tests.faults.reader import FiledCluster, Reader, data_volumes
 from tests.released.against import source_of
-from tests.support.small_disk import mounted
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
 VERSION_0_9 = "955dba7a"
 NUMBERS = [b"%d" % number for number in range(100)]
-# On a busy machine, no follower may leave the in-sync sets that a page shows.
-PATIENT = {"kbroker_replica_slow_ms": 60_000}
 
 
 @pytest.fixture
 def filed_cluster(new_cluster, tmp_path, monkeypatch):
     """Make a cluster in the reader's working directory, not started."""
     monkeypatch.chdir(tmp_path)
-    return lambda brokers, **options: new_cluster(brokers, kind=FiledCluster, **options)
+    return lambda brokers, **options: new_cluster(brokers, kind=FiledCluster, defaults=True, **options)
 
 
-def create(cluster, topic, *replicas, config=None):
+def create(cluster, topic, *replicas):
     """Create a topic with a partition for each list of replicas."""
-    request = external.creation_of(topic, -1, config, -1)
+    request = external.creation_of(topic, -1, None, -1)
     request.topics[0].assignments = [
         CreatableReplicaAssignment(partition_index=index, broker_ids=ids)
         for index, ids in enumerate(replicas)
@@ -56,9 +53,10 @@ def consumer_of(cluster, group):
 
 
 def test_a_broker_that_is_down_returns_on_its_disk_and_on_an_empty_one(filed_cluster, tmp_path):
-    cluster = filed_cluster(3, **PATIENT).start()
+    cluster = filed_cluster(3).start()
     create(cluster, "orders", [2, 0, 1])
     cluster.produce("orders", "0")
+    wait_until_in_sync(cluster, "orders", [0, 1, 2])
     reader = Reader("broker-down.md", cluster, tmp_path)
     cluster.kill(2)
     wait_until_in_sync(cluster, "orders", [0, 1])
@@ -81,17 +79,15 @@ def test_a_broker_that_is_down_returns_on_its_disk_and_on_an_empty_one(filed_clu
 
 @pytest.fixture
 def disk(tmp_path):
-    """A small disk as the data directory of broker 2."""
-    disk = mounted(tmp_path, "tmpfs", 64)
-    (tmp_path / "broker-2").symlink_to(disk.path)
-    yield disk
-    disk.unmount()
+    """The small disk of broker 2. The two others have such disks too."""
+    with data_volumes(tmp_path, "tmpfs", 64) as disks:
+        yield disks[2]
 
 
 def test_a_full_disk_is_freed_a_replica_is_repaired_and_a_group_passes_damage(disk, filed_cluster, tmp_path):
     cluster = filed_cluster(3).start()
     reader = Reader("bad-disk.md", cluster, tmp_path)
-    create(cluster, "clicks", [0, 1, 2], config={"segment.bytes": 1 << 20})
+    create(cluster, "clicks", [0, 1, 2])
     for _ in range(8):
         cluster.produce("clicks", *[bytes(1000)] * 500)
     wait_until_in_sync(cluster, "clicks", [0, 1, 2])
@@ -131,10 +127,11 @@ def test_a_full_disk_is_freed_a_replica_is_repaired_and_a_group_passes_damage(di
 
 
 def test_a_lost_majority_is_recovered_with_the_records_of_both_disks_that_are_left(filed_cluster, tmp_path):
-    cluster = filed_cluster(4, **PATIENT).start()
+    cluster = filed_cluster(4).start()
     create(cluster, "orders", [0, 1, 2], [3, 1, 2])
-    for partition in 0, 1:
+    for partition, replicas in enumerate([[0, 1, 2], [3, 1, 2]]):
         cluster.produce("orders", *NUMBERS, partition=partition)
+        wait_until_in_sync(cluster, "orders", replicas, partition)
     reader = Reader("lost-majority.md", cluster, tmp_path)
     cluster.kill(1, 2)
     for lost in 1, 2:
@@ -186,7 +183,7 @@ def test_a_lost_cluster_is_restored_and_backs_up_to_a_new_prefix(filed_cluster, 
 
 
 def test_a_stuck_group_passes_a_bad_record_and_an_open_transaction(filed_cluster, tmp_path):
-    cluster = filed_cluster(1, transaction_state_log_num_partitions=1).start()
+    cluster = filed_cluster(1).start()
     cluster.create_topic("orders", 2)
     cluster.produce("orders", *NUMBERS[:7], "not an order", *NUMBERS[8:], partition=0)
     options = {"bootstrap.servers": cluster.bootstrap_servers, "transaction.timeout.ms": 600_000}
@@ -229,10 +226,11 @@ def test_an_upgrade_is_taken_back_until_the_cluster_has_used_a_new_level(filed_c
         old = str(source_of(VERSION_0_9))
     except (OSError, subprocess.CalledProcessError):
         pytest.skip(f"needs git and the commit {VERSION_0_9}: git fetch --unshallow")
-    cluster = filed_cluster(3, **PATIENT)
+    cluster = filed_cluster(3)
     cluster.homes = {0: old, 1: old}
     create(cluster.start(), "orders", [0, 1, 2])
     cluster.produce("orders", *NUMBERS)
+    wait_until_in_sync(cluster, "orders", [0, 1, 2])
     reader = Reader("failed-upgrade.md", cluster, tmp_path, {"/opt/new/bin/": ""})
     cluster.stop(2)
     file = tmp_path / "broker-2.properties"

@@ -97,7 +97,7 @@ def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets
     new_cluster, tmp_path
 ):
     url = (tmp_path / "bucket").as_uri()
-    cluster = new_cluster(3, kbroker_bucket_url=url, kbroker_bucket_interval_ms=300).start()
+    cluster = new_cluster(3, defaults=True, kbroker_bucket_url=url, kbroker_bucket_interval_ms=300).start()
     for topic in "payments", "orders":
         cluster.create_topic(topic, 2)
         cluster.produce(topic, *map(str, range(100)))

@@ -1,0 +1,81 @@
+"""Three brokers on volumes of 1 GiB get more records than those hold."""
+
+import time
+
+import pytest
+from confluent_kafka import Producer
+
+from tests.faults.buckets import kbroker
+from tests.faults.clusters import WAIT_SECONDS, eventually, partition_of, send
+from tests.faults.reader import FiledCluster, data_volumes
+
+pytestmark = [pytest.mark.faults, pytest.mark.long, pytest.mark.timeout(1200)]
+
+PARTITIONS = 12
+MIB_PER_SECOND = 40  # at most
+VALUE = bytes(16 << 10)
+RECORDS_PER_MIB = 64
+
+
+@pytest.fixture
+def disks(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with data_volumes(tmp_path, "ext4", 1024) as made:
+        yield made
+
+
+def load(cluster, mebibytes, *, until=lambda: False):
+    """Write to a new topic, and return the outcome of each record."""
+    cluster.create_topic("clicks", PARTITIONS)
+    producer, outcomes = (
+        Producer({"bootstrap.servers": cluster.bootstrap_servers, "enable.idempotence": True}),
+        [],
+    )
+    for _ in range(mebibytes // MIB_PER_SECOND):
+        began = time.monotonic()
+        for number in range(MIB_PER_SECOND * RECORDS_PER_MIB):
+            producer.produce(
+                "clicks",
+                VALUE,
+                partition=number % PARTITIONS,
+                on_delivery=lambda error, _: outcomes.append(error),
+            )
+        eventually(lambda: not producer.flush(0.5) or until(), "the records are acknowledged")
+        if until():
+            break
+        time.sleep(max(0, began + 1 - time.monotonic()))
+    producer.purge()
+    producer.flush(WAIT_SECONDS)
+    return outcomes
+
+
+def have_logged(cluster, event):
+    return [event in broker.log() for broker in cluster.brokers]
+
+
+def test_retention_by_the_share_of_the_disk_lets_them_take_5_gib(disks, new_cluster):
+    options = {"kbroker.retention.disk.percent": 70, "kbroker.retention.disk.min.age.ms": 5000}
+    cluster = new_cluster(3, options, kind=FiledCluster, defaults=True).start()
+
+    outcomes = load(cluster, 5 << 10)
+
+    assert ((5 << 10) * RECORDS_PER_MIB, {None}) == (len(outcomes), set(outcomes))
+    assert not any(have_logged(cluster, "log directory full"))
+    eventually(lambda: all(disk.free_bytes() > 280 << 20 for disk in disks), "the disks are below the share")
+    assert sum(path.stat().st_size for path in disks[0].path.glob("clicks-*/*.log")) > 200 << 20
+
+
+def test_with_default_options_they_fill_and_the_manuals_command_frees_them(disks, new_cluster):
+    cluster = new_cluster(3, kind=FiledCluster, defaults=True).start()
+    load(cluster, 2 << 10, until=lambda: sum(have_logged(cluster, "log directory full")) >= 2)
+    address = "-b", cluster.bootstrap_servers
+
+    assert "clicks" in kbroker("topic", "size", *address)
+    said = kbroker("topic", "delete-records", "clicks", "--before", "-1000", "--yes", *address)
+
+    assert "GiB on all disks together" in said
+    eventually(lambda: all(disk.free_bytes() > 500 << 20 for disk in disks), "the space is free")
+    send(cluster, "clicks", b"after", range(PARTITIONS))
+    for index in range(PARTITIONS):
+        eventually(lambda index=index: len(partition_of(cluster[0], "clicks", index).isr_nodes), equals=3)
+    assert have_logged(cluster, "log directory full") == have_logged(cluster, "has space again")
