@@ -85,7 +85,8 @@ def write(folder):
     with Served(data, "--set", f"kbroker.bucket.url={bucket.as_uri()}", stopped_by=signal.SIGKILL):
         while subprocess.run(verify, capture_output=True, timeout=LIMIT_S).returncode:
             assert time.monotonic() < deadline, "no restore point"
-    (data / "disk.reserve").unlink()  # random bytes, which each start makes anew
+    for reserve in data.glob("disk.reserve*"):  # random bytes, which each start makes anew
+        reserve.unlink()
     return expected
 
 

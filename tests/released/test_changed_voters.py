@@ -68,7 +68,7 @@ def write(name, folder):
                 take_snapshot(Writer(wire), folder / "data/broker-1/cluster/raft.journal")
         stored = values(cluster)
         cluster.kill()
-    for reserve in folder.glob("data/**/*.reserve"):
+    for reserve in folder.glob("data/**/*.reserve*"):
         reserve.unlink()  # random bytes, which each start makes anew
     return stored
 

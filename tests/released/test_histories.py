@@ -89,7 +89,7 @@ def write(folder):
         cluster.start(0, wait=False)
         until_ended(cluster[0])
         cluster.kill(2)
-    for reserve in folder.glob("data/**/*.reserve"):
+    for reserve in folder.glob("data/**/*.reserve*"):
         reserve.unlink()  # random bytes, which each start makes anew
     return stored
 

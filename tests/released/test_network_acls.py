@@ -72,7 +72,8 @@ def write(name, folder):
         writer.create("plain", 1, {})
         while name == "snapshot" and not list(folder.glob("data/cluster/snapshot.*")):
             writer.configure(TOPIC, "plain", dict.fromkeys(THROTTLED, LARGE))
-    (folder / "data/disk.reserve").unlink()  # random bytes, which each start makes anew
+    for reserve in folder.glob("data/disk.reserve*"):  # random bytes, which each start makes anew
+        reserve.unlink()
     return acls
 
 

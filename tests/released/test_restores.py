@@ -68,7 +68,8 @@ def write(folder):
             path.unlink()
     with Served(folder / "data", "--restore", url, "--allow-partial", stopped_by=signal.SIGKILL) as broker:
         restore_half(broker, url, code=1)
-    (folder / "data" / "disk.reserve").unlink()  # random bytes, which each start makes anew
+    for reserve in folder.glob("data/disk.reserve*"):  # random bytes, which each start makes anew
+        reserve.unlink()
     return {"offsets": [0, 2], "missing": [[1, 1]]}
 
 
