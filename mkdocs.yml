@@ -32,7 +32,7 @@ nav:
       - Tutorial: tutorial.md
       - Install and start: installing.md
       - Connect a client: clients.md
-  - In trouble:
+  - Troubleshooting:
       - A broker is down: broker-down.md
       - A disk is full or damaged: bad-disk.md
       - A majority is lost: lost-majority.md
@@ -55,11 +55,11 @@ nav:
           - Google Kubernetes Engine: repository/helm/gke/README.md
           - Schema registry: schema-registry.md
           - Sizing: sizing.md
-          - Move from Kafka: moving.md
+          - Migrate from Kafka: moving.md
           - Mirror a cluster: mirror.md
       - Secure:
           - Listeners and users: security.md
-          - TLS certificates: certificates.md
+          - TLS and mTLS certificates: certificates.md
           - ACLs and audit: authorization.md
           - Quotas: quotas.md
       - Operate:
@@ -69,11 +69,11 @@ nav:
           - Monitoring: monitoring.md
           - Alerts and log lines: operating.md
           - Disks: disks.md
-          - Add and remove brokers: resizing.md
+          - Add and decommission brokers: resizing.md
           - Voters: voters.md
           - Upgrade: upgrading.md
           - Backup: backup.md
-          - Histories and old disks: recovery.md
+          - Split brain and old disks: recovery.md
           - Change a Helm release: kubernetes-changes.md
   - Reference:
       - Command line: cli.md
@@ -91,9 +91,9 @@ nav:
       - Glossary: glossary.md
   - Explanation:
       - Guarantees: guarantees.md
-      - Failures in a cluster: failures.md
-      - Damage and repair: damage.md
-      - Performance: performance.md
+      - Failover: failures.md
+      - Corruption and repair: damage.md
+      - Performance benchmarks: performance.md
       - Design:
           - Architecture: architecture.md
           - How replication works: design-replication.md
