@@ -41,7 +41,8 @@ HEAD = """# Numbered rules
 
 Comments cite these rules where the code keeps them.
 `python -m tools.rules --write` generates this page from the linked files.
-A *member* is a replica in the in-sync set, and its *position* is how far the leader counts its log."""
+A *member* is a replica in the in-sync set, and its *position* is how far the leader counts its log.
+[How the backup works](design-backup.md) explains marks, cuts and points."""
 
 _NUMBER = r"[A-Z]?\d+[a-z]?\b"
 # A row of a table, `| J1. Text | ...`, or a line of a docstring, `Rule S1: text`.

@@ -21,9 +21,20 @@ CUT_RULES = {
     "B2e": "A mark counts only if a barrier afterwards shows its leader epoch.",
 }
 LOG_RULES = {
-    "B3": "From its mark to the end of its upload, compaction changes no log. If it cannot wait, the row lacks records.",
-    "B4": "A gap beyond a row's end has the log uploaded anew. A tail with gaps in the log is merged from the bucket.",
-    "B5": "If the log has another leader epoch at a row's end, it is uploaded anew.",
+    "B3": (
+        "Compaction leaves a log alone from its mark to the end of its upload. Otherwise a value at offset "
+        "90 could be dropped for one at 110, which a backup up to 100 lacks. If compaction cannot wait, the "
+        "point is partial."
+    ),
+    "B4": (
+        "The leader uploads a log anew if compaction has removed records that the backup lacks, since one "
+        "may have been the tombstone of an uploaded value. If it has removed only uploaded records, the "
+        "leader reads them from the bucket when it merges small objects."
+    ),
+    "B5": (
+        "The leader uploads a log anew if the last uploaded offset now has another leader epoch, as after "
+        "an unclean election, because the backup then holds records that the log has replaced."
+    ),
 }
 POINT_RULES = {
     "B6a": "A cluster builds only on a point whose token it has committed, and otherwise writes and deletes nothing.",
@@ -41,7 +52,11 @@ RULES = {
     **CUT_RULES,
     **LOG_RULES,
     **POINT_RULES,
-    "B9": "A stopping broker that whole points need drops its clients, and stays until a later cut is stored.",
+    "B9": (
+        "If no whole point can be made without a stopping broker, as when it has a partition's only "
+        "replica, it disconnects its clients and stays until one more point is stored. That point then has "
+        "all that the broker acknowledged."
+    ),
 }
 
 

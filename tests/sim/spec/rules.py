@@ -36,7 +36,11 @@ RULES = {
     "24": "A leader whose lease is over says nothing about the end of its log.",
     "25a": "After a crash a member leaves the set as unproven, names its log's end, and raises the leader epoch.",
     "25b": "The high watermark stands still until a proposal of the leader has dropped the unproven replicas.",
-    "25c": "The longest unproven log returns to the set once a majority is unproven, or no whole member is left.",
+    "25c": (
+        "Once a majority of the replicas is unproven, the one with the longest log returns to the set, "
+        "because one bad disk cannot have shortened them all. Of logs that end at 90 and 100, the second "
+        "returns. It also returns if no undamaged member is left to copy from."
+    ),
     "26a": "A replica with known damage is not elected while a member is whole.",
     "26b": "A damaged replica drops its log only outside the set, and that raises the leader epoch.",
     "30a": "A follower learns where the epoch of each batch began, also if compaction removed its first records.",
