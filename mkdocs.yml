@@ -106,6 +106,7 @@ nav:
   - Project:
       - Changes: repository/CHANGELOG.md
       - Contributing: repository/CONTRIBUTING.md
+      - Extending kbroker: repository/EXTENDING.md
       - Tested clients: repository/tests/compat/README.md
       - Releasing: releasing.md
       - Report a vulnerability: repository/SECURITY.md
