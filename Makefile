@@ -199,7 +199,7 @@ power-cuts: $(DEV_STAMP) $(BUILT)  ## brokers on ext4 and xfs lose their power a
 compat: $(DEV_STAMP) $(BUILT)  ## stock clients against the broker; one that is not installed is a visible skip (PEER=kafka)
 	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) $(COMPAT_TESTS) $(SELECTED) -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
 
-browser: $(BROWSER_STAMP)  ## the console's pages in headless Chromium (PEER=kafka)
+browser: $(BROWSER_STAMP) $(if $(SELECTED),,$(DOCS_STAMP))  ## the console's pages and the manual's search in headless Chromium (PEER=kafka)
 	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) tests/browser $(SELECTED) -rfEs -n 2 --dist loadfile $(PYTEST_ARGS)
 
 screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every page, in light, dark and narrow)
