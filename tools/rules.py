@@ -33,6 +33,7 @@ FAMILIES = (
     Family("The journal", "J", "docs/decisions/0030-one-journal-for-small-writes.md"),
     Family("A start", "S", "kbroker/storage/files/durable.py"),
     Family("Voters", "V", "docs/decisions/0036-voters-change-one-at-a-time.md"),
+    Family("Leases", "F", "tests/sim/spec/leases.py"),
     Family("Histories", "L", "tests/sim/spec/lineage.py"),
     Family("The backup", "B", "tests/sim/spec/backup.py"),
 )
