@@ -118,3 +118,19 @@ def test_leaders_are_even_again_soon_after_one_long_pause(sim, acknowledged, rol
 
     assert [0, 1, 2] == leaders(sim)
     assert [] == lines(sim, "demoted")
+
+
+def test_leaders_are_even_within_a_minute_of_each_false_alarm_also_under_a_new_controller(sim, acknowledged):
+    broker = sim.others(sim.controller())[0]
+    for _ in range(4):
+        broker.pause()
+        sim.until(lambda: broker.id not in leaders(sim))
+        broker.resume()
+        sim.run(3)
+        old = sim.controller()
+        [new] = sim.others(old, broker)
+        old.process.call_soon(old.node.cluster.hand_over, lambda: None, [new.id])
+
+        sim.until(lambda: leaders(sim) == [0, 1, 2], 57)
+
+        assert new is sim.controller()

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from kbroker.cluster.commands import UnfenceBroker
 from kbroker.cluster.controller.demotions import Demotions
 from kbroker.cluster.controller.fencing import Fencing
+from kbroker.cluster.controller.returns import Returns
 from kbroker.cluster.controller.voter_keeper import VoterKeeper
 from kbroker.cluster.decision import Decision, Proposer
 from kbroker.cluster.delays import Delays
@@ -32,6 +32,7 @@ class ActiveController:
         peers: Peers,
         usage: UsageExchange,
         sessions: Sessions,
+        returns: Returns,
         *,
         settings: Settings,
         clock: Clock,
@@ -42,6 +43,7 @@ class ActiveController:
         state, now = log.state, clock.monotonic()
         self._clock = clock
         self._ended = ended
+        self._returns = returns
         self._proposer = Proposer(log)
         self._fencing = Fencing(state, sessions, tick_seconds=tick_seconds, now=now)
         self._demotions = Demotions(state, settings, now=now)
@@ -97,7 +99,7 @@ class ActiveController:
         self._demotions.tick(now)
         self.fence()
         if self._is_started and self._may_decide:
-            self._upkeep.give_back(self._demotions.take_recovered(now))
+            self._upkeep.give_back(self._demotions.take_recovered(self._returns, now))
             if decision := self._demotions.decide(now) or self._upkeep.decide(now):
                 self._carry_out(decision)
             else:
@@ -108,8 +110,6 @@ class ActiveController:
     def fence(self) -> None:
         """Fence or unfence the next broker, if one is due."""
         if self._may_decide and (decision := self._fencing.decide(self._ended())):
-            if isinstance(decision.command, UnfenceBroker):
-                self._demotions.unfenced(decision.command.epoch, self._clock.monotonic())
             self._carry_out(decision)
 
     @property

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
+from kbroker.cluster.controller.returns import Returns
 from kbroker.cluster.decision import Decision
 from kbroker.cluster.delays import WINDOW_SECONDS, Delays
 from kbroker.cluster.state import Broker, ClusterState
@@ -25,9 +26,8 @@ SLOW_SECONDS = 8.0
 SLOW_TIMES = 4.0
 # An older report counts as none. So a broker that is silent now is left to its session, which outlasts its lease.
 REPORT_SECONDS_MAX = 3.0
-# The healthy time after which a demoted broker leads again, and one that was fenced. Each relapse doubles it.
+# The healthy time after which a demoted broker leads again. Each relapse doubles it.
 DEMOTED_SECONDS = 30.0
-FENCED_SECONDS = 10.0
 DOUBLINGS_MAX = 6
 # After so long without a relapse, the next one counts as the first.
 FORGIVEN_SECONDS = 3600.0
@@ -58,8 +58,6 @@ class _Record:
     delays: Delays | None = None
     heard_at: float = -inf
     healthy_since: float = inf
-    fencings: int = 0
-    return_seconds: float = inf  # the healthy time after which its partitions are due back
 
 
 class Demotions:
@@ -76,13 +74,6 @@ class Demotions:
         record = self._records[epoch]
         record.delays, record.heard_at = delays, now
 
-    def unfenced(self, epoch: int, now: float) -> None:
-        """Note that a broker is back without a restart."""
-        record = self._records[epoch]
-        record.fencings = _relapse(record, record.fencings, now)
-        record.return_seconds = _doubled(FENCED_SECONDS, record.fencings)
-        record.relapsed_at, record.healthy_since = now, inf
-
     def tick(self, now: float) -> None:
         """Begin or end each broker's healthy period."""
         brokers = self._state.brokers.values()
@@ -96,7 +87,7 @@ class Demotions:
             )
             record.healthy_since = min(record.healthy_since, now) if is_healthy else inf
             if broker.demoted_for:
-                record.relapsed_at, record.return_seconds = now, 0.0
+                record.relapsed_at = now
 
     def decide(self, now: float) -> Decision | None:
         """Return the next demotion or its end, if one is due."""
@@ -116,14 +107,17 @@ class Demotions:
                     return decision
         return None
 
-    def take_recovered(self, now: float) -> Sequence[int]:
+    def take_recovered(self, returns: Returns, now: float) -> Sequence[int]:
         """Return, once each, the brokers that are fit for the partitions that a demotion or a fencing took."""
         recovered = []
         for broker in self._state.unfenced.values():
             record = self._records[broker.epoch]
             is_in_sync = record.delays is not None and not record.delays.catching_up
-            if is_in_sync and not broker.demoted_for and now - record.healthy_since >= record.return_seconds:
-                record.return_seconds = inf
+            if (
+                is_in_sync
+                and not broker.demoted_for
+                and returns.take(broker.epoch, healthy_since=record.healthy_since, now=now)
+            ):
                 recovered.append(broker.id)
         return recovered if self._settings.kbroker_demotion_enable else ()
 

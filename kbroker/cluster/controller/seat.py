@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.controller.active import ActiveController
+from kbroker.cluster.controller.returns import Returns
 from kbroker.cluster.moves.layout import Usage
 from kbroker.cluster.moves.usage import UsageExchange
 from kbroker.cluster.peers import Peers
@@ -35,6 +36,7 @@ class Seat:
         self.active: ActiveController | None = None
         self.witnesses = Witnesses(peers, self._fence)
         self.sessions = Sessions(log.state, settings, clock.monotonic())
+        self._returns = Returns(log.state)
         self.beat_seconds = (
             min(
                 settings.broker_heartbeat_interval_ms,
@@ -81,6 +83,7 @@ class Seat:
             self._peers,
             self._usage,
             self.sessions,
+            self._returns,
             settings=self._settings,
             clock=self._clock,
             queue=self._queue,
@@ -100,6 +103,7 @@ class Seat:
 
     def _changed(self, change: Change) -> None:
         if change.brokers_changed:
+            self._returns.brokers_changed(self._clock.monotonic())
             self.sessions.brokers_changed(self._clock.monotonic())
         if self.active is not None:
             self.active.state_changed(change)

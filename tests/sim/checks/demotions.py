@@ -9,7 +9,7 @@ from math import log2
 from unittest.mock import patch
 
 from kbroker.cluster import delays
-from kbroker.cluster.controller import demotions
+from kbroker.cluster.controller import demotions, returns
 from kbroker.cluster.state import ClusterState
 from tests.sim.world.scheduler import require
 
@@ -19,7 +19,8 @@ def short_periods() -> Iterator[None]:
     """Let demotions begin and end within the faults of one run."""
     with (
         patch.multiple(delays, WINDOW_SECONDS=3.0, STALL_SECONDS_MAX=0.9),
-        patch.multiple(demotions, SLOW_SECONDS=1.0, DEMOTED_SECONDS=1.0, FENCED_SECONDS=1.0),
+        patch.multiple(demotions, SLOW_SECONDS=1.0, DEMOTED_SECONDS=1.0),
+        patch.object(returns, "HEALTHY_SECONDS", (1.0, 2.0)),
     ):
         yield
 
