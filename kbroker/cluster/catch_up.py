@@ -5,6 +5,11 @@ from __future__ import annotations
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.model import NO_BROKER
 
+# A broker that has finished no partition for so long is judged like any other: its disk may be the reason.
+STALLED_SECONDS = 300.0
+
+_Key = tuple[str, int]
+
 
 class CatchUp:
     """One broker's way into its in-sync sets. A follower that a leader has dropped for being slow does not count."""
@@ -12,32 +17,42 @@ class CatchUp:
     def __init__(self, state: ClusterState, broker: int) -> None:
         self._state = state
         self._broker = broker
-        self._is_returning = True  # it has not been in all its sets since it was fenced
-        self._is_under_way: bool | None = None  # None: the state has changed
+        self._missed: set[_Key] | None = None  # sets that it has not been in since it was fenced; None: all
+        self._backlog: set[_Key] = set()  # these, and the partitions that move to it
+        self._advanced_at = 0.0
+        self._is_stale = True
 
     def state_changed(self, change: Change) -> None:
         """Look at the partitions again when asked."""
-        self._is_returning |= self._broker not in self._state.unfenced
+        if self._broker not in self._state.unfenced:
+            self._missed = None
         if change.brokers_changed or change.partitions_changed or change.topics_deleted:
-            self._is_under_way = None
+            self._is_stale = True
 
-    def is_under_way(self) -> bool:
-        """Tell whether the broker returns from a start or a fencing, or gets replicas by a reassignment."""
-        if self._is_under_way is None:
-            if self._is_returning and self._broker in self._state.unfenced:
-                self._is_returning = self.partitions_behind() > 0
-            self._is_under_way = self._is_returning or any(
-                each.reassignment and self._broker in each.adding for _, _, each in self._state.partitions()
-            )
-        return self._is_under_way
+    def is_under_way(self, now: float) -> bool:
+        """Tell whether the broker returns from a start or a fencing, or gets replicas by a reassignment, and advances."""
+        if self._broker not in self._state.unfenced:
+            return True
+        if self._is_stale:
+            self._look(now)
+        return bool(self._backlog) and now - self._advanced_at < STALLED_SECONDS
+
+    def _look(self, now: float) -> None:
+        behind, moving = self._outside()
+        self._missed = behind if self._missed is None else self._missed & behind
+        before, self._backlog = self._backlog, self._missed | moving
+        if not before or before - self._backlog:
+            self._advanced_at = now
+        self._is_stale = False
 
     def partitions_behind(self) -> int:
         """Count the partitions with a leader whose in-sync sets lack this broker, without those that move to it."""
-        own = self._broker
-        return sum(
-            own in each.replicas
-            and own not in each.isr
-            and own not in each.adding
-            and each.leader != NO_BROKER
-            for _, _, each in self._state.partitions()
-        )
+        return len(self._outside()[0])
+
+    def _outside(self) -> tuple[set[_Key], set[_Key]]:
+        """Return the partitions with a leader whose sets lack this broker: its own, and those that move to it."""
+        own, behind, moving = self._broker, set[_Key](), set[_Key]()
+        for topic, index, each in self._state.partitions():
+            if own not in each.isr and own in each.replicas and each.leader != NO_BROKER:
+                (moving if own in each.adding else behind).add((topic.name, index))
+        return behind, moving

@@ -79,7 +79,7 @@ class DelayMeter:
         clock: Clock,
         *,
         flush_exceeds: Callable[[float], bool],  # whether a flush has been running for so many seconds
-        catching_up: Callable[[], bool],
+        catching_up: Callable[[float], bool],  # at this time
     ) -> None:
         self._peers = peers
         self._clock = clock
@@ -107,7 +107,7 @@ class DelayMeter:
             self._pauses.add(now, late)
         elif self._flush_exceeds(LATE_SECONDS) and not self._flush_exceeds(STALL_SECONDS_MAX):
             self._disk.add(now, interval_seconds)
-        was_catching_up, self._is_catching_up = self._is_catching_up, self._catching_up()
+        was_catching_up, self._is_catching_up = self._is_catching_up, self._catching_up(now)
         if was_catching_up and not self._is_catching_up:
             self._disk = _Window()
             for path in self._paths.values():

@@ -4,7 +4,7 @@ import pytest
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
-from kbroker.cluster.catch_up import CatchUp
+from kbroker.cluster.catch_up import STALLED_SECONDS, CatchUp
 from kbroker.cluster.controller.demotions import FORGIVEN_SECONDS, Demotions
 from kbroker.cluster.delays import Delays
 from kbroker.cluster.upkeep import Upkeep
@@ -110,7 +110,7 @@ def test_a_broker_catches_up_after_a_fencing_and_in_a_move_but_not_when_it_was_d
     def after(command):
         scene.apply(command)
         catch_up.state_changed(scene.change)
-        return catch_up.is_under_way()
+        return catch_up.is_under_way(0)
 
     def in_sync(*members):
         return c.AlterInSync(0, [c.InSyncChange(TOPIC_ID, 0, scene.partition.version, members, [(2, epoch)])])
@@ -120,3 +120,16 @@ def test_a_broker_catches_up_after_a_fencing_and_in_a_move_but_not_when_it_was_d
     assert not after(in_sync(0, 1, 2))
     assert not after(in_sync(0, 1))
     assert after(c.Reassign([c.NewReplicas(TOPIC_ID, 1, (0, 2))]))
+
+
+def test_a_catch_up_excuses_a_broker_only_while_it_finishes_partitions():
+    scene = Scene((0, 1, 2), (0, 1, 2))
+    scene.restart(2, clean=False)
+    catch_up = CatchUp(scene.state, 2)
+    assert catch_up.is_under_way(0)
+
+    joined = c.InSyncChange(TOPIC_ID, 0, scene.partition.version, (0, 1, 2), [(2, scene.epoch(2))])
+    scene.apply(c.AlterInSync(0, [joined]))
+    catch_up.state_changed(scene.change)
+
+    assert [True, False] == [catch_up.is_under_way(times * STALLED_SECONDS) for times in (1, 2)]
