@@ -25,7 +25,8 @@ class Sessions:
 
     def __init__(self, state: ClusterState, settings: Settings, now: float) -> None:
         self._state = state
-        self._own_seconds = settings.broker_session_timeout_ms / 1000
+        self.own_ms = settings.broker_session_timeout_ms
+        self._told_ms: dict[int, int] = {settings.node_id: self.own_ms}
         self._long_seconds = long_session_seconds(settings)
         self._has_older = state.feature_level < features.SESSIONS
         self._older_seen_at = now  # rule F4
@@ -36,15 +37,19 @@ class Sessions:
             self._older_seen_at = now
         self._has_older = self._state.feature_level < features.SESSIONS
 
+    def told(self, broker: int, session_ms: int) -> None:
+        """Note the session that a broker names on its link. An older version's snapshot drops the registered one."""
+        self._told_ms[broker] = session_ms
+
     def lease_seconds(self, broker: Broker) -> float:
         """Return the length of a broker's lease (rule F1)."""
         if broker.feature_level < features.SESSIONS:
             return self._long_seconds
-        return broker.session_ms / 1000 or self._own_seconds  # an older version's snapshot lacks the field
+        return (broker.session_ms or self._told_ms.get(broker.id, 0)) / 1000 or self._long_seconds
 
     def silence_seconds_max(self, broker: Broker) -> float:
         """Return the silence after which a broker is fenced (rule F2)."""
-        return max(self.lease_seconds(broker), self._own_seconds)
+        return max(self.lease_seconds(broker), self.own_ms / 1000)
 
     def older_leases_end(self, now: float) -> float:
         """Return the time at which all leases are over that an older version has granted so far (rule F3)."""

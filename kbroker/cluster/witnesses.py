@@ -13,6 +13,7 @@ import msgspec
 from kbroker.cluster.entities import Broker
 from kbroker.cluster.peers import Channel, Peers
 from kbroker.cluster.raft.format import UNDECODABLE
+from kbroker.cluster.sessions import Sessions
 from kbroker.errors import ProtocolError
 from kbroker.model import BrokerId
 
@@ -22,13 +23,15 @@ class View(msgspec.Struct, frozen=True, array_like=True):
 
     has_controller: bool  # it knows the controller, and has a lease
     linked: list[UUID]  # the incarnations that it has links to
+    session_ms: int = 0
 
 
 class Witnesses:
     """Both ends of the VIEWS channel. `on_view` is called after each view of another broker."""
 
-    def __init__(self, peers: Peers, on_view: Callable[[], None]) -> None:
+    def __init__(self, peers: Peers, sessions: Sessions, on_view: Callable[[], None]) -> None:
         self._peers = peers
+        self._sessions = sessions
         self._on_view = on_view
         self._has_controller = False
         self._views: dict[int, View] = {}
@@ -57,7 +60,7 @@ class Witnesses:
     def _send(self) -> None:
         peers = self._peers
         linked = list(filter(None, map(peers.incarnation_of, peers.connected)))
-        payload = msgspec.msgpack.encode(View(self._has_controller, linked))
+        payload = msgspec.msgpack.encode(View(self._has_controller, linked, self._sessions.own_ms))
         for peer in peers.connected:
             peers.send(peer, Channel.VIEWS, payload)
 
@@ -66,4 +69,5 @@ class Witnesses:
             self._views[sender] = msgspec.msgpack.decode(payload, type=View)
         except UNDECODABLE as error:
             raise ProtocolError(f"not a view of the cluster: {error}") from None
+        self._sessions.told(sender, self._views[sender].session_ms)
         self._on_view()

@@ -3,6 +3,8 @@
 import pytest
 
 from kbroker.cluster import commands as c
+from kbroker.cluster.entities import Broker
+from kbroker.cluster.parts import brokers
 from kbroker.cluster.sessions import LONG_SESSION_SECONDS
 from kbroker.errors import KafkaError
 from tests.sim.cluster import SimCluster
@@ -133,7 +135,12 @@ def test_a_broker_that_was_unregistered_while_it_was_paused_ends_and_can_start_a
 
 @pytest.mark.parametrize("sessions_ms", [(20_000, 2000, 2000), (2000, 20_000, 2000)])
 @pytest.mark.parametrize("silent", [0, 1])
-def test_a_lease_ends_before_the_fencing_also_where_sessions_differ(sessions_ms, silent):
+@pytest.mark.parametrize("is_in_state", [True, False])
+def test_a_lease_ends_before_the_fencing_also_where_sessions_differ(
+    sessions_ms, silent, is_in_state, monkeypatch
+):
+    if not is_in_state:  # as after a snapshot of an older version
+        monkeypatch.setattr(brokers, "Broker", lambda *fields, session_ms, **named: Broker(*fields, **named))
     with SimCluster(3) as sim:
         for broker, ms in zip(sim.brokers, sessions_ms, strict=True):
             broker.options["broker.session.timeout.ms"] = str(ms)

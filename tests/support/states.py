@@ -32,7 +32,7 @@ class Scene:
         return self.state.brokers[id].epoch
 
     def register(self, id, *, directory=0, **fields):
-        fields = {"feature_level": features.LEVEL, "fenced": True} | fields
+        fields = {"feature_level": features.LEVEL, "fenced": True, "session_ms": 3000} | fields
         self.apply(c.RegisterBroker(id, UUID(int=directory), UUID(int=0), [], **fields))
 
     def restart(self, id, **fields):

@@ -34,8 +34,8 @@ class Seat:
         self._clock = clock
         self._queue = queue
         self.active: ActiveController | None = None
-        self.witnesses = Witnesses(peers, self._fence)
         self.sessions = Sessions(log.state, settings, clock.monotonic())
+        self.witnesses = Witnesses(peers, self.sessions, self._fence)
         self._returns = Returns(log.state)
         self.beat_seconds = (
             min(
