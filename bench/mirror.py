@@ -1,0 +1,209 @@
+"""`kbroker mirror` beside MirrorMaker, each from one Kafka into a broker of its own: python -m bench.mirror. Needs Linux.
+
+Prints CPU for each GB, the rate on a backlog, memory with many partitions, and the time of a cut-over.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+
+from bench import machine
+from bench.brokers import COMPILED, ROOT, Kbroker, start
+from kbroker.testing import ExternalBroker
+from tests.support.waiting import eventually
+from tools import kafka
+
+RECORD_BYTES, BATCH_BYTES = 1000, 256 << 10
+PARTITIONS, MANY_PARTITIONS = 6, 2000
+ROUNDS = 3  # the first ones warm the JVM up, and the best of each copier counts
+LIMIT_S, IDLE_S = 300, 5
+MAKERS_TOPICS = (
+    "checkpoints.topic heartbeats.topic offset-syncs.topic offset.storage status.storage config.storage"
+)
+
+
+class Stage:
+    """The source, and the processes that copy from it."""
+
+    def __init__(self, folder: Path, source: str, code: Path, records: int) -> None:
+        self.folder, self.source, self.code, self.records = folder, source, code, records
+
+    @contextmanager
+    def target(self, name: str) -> Iterator[tuple[str, int]]:
+        """Give the address and the pid of a new broker that syncs before it acknowledges."""
+        broker = Kbroker(self.folder / name, None, code=self.code, fsync=True)
+        try:
+            start(broker)
+            yield f"127.0.0.1:{broker.plain.port}", broker.pid
+        finally:
+            broker.end()
+
+    @contextmanager
+    def running(self, command: list[str]) -> Iterator[int]:
+        with (
+            (self.folder / "copiers.log").open("ab") as log,
+            subprocess.Popen(command, stdout=log, stderr=log, cwd=self.code) as process,
+        ):
+            try:
+                yield process.pid
+            finally:
+                process.kill()
+
+    def mirror(self, verb: str, target: str, topic: str, *more: str) -> list[str]:
+        return [
+            sys.executable,
+            "-m",
+            "kbroker",
+            "mirror",
+            verb,
+            "--from",
+            self.source,
+            "-b",
+            target,
+            "-t",
+            topic,
+            *more,
+        ]
+
+    def maker(self, target: str) -> list[str]:
+        """Return the command of a MirrorMaker by the manual's recipe, but without compression: that would only cost CPU."""
+        lines = re.search(r"```properties\n(.*?)```", (ROOT / "docs/moving.md").read_text(), re.DOTALL)[
+            1
+        ].splitlines()
+        lines += [
+            f"old.bootstrap.servers={self.source}",
+            f"new.bootstrap.servers={target}",
+            "replication.factor=1",
+        ]
+        lines += [
+            "new.producer.compression.type=none",
+            *(f"{each}.replication.factor=1" for each in MAKERS_TOPICS.split()),
+        ]
+        file = self.folder / "mirror.properties"
+        file.write_text("\n".join(lines))
+        return kafka.java(
+            "org.apache.kafka.connect.mirror.MirrorMaker", str(file), heap="1g", flags=kafka.BROKER_FLAGS
+        )
+
+    def seconds_of(self, command: list[str]) -> float:
+        began = time.monotonic()
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=LIMIT_S, cwd=self.code)
+        return time.monotonic() - began
+
+    def create(self, topic: str, partitions: int) -> None:
+        with ExternalBroker(self.source) as source:
+            source.create_topic(topic, partitions)
+
+    def write(self, topic: str, partitions: int) -> None:
+        options = {
+            "batch.size": BATCH_BYTES,
+            "linger.ms": 100,
+            "queue.buffering.max.messages": 0,
+            "log_level": 0,
+        }
+        producer, value = Producer({"bootstrap.servers": self.source} | options), os.urandom(RECORD_BYTES)
+        for number in range(self.records):
+            producer.produce(topic, value, partition=number % partitions)
+        assert 0 == producer.flush(LIMIT_S)
+
+
+def wait_for(servers: str, topic: str, partitions: int, records: int) -> None:
+    with closing(Consumer({"bootstrap.servers": servers, "group.id": "bench", "log_level": 0})) as consumer:
+
+        def count() -> int:
+            consumer.list_topics(timeout=LIMIT_S).topics[topic]
+            latest = [TopicPartition(topic, index, -1) for index in range(partitions)]
+            return sum(each.offset for each in consumer.offsets_for_times(latest, LIMIT_S))
+
+        eventually(count, equals=records, despite=(KafkaException, KeyError), limit_s=LIMIT_S, pause_s=0.5)
+
+
+def peak_mb(pid: int) -> float:
+    return int(re.search(r"VmHWM:\s*([0-9]+)", Path(f"/proc/{pid}/status").read_text())[1]) * 1024 / 1e6
+
+
+def beside_mirror_maker(stage: Stage) -> None:
+    stage.create("bulk", PARTITIONS)
+    with ExitStack() as stack:
+        (ours, our_broker), (theirs, their_broker) = (
+            stack.enter_context(stage.target(each)) for each in "ab"
+        )
+        pids = {
+            "kbroker mirror": (
+                stack.enter_context(stage.running(stage.mirror("follow", ours, "bulk"))),
+                our_broker,
+            ),
+            "MirrorMaker": (stack.enter_context(stage.running(stage.maker(theirs))), their_broker),
+        }
+        costs: dict[str, list[list[float]]] = {name: [] for name in pids}
+        for number in range(1, ROUNDS + 1):
+            before = {pid: machine.cpu_s(pid) for pair in pids.values() for pid in pair}
+            stage.write("bulk", PARTITIONS)
+            for target in ours, theirs:
+                wait_for(target, "bulk", PARTITIONS, number * stage.records)
+            for name, pair in pids.items():
+                costs[name].append(
+                    [(machine.cpu_s(pid) - before[pid]) * 1e9 / stage.records / RECORD_BYTES for pid in pair]
+                )
+        best = {name: min(rounds, key=sum) for name, rounds in costs.items()}
+        for name, (copier, broker) in best.items():
+            print(
+                f"{name}: {copier:.1f} s of CPU for each GB, its broker {broker:.1f} s; {peak_mb(pids[name][0]):.0f} MB"
+            )
+        print(f"CPU beside MirrorMaker: {sum(best['kbroker mirror']) / sum(best['MirrorMaker']):.2f}x")
+
+
+def backlog(stage: Stage) -> None:
+    megabytes = ROUNDS * stage.records * RECORD_BYTES / 1e6
+    with stage.target("backlog") as (target, _):
+        seconds = stage.seconds_of(stage.mirror("follow", target, "bulk", "--once"))
+        print(f"a backlog of {megabytes:.0f} MB: {megabytes / seconds:.0f} MB/s, with the command's start")
+        print(f"the cut-over: {stage.seconds_of(stage.mirror('promote', target, 'bulk')):.1f} s")
+
+
+def many_partitions(stage: Stage) -> None:
+    stage.create("wide", MANY_PARTITIONS)
+    stage.write("wide", MANY_PARTITIONS)
+    with stage.target("wide") as (target, _), stage.running(stage.mirror("follow", target, "wide")) as pid:
+        began = time.monotonic()
+        wait_for(target, "wide", MANY_PARTITIONS, stage.records)
+        seconds, before = time.monotonic() - began, machine.cpu_s(pid)
+        time.sleep(IDLE_S)
+        idle = (machine.cpu_s(pid) - before) / IDLE_S
+        print(
+            f"{MANY_PARTITIONS:,} partitions: copied in {seconds:.0f} s; {peak_mb(pid):.0f} MB; idle, {idle:.0%} of a core"
+        )
+        print(f"their cut-over: {stage.seconds_of(stage.mirror('promote', target, 'wide')):.1f} s")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m bench.mirror", description=__doc__)
+    parser.add_argument("--megabytes", type=int, default=300, help="of one round (%(default)s)")
+    parser.add_argument(
+        "--source", action="store_true", help="kbroker from the sources, not what `make compiled` made"
+    )
+    asked = parser.parse_args()
+    if not (asked.source or COMPILED.exists()):
+        parser.error("kbroker is not compiled: make compiled, or --source")
+    machine.allow_many_files(5 * MANY_PARTITIONS)
+    with kafka.Kafka(heap="1g") as source, tempfile.TemporaryDirectory(dir=ROOT / ".cache") as folder:
+        records = asked.megabytes * 1_000_000 // RECORD_BYTES
+        stage = Stage(Path(folder), source.bootstrap_servers, ROOT if asked.source else COMPILED, records)
+        for case in beside_mirror_maker, backlog, many_partitions:
+            case(stage)
+        source.kill()  # a clean stop would sync all its partitions
+
+
+if __name__ == "__main__":
+    main()
