@@ -20,11 +20,11 @@ from tests.support.waiting import LIMIT_S, eventually
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(600)]
 
 KINDS = {"log": {}, "table": COMPACTED, "brief": COMPACTED | {"delete.retention.ms": 1000}}
-# Code that takes one safeguard out of the mirrors.
+# Code that takes one safeguard out of the mirrors, by the event that must show it.
 DEFECTS = {
-    "copies to the last stable offset": "from kbroker.mirror import side; side.ISOLATION = 1",
-    "compares no last batch": "from kbroker.mirror import batches; batches.is_same = lambda *_: True",
-    "ignores missed tombstones": "from kbroker.mirror import batches; batches.check_nothing_missed = lambda *_, **__: 0",
+    "force_behind_open_transaction": "from kbroker.mirror import side; side.ISOLATION = 1",
+    "lose_tail": "from kbroker.mirror import batches; batches.is_same = lambda *_: True",
+    "stay_away": "from kbroker.mirror import batches; batches.check_nothing_missed = lambda *_, **__: 0",
 }
 
 
@@ -250,7 +250,9 @@ def test_each_copy_ends_equal_to_its_source_or_is_stopped_for_a_true_reason(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("defect", DEFECTS)
-def test_the_run_finds_a_mirror_that_lacks_a_safeguard(new_cluster, tmp_path, defect):
-    with pytest.raises(AssertionError, match="a true copy of"):
-        play(new_cluster, tmp_path, 0, 1, DEFECTS[defect])
+@pytest.mark.parametrize("event", DEFECTS)
+def test_the_run_finds_a_mirror_that_lacks_a_safeguard(new_cluster, tmp_path, event):
+    with pytest.raises(AssertionError, match="a true copy of") as failure:
+        play(new_cluster, tmp_path, 0, 1, DEFECTS[event])
+
+    assert event in [each.name for each in failure.traceback]
