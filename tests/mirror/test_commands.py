@@ -391,3 +391,9 @@ def test_the_manuals_rights_suffice_and_each_missing_one_is_named_with_its_side(
         promote(code=0)
 
         assert (["a"], {("t", 0): 1}) == (values(new), new.committed_offsets("g"))
+
+
+def test_wrong_options_are_usage_errors(mirror):
+    assert "write a number" in mirror("copy", "--max-rate", "nan", code=2).stderr
+    assert "write a time" in mirror("copy", "--since", "soon", code=2).stderr
+    assert "either --from" in mirror("promote", "--force", code=2).stderr

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack
@@ -18,6 +19,12 @@ def _time_ms(ctx: click.Context, param: click.Parameter, text: str | None) -> in
         return None if text is None else max(0, parse_time(text, time.time_ns() // 1_000_000))
     except ValueError:
         raise click.BadParameter("write a time such as 2026-11-24T10:00:00Z, or 1h for an hour ago") from None
+
+
+def _a_number(ctx: click.Context, param: click.Parameter, value: float | None) -> float | None:
+    if value is not None and math.isnan(value):  # it passes every range
+        raise click.BadParameter("write a number, such as 50")
+    return value
 
 
 def _selecting(*, needs_source: bool = True) -> Callable[[F], F]:
@@ -62,6 +69,7 @@ def _copying(command: F) -> F:
         "--max-rate",
         "megabytes_per_second",
         type=click.FloatRange(0.001),
+        callback=_a_number,
         metavar="MB",
         help="Fetch at most so many megabytes a second.",
     )
