@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import argparse
 import re
+from datetime import UTC, datetime
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -55,7 +56,9 @@ def raise_to(version: str, root: Path = ROOT) -> None:
         path = root / file
         path.write_text(_mention(file).sub(rf"\g<1>{version}", path.read_text()))
     changelog = root / CHANGELOG
-    changelog.write_text(changelog.read_text().replace("\n## ", f"\n## {version}\n\n## ", 1))
+    # The date stands below the heading, so that the anchor is the version alone.
+    today = datetime.now(UTC).date()  # noqa: TID251 - no broker runs here
+    changelog.write_text(changelog.read_text().replace("\n## ", f"\n## {version}\n\n*{today}*\n\n## ", 1))
 
 
 def amend(root: Path = ROOT, *, renamed: bool = False) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 
 import msgspec
@@ -95,7 +96,8 @@ def test_one_command_raises_the_version_everywhere(clone):
     version.raise_to("99.0.0", clone)
 
     assert {file: {"99.0.0"} for file in version.MENTIONS} == versions_in(clone)
-    assert f"\n## 99.0.0\n\n## {__version__}\n" in (clone / version.CHANGELOG).read_text()
+    changelog = (clone / version.CHANGELOG).read_text()
+    assert re.search(rf"\n## 99.0.0\n\n\*\d+-\d\d-\d\d\*\n\n## {__version__}\n", changelog)
 
 
 @pytest.mark.parametrize("wanted", [__version__, "0.1.10", "v99.0.0", "99"])
