@@ -6,7 +6,6 @@ after DeleteRecords, so all replicas keep the same records.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -18,6 +17,7 @@ from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings, TopicConfig
 from kbroker.cooperative import JobGroup, Steps, sleep
 from kbroker.coordination.calls import Calls, Method
+from kbroker.coordination.other_bytes import OtherBytes
 from kbroker.errors import KafkaError
 from kbroker.model import BrokerId
 from kbroker.observe import logs
@@ -31,11 +31,12 @@ K = TypeVar("K")
 
 CHECK_SECONDS = 1.0
 SWITCHED_OFF_SECONDS = 10.0  # the option is dynamic
-# Other bytes than those of the logs count once they have stayed so long. A file system may show freed space that late,
-# and the temporary files of compaction should cost no records.
-OTHER_BYTES_SECONDS = 40.0
-# Between two measurements of them on a disk below its share. Without these, a new file would look like an old one.
+# Between two measurements of a disk below its share. Without these, a new file would look like an old one.
 MEASURE_SECONDS = 5.0
+# An empty file in the folder of a replica that has been in sync. A copy that is rebuilt begins without it.
+WAS_IN_SYNC_FILE = "was-in-sync"
+# A fuller disk gets those files also without the option, which its operator may set with a restart.
+NEARLY_FULL_PERCENT = 98
 
 
 class Deletion(NamedTuple):
@@ -106,7 +107,9 @@ class DiskRetention:
         self._jobs = JobGroup(self._directory.queue)
         self._is_serving = False
         self._was_above = False  # at the last check
-        self._other_bytes: deque[tuple[float, int]] = deque()  # with the times of their measurements
+        self._other_bytes = OtherBytes()
+        self._segments: dict[Partition, list[tuple[int, int]]] = {}  # ends and sizes at the last measurement
+        self._marked: set[Partition] = set()  # their folders have WAS_IN_SYNC_FILE
         self._measure_at = 0.0
         self._asked: set[BrokerId] = set()  # leaders that have not answered yet
         self._obstacles: set[str] = set()  # logged since the disk was last below the share
@@ -128,15 +131,17 @@ class DiskRetention:
     def _check(self) -> Steps[None]:
         percent = self._settings.kbroker_retention_disk_percent
         was_above, self._was_above = self._was_above, False
-        if percent < 0:
-            yield sleep(self._clock, SWITCHED_OFF_SECONDS)
-            return
         disk, path = self._directory.disk, self._directory.path
         try:
             total = disk.total_bytes(path)
             used = total - disk.free_bytes(path)
             journal_bytes = sum(map(disk.size, self._directory.journal.paths))
         except OSError:  # the directory is gone, which fails it soon
+            return
+        if percent >= 0 or 100 * used > NEARLY_FULL_PERCENT * total:
+            yield from self._mark_replicas()
+        if percent < 0:
+            yield sleep(self._clock, SWITCHED_OFF_SECONDS)
             return
         allowed = total * percent // 100
         if used <= allowed:
@@ -146,26 +151,48 @@ class DiskRetention:
         else:
             self._was_above = True
             self._directory.removals.hurry()  # the next check shows whether that was enough
-        kept, unsettled = yield from self._log_bytes()
-        other = self._lasting(used - kept - unsettled - journal_bytes)
-        if was_above and (excess := kept + journal_bytes + other - allowed) > 0:
+        kept, unsettled, removed = yield from self._log_bytes()
+        now, other = self._clock.monotonic(), self._other_bytes
+        self._measure_at = now + MEASURE_SECONDS
+        other.note(now, used - kept - unsettled - journal_bytes, removed=removed if was_above else 0)
+        if was_above and (excess := kept + journal_bytes + other.lasting - allowed) > 0:
             yield from self._free(excess, present_excess=used - unsettled - allowed)
 
-    def _log_bytes(self) -> Steps[tuple[int, int]]:
-        """Return the bytes of the replicas that stay here, and of all others and of deleted segments."""
-        kept = unsettled = 0
+    def _mark_replicas(self) -> Steps[None]:
+        """Keep `Partition.was_in_sync` across restarts. The files are not synced: a lost one only spares records."""
+        disk, marked = self._directory.disk, self._marked
+        self._marked = set()
+        for partition in self._partitions:
+            if partition in marked:
+                self._marked.add(partition)
+                yield 1
+            elif partition.is_replicated and partition.gone is None and partition.log.size:
+                path = f"{partition.log.folder}/{WAS_IN_SYNC_FILE}"
+                with suppress(OSError):  # the next check tries again
+                    if partition.was_in_sync:
+                        disk.open(path, create=True).close()
+                    if disk.exists(path):
+                        partition.note_in_sync()
+                        self._marked.add(partition)
+                yield 0
+
+    def _log_bytes(self) -> Steps[tuple[int, int, int]]:
+        """Return the bytes of settled replicas, of others and deleted segments, and of segments just removed."""
+        kept = unsettled = removed = 0
+        before, self._segments = self._segments, {}
         for partition in self._partitions:
             log = partition.log
-            deleted = sum(
-                size for end, size in removable(log.segments, log.end, urgent=False) if end <= log.start
-            )
+            first = log.segments[0].base if log.segments else log.start
+            removed += sum(size for end, size in before.get(partition, ()) if end <= first)
+            segments = self._segments[partition] = removable(log.segments, log.end, urgent=False)
+            deleted = sum(size for end, size in segments if end <= log.start)
             staying = log.size - deleted if self._is_settled(partition) else 0
             kept, unsettled = kept + staying, unsettled + log.size - staying
             if deleted and partition.gone is None:
                 with suppress(KafkaError, OSError):  # the regular check reports these
                     partition.retain(self._clock.wall_ms())
             yield 1
-        return kept, unsettled
+        return kept, unsettled, removed
 
     def _is_settled(self, partition: Partition) -> bool:
         """Tell whether a replica is neither being moved nor rebuilt. A full disk may have put it out of sync."""
@@ -178,19 +205,14 @@ class DiskRetention:
             and (partition.topic_id, partition.tp.partition) not in self._directory.folders.replaced
         )
 
-    def _lasting(self, other_bytes: int) -> int:
-        """Take note of the bytes beside the logs and the journal. Return their recent minimum."""
-        now, measured = self._clock.monotonic(), self._other_bytes
-        measured.append((now, other_bytes))
-        self._measure_at = now + MEASURE_SECONDS
-        while measured[0][0] < now - OTHER_BYTES_SECONDS:
-            measured.popleft()
-        return min(size for _, size in measured)
-
     def _free(self, excess: int, *, present_excess: int) -> Steps[None]:
         """Delete `excess` bytes, unless deletions cannot cover `present_excess`, which includes new other bytes."""
         if self._state.feature_level < features.DISK_RETENTION:
             return self._note_obstacle("a broker runs an earlier version")
+        if self._other_bytes.deletions_free_nothing:
+            if not self._other_bytes.begin_trial(self._clock.monotonic()):
+                return self._note_obstacle("deletions free no space: remove the file system's snapshots")
+            excess = 1  # one segment
         starts = {each: each.log.start for each in self._partitions}
         saved = None if self._backup is None else (yield from self._backup.saved_ends())
         now_ms, age_ms_min = self._clock.wall_ms(), self._settings.kbroker_retention_disk_min_age_ms

@@ -185,7 +185,7 @@ class Partition(Observer, Settler):
         self.has_deadlines = False  # `Replicas` watches the deadlines of this partition's waiters
         self.is_held = False  # the high watermark does not rise: a backup takes its cut
         self.is_leader = False
-        self.was_in_sync = False  # at some time since its log was opened: it is no copy in the making
+        self.was_in_sync = False  # at some time: it is no copy in the making
         state = config.state
         self.is_readable = state.is_readable
         self.is_writable = state.is_writable  # else only `append_restored` writes
@@ -274,7 +274,7 @@ class Partition(Observer, Settler):
         self._fail_waiters(why)
 
     def note_in_sync(self) -> None:
-        """Take note that this follower is a member of the in-sync set."""
+        """Take note that this follower is or was a member of the in-sync set."""
         self.was_in_sync = True
 
     def hold(self, *, held: bool) -> None:

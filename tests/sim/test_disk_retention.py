@@ -5,6 +5,7 @@ from contextlib import contextmanager
 import pytest
 
 from kbroker.config import Settings
+from kbroker.coordination import other_bytes
 from kbroker.coordination.disk_retention import may_lose_records
 from tests.sim.cluster import SimCluster
 from tests.sim.test_backup import saved
@@ -157,6 +158,73 @@ def test_space_that_the_file_system_frees_late_costs_no_further_records():
         assert [3] == starts(sim)
 
 
+def take_snapshot(broker, monkeypatch):
+    """Keep the blocks of removed files in use, in the file /snapshot."""
+    disk, remove = broker.disk, broker.disk.remove
+    snapshot = disk.open("/snapshot", create=True)
+
+    def remove_and_keep(path):
+        used = disk.used()
+        remove(path)
+        snapshot.append([bytes(used - disk.used())])
+
+    monkeypatch.setattr(disk, "remove", remove_and_keep)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_deletions_stop_while_a_snapshot_keeps_their_blocks(size, monkeypatch):
+    with loaded(size) as sim:
+        for broker in sim.brokers:
+            take_snapshot(broker, monkeypatch)
+            exceed(broker, 2)
+        sim.run(50)
+        write(sim, VALUE)
+        sim.run(5)
+        assert ([2] * size, 1) == (starts(sim), len(sim[0].lines("deletions free no space")))
+
+        monkeypatch.undo()
+        for broker in sim.brokers:
+            broker.disk.remove("/snapshot")
+            exceed(broker, 1)
+        sim.run(8)
+
+        assert [3] * size == starts(sim)
+
+
+@pytest.mark.parametrize("keeps_more, start", [(True, 4), (False, 6)])
+def test_one_segment_shows_later_whether_deletions_free_space_again(keeps_more, start, monkeypatch):
+    monkeypatch.setattr(other_bytes, "FIRST_TRIAL_SECONDS", 60)
+    with loaded() as sim:
+        take_snapshot(sim[0], monkeypatch)
+        exceed(sim[0], 3)
+        sim.run(50)
+        assert [3] == starts(sim)
+
+        if not keeps_more:
+            monkeypatch.undo()
+        sim.run(65)
+
+        assert [start] == starts(sim)
+
+
+@pytest.mark.parametrize("before", [{PERCENT: "-1"}, {PERCENT: "70", MIN_AGE: "3600000"}])
+def test_a_full_follower_that_restarts_out_of_sync_is_freed(before):
+    with loaded(3, before) as sim:
+        sim[2].fill_disk()
+        write(sim, VALUE)
+        until_in_sync(sim, (0, 1))
+        for _ in range(5):
+            write(sim, VALUE)
+        sim.run(12)
+        sim[2].kill()
+        sim[2].options |= {PERCENT: "70", MIN_AGE: "0"}
+
+        sim.start()
+
+        until_in_sync(sim)
+        assert all(0 < start < 16 for start in starts(sim))
+
+
 def test_a_follower_that_a_full_disk_has_put_out_of_sync_is_freed_once_the_option_is_set():
     with loaded(3, {PERCENT: "-1"}) as sim:
         sim[2].fill_disk()
@@ -183,8 +251,12 @@ def test_a_copy_that_does_not_fit_its_disk_deletes_nothing(is_moved):
             sim[2].disk.capacity = 30 * len(VALUE)
             sim.start()
         sim.run(30)
-
         assert sim[2].lines("log directory full")
+
+        sim[2].kill()
+        sim.start()
+        sim.run(10)
+
         assert ([0, 0, 0], {0, 1}) == (starts(sim), set(view(sim).isr))
 
 
