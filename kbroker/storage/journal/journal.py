@@ -159,6 +159,7 @@ class Journal:
         self._after_take_over: list[Callable[[], None]] = []
         self._copies_bytes = 0  # that logs have kept since the last group began
         self._backlog_search_in = 0  # journalled bytes
+        self._group_bytes = 0  # a moving average
         self._is_syncing_backlog = False
         self.is_shared = False  # many logs have waited for a sync lately
         self.syncs = 0  # of groups, since the start
@@ -311,6 +312,7 @@ class Journal:
         self._oldest.setdefault(active.number, self._sequence)
         self._pacer.note_group(group.size)
         self._backlog_search_in -= group.size
+        self._group_bytes += (group.size - self._group_bytes) // 4
         self._sequence += 1
         active.end += whole_blocks(GROUP_HEAD_BYTES + group.size)
         return work
@@ -334,7 +336,7 @@ class Journal:
         return None
 
     def _sync_backlog(self) -> None:
-        busy, self._backlog_search_in = with_backlog(self._active.segments)
+        busy, self._backlog_search_in = with_backlog(self._active.segments, self._group_bytes)
         if busy:
             self._is_syncing_backlog = True
             Job(

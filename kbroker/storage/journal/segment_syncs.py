@@ -29,6 +29,8 @@ THREADS_MAX = 2
 SEGMENTS_PER_STEP = 32
 # A segment with so many unsynced bytes is synced before the retirement.
 BACKLOG_BYTES_MAX = 512 << 10
+# Unless they are fewer than those of so many groups: producers that wait for large groups would gain little.
+BACKLOG_GROUPS_MAX = 4
 # Journalled bytes between two searches for such segments, for each segment that is looked at.
 SEARCH_BYTES_PER_SEGMENT = 8 << 10
 
@@ -109,10 +111,11 @@ class SegmentSyncs:
         _follow_up(covered, _sync(self._disk, _files(covered)))
 
 
-def with_backlog(segments: Mapping[Segment, JournalledLog]) -> tuple[list[Covered], int]:
+def with_backlog(segments: Mapping[Segment, JournalledLog], group_bytes: int) -> tuple[list[Covered], int]:
     """Return the segments to sync before the retirement, and the journalled bytes after which to search again."""
-    found = [each for each in segments.items() if each[0].file.unsynced_bytes >= BACKLOG_BYTES_MAX]
-    return found, max(BACKLOG_BYTES_MAX // 4, SEARCH_BYTES_PER_SEGMENT * len(segments))
+    bytes_max = max(BACKLOG_BYTES_MAX, BACKLOG_GROUPS_MAX * group_bytes)
+    found = [each for each in segments.items() if each[0].file.unsynced_bytes >= bytes_max]
+    return found, max(bytes_max // 4, SEARCH_BYTES_PER_SEGMENT * len(segments))
 
 
 def _cost(covered: Covered) -> int:

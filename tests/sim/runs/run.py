@@ -167,6 +167,7 @@ def run_seed(
         patch.object(pace, "STEP_BYTES", (32 << 10, 100 << 10)[seed % 2]),
         patch.object(pace, "BYTES_PER_SECOND_MIN", 1 << 20),
         patch.object(segment_syncs, "BACKLOG_BYTES_MAX", 1 << 10),
+        patch.object(segment_syncs, "BACKLOG_GROUPS_MAX", 0),
         patch.object(segment_syncs, "SEARCH_BYTES_PER_SEGMENT", 1),
         patch.object(journal, "RETIRED_BYTES_MIN", 0 if seed % 3 else journal.RETIRED_BYTES_MIN),
         backup.small_objects(random) if with_backup else nullcontext(),

@@ -216,6 +216,16 @@ def test_a_busy_segment_is_synced_before_the_retirement_also_without_a_call_for_
     assert 500_000 < max(write_a_megabyte(logs)) < 700_000
 
 
+def test_segments_are_left_to_the_retirement_while_each_group_is_as_large_as_their_backlog():
+    logs = Logs(partitions=PARTITIONS).start(journal_bytes=64 * MB)
+    before = logs.disk.operations
+
+    for _ in range(20):
+        logs.write(size=30_000)
+
+    assert [] == segment_syncs_since(logs, before)
+
+
 def test_a_failed_sync_of_a_busy_segment_fails_the_directory_and_the_journal_stays():
     logs = Logs(partitions=1).start(journal_bytes=16 * MB)
     logs.disk.fail = lambda what, path: errno.EIO if (what, path) == ("sync", segment(0)) else None
