@@ -176,6 +176,7 @@ KEPT_OUT = (
     "kbroker.coordination.record_building",
     "kbroker.coordination.state_machine_log",
     "kbroker.groups.classic",
+    "kbroker.groups.events",
     "kbroker.groups.group_shard",
     "kbroker.groups.streams",
     "kbroker.protocol.messages.streams_groups",

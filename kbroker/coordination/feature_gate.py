@@ -15,7 +15,6 @@ from kbroker.cluster.internal_topics import internal_topics
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.placement import place_in, replicas_max
 from kbroker.config import Settings
-from kbroker.config.checks import check_topic
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, new_uuid
 from kbroker.observe import logs
@@ -87,6 +86,8 @@ class FeatureGate:
 
         Voters count before they have registered: KafkaError while those that the replicas need are missing.
         """
+        from kbroker.config.checks import check_topic  # a start needs no check of configs
+
         settings, state = self._settings, self._state
         wanted = internal_topics(settings)[name]
         brokers = max(len(state.brokers), len(self._cluster.status.voters), 1)

@@ -7,6 +7,10 @@ from collections.abc import Callable
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import (
     Answer,
+    Commit,
+    CommitResult,
+    DeleteOffsets,
+    DeleteOffsetsResult,
     Heartbeat,
     HeartbeatResult,
     Join,
@@ -33,7 +37,7 @@ def reply(to: Callable[[Answer], None], answer: Answer) -> None:
         logger.exception("an answer could not be given", error, answer=type(answer).__name__)
 
 
-def refusal(event: Request, error: ErrorCode) -> Answer:
+def refusal(event: Request | Commit | DeleteOffsets, error: ErrorCode) -> Answer:
     """Return the answer to `event` with this error."""
     match event:
         case Join():
@@ -44,6 +48,10 @@ def refusal(event: Request, error: ErrorCode) -> Answer:
             return HeartbeatResult(error)
         case Leave():
             return LeaveResult(error)
+        case Commit():
+            return CommitResult(error)
+        case DeleteOffsets():
+            return DeleteOffsetsResult(error)
     return event.refused(error)
 
 

@@ -1,16 +1,30 @@
-"""`GroupContext`: the services that shards share. Kept apart, so that a broker without groups imports no shard."""
+"""The services that shards and groups share. Kept apart, so that a broker without groups imports neither."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import NamedTuple
 
+from kbroker.config import Settings
+from kbroker.config.groups import GroupConfig
 from kbroker.cooperative import Places, Queue
 from kbroker.coordination.alarms import Alarms
 from kbroker.coordination.feature_gate import Done
-from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.limits import GroupLimits
+from kbroker.groups.topic_catalog import TopicCatalog
 from kbroker.seams import Clock, Threads
 from kbroker.turn import Turn
+
+
+class GroupEnvironment(NamedTuple):
+    """Everything outside a group that it may read. Values follow the cluster: a group reads them where it uses them."""
+
+    settings: Settings
+    limits: GroupLimits  # of classic groups
+    topics: TopicCatalog
+    config_of: Callable[[str], GroupConfig]  # by group id
+    new_member_id: Callable[[str], str]  # from a prefix
+    batch_bytes: Callable[[], int]  # of records that fit one batch of `__consumer_offsets`
 
 
 class GroupContext(NamedTuple):

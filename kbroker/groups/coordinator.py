@@ -2,7 +2,7 @@
 
 The number of groups, members and offsets is bounded by memory alone, as in Kafka: an offset takes some 100 bytes, a
 group without members some kilobytes. Offsets that no client uses for `offsets.retention.minutes` are removed. Knows no
-wire versions.
+wire versions. The events are imported where they are used: a broker without groups saves their 0.3 MB.
 """
 
 from __future__ import annotations
@@ -22,23 +22,7 @@ from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.shards import Shards, spread
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.answers import refusal, reply
-from kbroker.groups.committed_offsets import is_of_other_topic
-from kbroker.groups.context import GroupContext
-from kbroker.groups.events import (
-    NO_MEMBER,
-    Commit,
-    CommitResult,
-    DeleteOffsets,
-    DeleteOffsetsResult,
-    Described,
-    FetchedOffsets,
-    Fetcher,
-    Listed,
-    Offset,
-    Request,
-)
-from kbroker.groups.group import Group, GroupEnvironment
+from kbroker.groups.context import GroupContext, GroupEnvironment
 from kbroker.groups.kinds import CLASSIC, SHARE
 from kbroker.groups.limits import GroupLimits
 from kbroker.groups.topic_catalog import TopicCatalog
@@ -50,6 +34,17 @@ from kbroker.seams import Clock, Random, Threads
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
+    from kbroker.groups.events import (
+        Commit,
+        DeleteOffsets,
+        Described,
+        FetchedOffsets,
+        Fetcher,
+        Listed,
+        Offset,
+        Request,
+    )
+    from kbroker.groups.group import Group
     from kbroker.groups.group_shard import GroupShard, HostedGroup
     from kbroker.groups.share.group import ShareGroup
 
@@ -193,7 +188,7 @@ class GroupCoordinator:
                 raise KafkaError(ErrorCode.INVALID_GROUP_ID)
             shard = self.shards.serving(group_id)
         except KafkaError as error:
-            return reply(event.to, refusal(event, error.code))
+            return _refuse(event, error.code)
         shard.handle(group_id, event, kind)
 
     # -- offsets
@@ -206,7 +201,7 @@ class GroupCoordinator:
         try:
             shard = self.shards.serving(group_id)
         except KafkaError as error:
-            return reply(commit.to, CommitResult(error.code))
+            return _refuse(commit, error.code)
         shard.commit(group_id, commit)
 
     def write_marker(self, index: int, marker: EndMarker, done: Callable[[ErrorCode], None]) -> None:
@@ -218,20 +213,23 @@ class GroupCoordinator:
         return run_now(self.fetching(group_id, partitions))
 
     def fetching(
-        self, group_id: str, partitions: list[tuple[str, int]] | None, member: Fetcher = NO_MEMBER
+        self, group_id: str, partitions: list[tuple[str, int]] | None, member: Fetcher | None = None
     ) -> Work[FetchedOffsets]:
         """Return the committed offsets of these partitions (None: of all), without those of a deleted topic of the
         same name.
 
         Yields the number of offsets looked up since the last pause. Commits in between do not change the result.
         """
+        from kbroker.groups.committed_offsets import is_of_other_topic
+        from kbroker.groups.events import NO_MEMBER, FetchedOffsets
+
         try:
             hosted = self.shards.serving(group_id).groups.get(group_id)
         except KafkaError as error:
             return FetchedOffsets(error.code, {})
         if hosted is None:
             return FetchedOffsets(ErrorCode.NONE, {})
-        if refused := hosted.group.check_fetch(*member):
+        if refused := hosted.group.check_fetch(*(member or NO_MEMBER)):
             return FetchedOffsets(refused, {})
         offsets, unstable = hosted.offsets.committed, hosted.offsets.unstable()
         wanted = offsets.partitions() if partitions is None else partitions
@@ -257,6 +255,8 @@ class GroupCoordinator:
 
         Commits in between do not change the result.
         """
+        from kbroker.groups.committed_offsets import is_of_other_topic
+
         try:
             hosted = self.shards.serving(group_id).groups.get(group_id)
         except KafkaError:
@@ -276,7 +276,7 @@ class GroupCoordinator:
                 raise KafkaError(ErrorCode.INVALID_GROUP_ID)
             shard = self.shards.serving(group_id)
         except KafkaError as error:
-            return reply(request.to, DeleteOffsetsResult(error.code))
+            return _refuse(request, error.code)
         shard.delete_offsets(group_id, request)
 
     # -- whole groups
@@ -313,6 +313,8 @@ class GroupCoordinator:
 
     def describe(self, group_id: str) -> Described:
         """Describe one group."""
+        from kbroker.groups.events import Described
+
         try:
             hosted = self.shards.serving(group_id).groups.get(group_id)
         except KafkaError as error:
@@ -365,6 +367,12 @@ class GroupCoordinator:
             if groups >= GROUPS_PER_SLICE or offsets >= OFFSETS_PER_SLICE:
                 groups = offsets = 0
                 yield sleep(self._clock, SLICE_PAUSE_SECONDS)
+
+
+def _refuse(event: Request | Commit | DeleteOffsets, error: ErrorCode) -> None:
+    from kbroker.groups.answers import refusal, reply
+
+    reply(event.to, refusal(event, error))
 
 
 def _tick_group(owner: AlarmOwner) -> None:

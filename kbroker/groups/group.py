@@ -1,32 +1,18 @@
-"""The interface of all kinds of groups: `Group`, the `Kind` that creates and restores one, and what they may read."""
+"""The interface of all kinds of groups: `Group`, and the `Kind` that creates and restores one."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from kbroker.config import Settings
-from kbroker.config.groups import GroupConfig
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.groups.committed_offsets import GroupInUse
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Now
-from kbroker.groups.limits import GroupLimits
-from kbroker.groups.topic_catalog import TopicCatalog
 
 if TYPE_CHECKING:
     from kbroker.coordination.record_building import Record
-
-
-class GroupEnvironment(NamedTuple):
-    """Everything outside a group that it may read. Values follow the cluster: a group reads them where it uses them."""
-
-    settings: Settings
-    limits: GroupLimits  # of classic groups
-    topics: TopicCatalog
-    config_of: Callable[[str], GroupConfig]  # by group id
-    new_member_id: Callable[[str], str]  # from a prefix
-    batch_bytes: Callable[[], int]  # of records that fit one batch of `__consumer_offsets`
 
 
 class Group(GroupInUse, Protocol):

@@ -12,9 +12,9 @@ from typing import Any, Generic, NamedTuple, Protocol, Self, TypeVar
 from kbroker.config.groups import GroupConfig
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.changes import Changes
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.deadlines import Deadlines
 from kbroker.groups.events import Commit, Now, Offset
-from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.held import STATIC_LEAVE_EPOCH
 from kbroker.groups.indexes import count
 from kbroker.groups.limits import REASON_LENGTH_MAX

@@ -9,8 +9,9 @@ from kbroker.errors import ErrorCode
 from kbroker.groups.answers import refusal, unknown_group
 from kbroker.groups.classic.group import ClassicGroup
 from kbroker.groups.classic.members import offered_bytes
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import Answer, GroupRecord, Heartbeat, Join, Leave, Now, Save, Sync
-from kbroker.groups.group import Group, GroupEnvironment, Opened
+from kbroker.groups.group import Group, Opened
 from kbroker.groups.kinds import CONSUMER, STREAMS
 
 # The metadata of a member, over all protocols it supports, in batches of the groups' topic. It stays in memory until the

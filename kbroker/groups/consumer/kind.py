@@ -12,8 +12,9 @@ from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatR
 from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.consumer.records import StoredGroup
 from kbroker.groups.consumer.state import GroupState
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import Answer, Now, Save
-from kbroker.groups.group import Group, GroupEnvironment, Opened
+from kbroker.groups.group import Group, Opened
 from kbroker.groups.held import JOIN_EPOCH
 
 # Items that restoring a member counts for, beside its topics.

@@ -15,6 +15,7 @@ from kbroker.groups.consumer import classic_formats
 from kbroker.groups.consumer.member import ClassicProfile, Current, Member, Profile
 from kbroker.groups.consumer.records import StoredGroup
 from kbroker.groups.consumer.state import GroupState
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import (
     Become,
     Effect,
@@ -27,7 +28,6 @@ from kbroker.groups.events import (
     Now,
     Save,
 )
-from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.held import held_from
 from kbroker.groups.records import group_record
 from kbroker.groups.target import Assignment

@@ -8,7 +8,7 @@ from kbroker.cooperative import Work
 from kbroker.groups.consumer import records
 from kbroker.groups.consumer.member import Member
 from kbroker.groups.consumer.patterns import Matches
-from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.target import NOTHING, Assignment, Assignor, Plan, Planned, Subscriber
 from kbroker.groups.topic_catalog import TopicCatalog
 

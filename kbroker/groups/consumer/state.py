@@ -18,8 +18,8 @@ from kbroker.groups.consumer.member import Current, Member, Profile
 from kbroker.groups.consumer.patterns import Matches
 from kbroker.groups.consumer.roster import Roster
 from kbroker.groups.consumer.subscriptions import Subscriptions
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import Now
-from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.members import MemberKind, Members
 from kbroker.groups.records import Record
 from kbroker.groups.refusals import RAISE_LIMIT, Refusals

@@ -11,9 +11,9 @@ from kbroker.cooperative import run_now
 from kbroker.coordination.record_building import Record, size_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.changes import Changes
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.deadlines import Deadlines
 from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Now, Reply, Tick
-from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.refusals import RAISE_LIMIT, Refusals
 from kbroker.groups.share import planning, records

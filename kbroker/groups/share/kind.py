@@ -6,8 +6,9 @@ from collections.abc import Mapping
 
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import Answer, Now
-from kbroker.groups.group import Group, GroupEnvironment, Opened
+from kbroker.groups.group import Group, Opened
 from kbroker.groups.share.events import JOIN_EPOCH, ChangePartitions, ShareHeartbeat
 from kbroker.groups.share.group import ShareGroup
 from kbroker.groups.share.records import StoredGroup

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from kbroker.coordination.record_building import size_of
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import Now
-from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH
 from kbroker.groups.members import MemberState, is_fenced
 from kbroker.groups.refusals import RAISE_LIMIT

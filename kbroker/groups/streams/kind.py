@@ -6,8 +6,9 @@ from collections.abc import Mapping
 
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import Answer, Now, Save
-from kbroker.groups.group import Group, GroupEnvironment, Opened
+from kbroker.groups.group import Group, Opened
 from kbroker.groups.kinds import CLASSIC
 from kbroker.groups.streams import heartbeats, topology
 from kbroker.groups.streams.events import StreamsHeartbeat, StreamsHeartbeatResult

@@ -7,8 +7,8 @@ from math import inf
 
 from kbroker.cooperative import Work
 from kbroker.groups.changes import Changes
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import Now
-from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.streams import assignor, records
 from kbroker.groups.streams.events import Reported, Status, StatusCode
 from kbroker.groups.streams.layout import Layout, layout_of

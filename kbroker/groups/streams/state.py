@@ -6,8 +6,8 @@ Each step changes memory and notes its records. `changes` hands out those of one
 from __future__ import annotations
 
 from kbroker.groups.changes import Changes
+from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.events import Now
-from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.held import JOIN_EPOCH, held_from
 from kbroker.groups.members import MemberKind, Members, MemberState
 from kbroker.groups.streams import records

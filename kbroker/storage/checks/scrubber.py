@@ -13,13 +13,12 @@ from typing import TYPE_CHECKING, TypeVar
 from kbroker.cooperative import JobGroup, Steps, in_thread, sleep
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
-from kbroker.storage.checks.log_check import LogCheck, Place, segment_number
-from kbroker.storage.checks.verification import READ_BYTES, verify
 from kbroker.storage.files.text_files import replace_file
 
 if TYPE_CHECKING:
     from kbroker.config import Settings
     from kbroker.seams import Disk
+    from kbroker.storage.checks.log_check import Place
     from kbroker.storage.directory import LogDirectory
     from kbroker.storage.log import PartitionLog
 
@@ -114,6 +113,10 @@ class Scrubber:
         yield from self._step(partial(_write_place, directory.disk, self._path, None))
 
     def _check_log(self, log: PartitionLog, resumed: Place | None) -> Steps[None]:
+        # imported with the first pass, which a fixture does not live to see
+        from kbroker.storage.checks.log_check import LogCheck, Place, segment_number
+        from kbroker.storage.checks.verification import READ_BYTES, verify
+
         disk, base = self._directory.disk, log.segments[segment_number(log, log.start)].base
         place = resumed or Place(base, 0, base)
         check = LogCheck(log, place.base, hint=place)
@@ -129,6 +132,8 @@ class Scrubber:
 
 
 def _read_place(disk: Disk, path: str) -> tuple[TopicPartition, Place] | None:
+    from kbroker.storage.checks.log_check import Place
+
     try:
         topic, *numbers = disk.read(path).decode().split()
         index, base, position, offset = map(int, numbers)
