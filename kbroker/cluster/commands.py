@@ -69,6 +69,7 @@ class UnfenceBroker(msgspec.Struct, frozen=True, array_like=True, tag="unfence")
 
     broker: int
     epoch: int
+    session_ms: int = 0  # recorded unless 0, also for a broker that is not fenced
 
 
 class SetDemotion(msgspec.Struct, frozen=True, array_like=True, tag="demotion"):

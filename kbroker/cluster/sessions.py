@@ -41,6 +41,12 @@ class Sessions:
         """Note the session that a broker names on its link. An older version's snapshot drops the registered one."""
         self._told_ms[broker] = session_ms
 
+    def unrecorded_ms(self, broker: Broker) -> int:
+        """Return the session that a broker has told, if the state lacks it, or else 0 (rule F5)."""
+        if broker.session_ms or broker.feature_level < features.SESSIONS:
+            return 0
+        return self._told_ms.get(broker.id, 0)
+
     def lease_seconds(self, broker: Broker) -> float:
         """Return the length of a broker's lease (rule F1)."""
         if broker.feature_level < features.SESSIONS:

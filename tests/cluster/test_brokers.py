@@ -126,6 +126,21 @@ def test_heartbeats_of_a_broker_that_recovers_its_logs_do_not_unfence_it():
     assert controller.decide({}) is None
 
 
+def test_after_an_upgrade_a_lease_waits_until_its_session_is_recorded_again():
+    scene = Scene((0,))
+    scene.restart(2, feature_level=features.SESSIONS - 1)
+    scene.restart(2)
+    sessions = Sessions(scene.state, Settings({}), 0)
+    sessions.told(1, 20_000)
+    controller = Fencing(scene.state, sessions, tick_seconds=0.5, now=0)
+    assert not controller.heard(1, scene.epoch(1), ready=True)
+
+    scene.apply(controller.decide({}).command)
+
+    assert controller.heard(1, scene.epoch(1), ready=True)
+    assert 20 == Sessions(scene.state, Settings({}), 0).silence_seconds_max(scene.state.brokers[1])
+
+
 @pytest.mark.parametrize(("upgraded_at", "fenced_at"), [(None, 109.5), (98, 107.5), (50, 104)])
 def test_a_new_controller_outwaits_the_leases_of_an_older_version(upgraded_at, fenced_at):
     scene = Scene((0,))
@@ -134,6 +149,8 @@ def test_a_new_controller_outwaits_the_leases_of_an_older_version(upgraded_at, f
     assert [3, 3, 9] == [sessions.lease_seconds(each) for each in scene.state.brokers.values()]
     if upgraded_at:
         scene.restart(2)
+        for id in 0, 1:  # as the controller of that time does
+            scene.apply(c.UnfenceBroker(id, scene.epoch(id), session_ms=3000))
         sessions.brokers_changed(upgraded_at)
     controller, now = Fencing(scene.state, sessions, tick_seconds=0.5, now=100), 100
     controller.heard(0, scene.epoch(0), ready=True)

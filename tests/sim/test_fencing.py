@@ -1,8 +1,11 @@
 """The controller fences brokers that are dead or silent, and no others."""
 
+from uuid import UUID
+
 import pytest
 
 from kbroker.cluster import commands as c
+from kbroker.cluster import features
 from kbroker.cluster.entities import Broker
 from kbroker.cluster.parts import brokers
 from kbroker.cluster.sessions import LONG_SESSION_SECONDS
@@ -151,6 +154,23 @@ def test_a_lease_ends_before_the_fencing_also_where_sessions_differ(
         sim.until(lambda: silent not in sim[2].state.unfenced)
 
         assert "lost touch with the controller" in sim[silent].node.health.why_not_ready
+
+
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_every_state_has_the_sessions_again_once_an_older_version_has_left(is_upgraded):
+    def register(level):
+        return c.RegisterBroker(9, UUID(int=9), UUID(int=9), [], feature_level=level, fenced=True)
+
+    with SimCluster(3, options={"broker.session.timeout.ms": "20000"}) as sim:
+        sim.start()
+        controller = sim.controller()
+        sim.propose(controller, register(features.SESSIONS - 1))
+
+        sim.propose(controller, register(features.SESSIONS) if is_upgraded else c.UnregisterBroker(9))
+        sim.run(3)
+
+        assert (3, []) == (len(controller.lines("session recorded")), fencings(sim))
+        assert {20_000} == {each.state.brokers[id].session_ms for each in sim.brokers for id in range(3)}
 
 
 def test_a_heartbeat_interval_beyond_the_default_session_fences_no_broker():

@@ -40,7 +40,7 @@ class Fencing:
         self._silence[epoch] = 0.0
         if ready:
             self._ready.add(epoch)
-        return not broker.fenced
+        return not broker.fenced and not self._sessions.unrecorded_ms(broker)
 
     def tick(self, now: float) -> None:
         """Count the time since the last tick as silence.
@@ -61,10 +61,12 @@ class Fencing:
             if why is not None and not broker.fenced:
                 facts = {"broker": broker.id, "why": why}
                 return Decision(c.FenceBroker(broker.id, broker.epoch), "broker fenced", facts, warning=True)
-            if why is None and broker.fenced and not broker.stopping and broker.epoch in self._ready:
-                return Decision(
-                    c.UnfenceBroker(broker.id, broker.epoch), "broker is back", {"broker": broker.id}
-                )
+            if why is None and not broker.stopping and broker.epoch in self._ready:
+                session_ms = self._sessions.unrecorded_ms(broker)
+                if broker.fenced or session_ms:
+                    command = c.UnfenceBroker(broker.id, broker.epoch, session_ms)
+                    event = "broker is back" if broker.fenced else "session recorded"
+                    return Decision(command, event, {"broker": broker.id})
         return None
 
     def _why_absent(self, broker: Broker, ended: Mapping[int, int]) -> str | None:

@@ -83,6 +83,7 @@ class Brokers:
             session_ms=command.session_ms,
         )
         self.next_epoch += 1
+        self._drop_sessions_after(before, change)
         self._set_brokers(self.registered | {broker.id: broker}, change)
         new_directory = before is None or before.directory != broker.directory
         Leadership(self._state, change).registered(command, new_directory=new_directory)
@@ -91,6 +92,13 @@ class Brokers:
         if not command.feature_level:  # that version counted at each start
             self._topics.recount_group_shards()
         return broker.epoch
+
+    def _drop_sessions_after(self, ended: Broker | None, change: Change) -> None:
+        """Drop in every state what an older version's snapshots drop in some, so that the controller sees it (rule F5)."""
+        if ended is not None and ended.feature_level < features.SESSIONS:
+            self._set_brokers(
+                {id: replace(each, session_ms=0) for id, each in self.registered.items()}, change
+            )
 
     def _fence_broker(self, command: c.FenceBroker, change: Change) -> None:
         broker = self.registered.get(command.broker)
@@ -106,7 +114,8 @@ class Brokers:
             and broker.epoch == command.epoch
             and not (broker.stopping or self._state.is_restoring)
         ):
-            self._set_brokers(self.registered | {broker.id: replace(broker, fenced=False)}, change)
+            unfenced = replace(broker, fenced=False, session_ms=command.session_ms or broker.session_ms)
+            self._set_brokers(self.registered | {broker.id: unfenced}, change)
             Leadership(self._state, change).unfenced(broker.id)
 
     def _set_demotion(self, command: c.SetDemotion, change: Change) -> None:
@@ -142,6 +151,7 @@ class Brokers:
     def _forget_broker(self, gone: int, change: Change) -> None:
         self._set_leaving(c.SetLeaving([gone], leaving=False), change)
         self._set_intents(self.intents.with_wish(gone, None), change)
+        self._drop_sessions_after(self.registered.get(gone), change)
         self._set_brokers({id: broker for id, broker in self.registered.items() if id != gone}, change)
 
     def _set_leaving(self, command: c.SetLeaving, change: Change) -> None:

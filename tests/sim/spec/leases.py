@@ -15,6 +15,7 @@ RULES = {
     "F2": "A controller waits at least for that session. An older version's is the former default, unless one is set.",
     "F3": "A new controller outwaits the leases that an older version may have granted, also after a heartbeat.",
     "F4": "A broker that starts assumes that an older version has run until then.",
+    "F5": "When an older version leaves, whose snapshots drop sessions, each is recorded again before its next lease.",
 }
 DEFAULT, FORMER_DEFAULT = 1, 3
 
@@ -41,25 +42,32 @@ class State(NamedTuple):
     lease: int = 0
     wait: int = 0  # until the controller may fence
     doubts: tuple[int, int] = (0, 0)  # until an older version's leases are over, as each of the two knows
+    dropped: tuple[bool, bool] = (False, False)  # whether the state of each lacks the holder's session
+    upgrade: int = 0  # until the last older version has been gone for a session
 
 
-def violation(processes: Sequence[Process], without: Collection[str] = ()) -> State | None:
-    """Return a state in which the controller may fence a broker whose lease runs."""
+def violation(
+    processes: Sequence[Process], without: Collection[str] = (), later: Sequence[Process] = ()
+) -> State | None:
+    """Return a state in which the controller may fence a broker whose lease runs. `later` start after an upgrade."""
     queue = [State(*each) for each in product(processes, repeat=3)]
     seen = set(queue)
     for state in queue:
         if state.lease and not state.wait:
             return state
-        found = set(_steps(state, processes, without)) - seen
+        found = set(_steps(state, processes, without, later)) - seen
         seen |= found
         queue += found
     return None
 
 
-def _steps(state: State, processes: Sequence[Process], without: Collection[str]) -> Iterator[State]:
-    holder, controller, standby, lease, wait, doubts = state
+def _steps(
+    state: State, processes: Sequence[Process], without: Collection[str], later: Sequence[Process]
+) -> Iterator[State]:
+    holder, controller, standby, lease, wait, doubts, dropped, upgrade = state
     if holder.is_old or controller.is_old or standby.is_old:
         doubts = controller.former_session, standby.former_session
+        upgrade = holder.former_session
 
     def session_by(one: Process, rule: str) -> int:
         if one.is_old or rule in without:
@@ -67,15 +75,22 @@ def _steps(state: State, processes: Sequence[Process], without: Collection[str])
         return one.former_session if holder.is_old else holder.session
 
     # time passes
-    later = [max(each - 1, 0) for each in (lease, wait, *doubts)]
-    yield State(holder, controller, standby, later[0], later[1], (later[2], later[3]))
-    # a heartbeat is answered
+    left = [max(each - 1, 0) for each in (lease, wait, *doubts, upgrade)]
+    yield State(holder, controller, standby, left[0], left[1], (left[2], left[3]), dropped, left[4])
+    # a heartbeat is answered; its link has told the session
+    is_recorded = dropped[0] and not controller.is_old and "F5" not in without
     yield state._replace(
-        lease=max(lease, session_by(controller, "F1")), wait=max(wait, session_by(controller, "F2"))
+        lease=max(lease, session_by(controller, "F1")),
+        wait=max(wait, session_by(controller, "F2")),
+        dropped=(False, False) if is_recorded else dropped,
     )
-    # the standby is elected
+    # the standby is elected, and may have had no link to the holder
     grace = 0 if standby.is_old or "F3" in without else doubts[1]
-    yield State(holder, standby, controller, lease, max(grace, session_by(standby, "F2")), doubts[::-1])
+    session = standby.former_session if dropped[1] else session_by(standby, "F2")
+    yield State(holder, standby, controller, lease, max(grace, session), doubts[::-1], dropped[::-1], upgrade)
     # the standby restarts
-    for each in processes:
-        yield state._replace(standby=each, doubts=(doubts[0], 0 if "F4" in without else each.former_session))
+    if standby.is_old:
+        dropped = dropped[0] or "F5" not in without, True
+    for each in (*(processes if controller in processes else ()), *(() if upgrade else later)):
+        doubt = 0 if "F4" in without else each.former_session
+        yield state._replace(standby=each, doubts=(doubts[0], doubt), dropped=dropped, upgrade=upgrade)

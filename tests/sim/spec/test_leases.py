@@ -11,9 +11,15 @@ CLUSTERS = [MIXED_OPTIONS, *MIXED_VERSIONS]
 
 @pytest.mark.parametrize("processes", CLUSTERS)
 def test_a_lease_ends_before_its_broker_is_fenced(processes):
-    assert violation(processes) is None
+    assert violation(processes, later=MIXED_OPTIONS) is None
 
 
 @pytest.mark.parametrize("rule", RULES)
 def test_without_a_rule_a_broker_is_fenced_during_its_lease(rule):
-    assert any(violation(processes, without=[rule]) for processes in CLUSTERS)
+    assert any(violation(processes, without=[rule], later=MIXED_OPTIONS) for processes in CLUSTERS)
+
+
+@pytest.mark.parametrize("other_is_old", [True, False])
+def test_an_older_version_needs_the_same_option_on_all_brokers(other_is_old):
+    """It grants and fences by its own session, and tells that to no peer."""
+    assert violation([Process(True, 2), Process(other_is_old, 4)]) is not None
