@@ -58,7 +58,8 @@ def test_the_files_show_a_tail_until_it_is_written(tmp_path):
     broker = InMemoryBroker({"log.dirs": str(tmp_path)}, disk=RealDisk(), fsync=True)
     broker.create("t", 8)
     seen = [tails.has_unwritten_tail(tmp_path)]
-    for _ in range(25):  # tails begin after 1 MiB
+    for _ in range(30):  # tails begin after 1 MiB, once their reserve has grown at its pace
+        broker.clock.advance(50)
         for index in range(8):
             broker.send(broker.get("t", index), "x" * 8000)
         broker.settle()
