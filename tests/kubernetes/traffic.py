@@ -87,7 +87,7 @@ def follow_manual(release):
     """Type the notes, and the manual's lines for kcat and for Java's files. Return the bootstrap servers."""
     address = release.follow_notes()
     manual = (ROOT / "docs/kubernetes.md").read_text()
-    typed, properties = re.search(r"(\$ kcat .*?)```\s+```properties\n(.*?)```", manual, re.DOTALL).groups()
+    typed, properties = re.search(r"(\$ kcat .*?)```.*?```properties\n(.*?)```", manual, re.DOTALL).groups()
     (release.folder / "client.properties").write_text(properties)
     script = 'cd "$0"; KBROKER_BOOTSTRAP=$1; ' + typed.replace("$ ", "")
     listing = run(*release.cluster.outside("sh", "-ec", script, release.folder, address))
