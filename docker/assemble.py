@@ -151,6 +151,7 @@ def add_packages(image: Image, packages: Path) -> None:
         "kbroker/**/*.so",
         "crc32c/*.so",
         "msgspec/*.so",
+        "xxhash/*.so",
         "cryptography/**/*.so",
         "_cffi*.so",
         "grpc_tools/*.so",
