@@ -17,7 +17,9 @@ from rich.cells import cell_len
 
 from kbroker.cli import output
 from kbroker.cli.cluster import plans
+from kbroker.cli.mirror import printing
 from kbroker.cli.table_layout import Column, lay_out
+from kbroker.mirror.promotion import Torn
 from kbroker.testing import Broker, SchemaRegistry
 from tests.cli.conftest import LIMIT_S
 from tests.support.acls import AUTHORIZER, PASSWORD
@@ -128,6 +130,19 @@ def dry_run_with_a_move(name):
         return streams[0].getvalue().decode()
 
 
+def tables_of_a_mirror(name):
+    """Return the output for a stopped copy and a torn transaction, which would need a second cluster."""
+    session = SimpleNamespace(json=False)
+    topic = SimpleNamespace(
+        topic=name, state="stopped", lag=1 << 40, reason="the source has other records " * 4
+    )
+    with CliRunner().isolation() as streams:
+        printing.report(session, SimpleNamespace(topics=[topic], groups=[]))
+        printing._torn([Torn(1 << 40, name, 100, 1 << 40)], "are")
+        lines = streams[0].getvalue().decode().splitlines()
+    return "\n".join(line for line in lines if not line.startswith("These open transactions"))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "length", [70, pytest.param(6, marks=pytest.mark.long), pytest.param(200, marks=pytest.mark.long)]
@@ -166,6 +181,9 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
         for screen.is_terminal in (False, True):
             shown = [cli(*line.replace("NAME", name).split()).out for line in TABLES]
             shown.append(dry_run_with_a_move(name))
+            shown.append(tables_of_a_mirror(name))
+            cli("group", "reset-offsets", "idle", "--to", "0", "--topic", name, "--execute")
+            shown.append(cli("group", "delete-offsets", "idle", "--topic", name, "--yes").out)
             shown.append(cli("backup", "list", backup.url).out)
             shown.append(cli("backup", "verify", backup.url, code=1).out)
             shown.append(cli("backup", "list", backup.url, "--topic", "t").out)
@@ -183,6 +201,7 @@ SET_UP = [
     "acl allow NAME two-phase-commit --transactional-id NAME --prefixed --host ::1",
     "user create NAME --password-file password",
     "schema register NAME note.avsc",
+    "quota set --user NAME --client-id NAME producer_byte_rate=1000000000",
     "certs authority",
     "certs broker kafka-0.kafka-headless.production.svc.cluster.local,10.0.0.7",
 ]
@@ -203,6 +222,7 @@ TABLES = [
     "cluster balance --dry-run",
     "user list",
     "acl list",
+    "quota list",
     "certs show",
     "schema list",
 ]
