@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import threading
 from collections import Counter
@@ -11,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from kbroker.errors import DiskFailed
+from kbroker.net.threads import _Pool
 from kbroker.protocol.messages.fetch import FetchRequest
 from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
 from kbroker.protocol.messages.metadata import MetadataRequest
@@ -53,13 +55,19 @@ def left_open():
     """`left_open()`: this process's descriptors and threads; `left_open(before)`: those that it has more than it had.
 
     Brokers that run already open and close data files when they like, and notice late that a client of an earlier test
-    has gone: their files do not count, nor does what is closed meanwhile.
+    has gone: their files and their pools' threads do not count, nor does what is closed meanwhile.
     """
     running = tuple(file.removesuffix(".lock") for file in open_files() if file.endswith("/.lock"))
+    pools = [each for each in gc.get_objects() if type(each) is _Pool] if running else []
+
+    def is_of_an_earlier_pool(thread):
+        return getattr(getattr(thread, "_target", None), "__self__", None) in pools
 
     def look(before=None):
         files = [file for file in open_files() if file.endswith("/.lock") or not file.startswith(running)]
-        now = Counter([*files, *{thread.name for thread in threading.enumerate()}])
+        now = Counter(
+            [*files, *{thread.name for thread in threading.enumerate() if not is_of_an_earlier_pool(thread)}]
+        )
         return now if before is None else now - before
 
     return look
