@@ -37,6 +37,22 @@ def bulk_step(broker, begun):
     return job
 
 
+def test_a_bug_in_one_paced_job_stops_no_other():
+    broker, begun, errors = busy(MemoryDisk()), [], []
+
+    def faulty():
+        yield from broker.directory.pacer.bulk_step(begun.append)
+        raise ZeroDivisionError
+
+    bulk_step(broker, begun)
+    Job(faulty(), broker.directory.queue, errors.append).start()
+    last = bulk_step(broker, begun)
+
+    broker.directory.pacer.stop()
+
+    assert ([ZeroDivisionError], True) == ([type(each) for each in errors], last.ended)
+
+
 @pytest.mark.parametrize("is_cancelled", [False, True])
 def test_a_bulk_step_waits_for_the_last_one_and_as_long_again_even_if_that_job_was_cancelled(is_cancelled):
     broker, begun = busy(MemoryDisk()), []

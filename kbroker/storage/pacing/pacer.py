@@ -10,10 +10,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kbroker.cooperative import Awaited, Resume, Steps, Wait
+from kbroker.observe import logs
 from kbroker.storage.pacing import pace
 
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Timer
+
+logger = logs.get_logger("storage")
 
 # Gives the disk work of about so many bytes, waits until that is done, and returns the bytes that it has cost.
 Step = Callable[[int], Steps[int]]
@@ -100,7 +103,10 @@ class Pacer:
     def wake(self) -> None:
         """Have the waiting jobs look again at whether they may go on, or have become urgent."""
         for woken in self._take_waiting():
-            woken(None)
+            try:
+                woken(None)
+            except Exception as error:  # a door: the other jobs go on, and the caller's too
+                logger.exception("a paced job failed", error)
 
     def stop(self) -> None:
         """Let all jobs go on at full speed: the broker stops."""
