@@ -23,7 +23,7 @@ from kbroker.model import BrokerId
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
-from kbroker.storage.retention import Old, removable
+from kbroker.storage.retention import Old, has_sound_timestamps, removable
 
 logger = logs.get_logger("replication")
 
@@ -231,9 +231,8 @@ class DiskRetention:
             )
         by_leader: dict[BrokerId, list[Deletion]] = {}
         for partition, old in choose(segments, excess).items():
-            if old.end <= self._deletable_end(partition, saved) and partition.log.has_sound_timestamps(
-                old.end
-            ):
+            is_deletable = old.end <= self._deletable_end(partition, saved)
+            if is_deletable and has_sound_timestamps(partition.log, self._directory.disk, old.end):
                 (topic, index), due_ms = partition.tp, now_ms - old.age_ms + age_ms_min
                 deletion = Deletion(topic, partition.topic_id, index, partition.leader_epoch, old.end, due_ms)
                 by_leader.setdefault(partition.leader, []).append(deletion)

@@ -30,7 +30,7 @@ from kbroker.storage.log_writer import LogWriter, WrittenLog
 from kbroker.storage.recovery.verdict import Action, Verdict
 from kbroker.storage.segment_list import Segments, has_room
 from kbroker.storage.segment_size import SEGMENT_BYTES_MIN, fitted_bytes
-from kbroker.storage.segments import lookup, scan
+from kbroker.storage.segments import scan
 from kbroker.storage.segments.region import Region, base_offset_at, find_region, offset_after
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment, count_below
 
@@ -671,17 +671,6 @@ class PartitionLog(WrittenLog):
             self.unreadable(error)
         return []
 
-    def has_sound_timestamps(self, below: int) -> bool:
-        """Check the batches that give the segments below an offset their age, and report damage."""
-        try:
-            for segment in self.segments:
-                if segment.base < below:
-                    lookup.check_last_crc(self.context.disk, segment)
-        except scan.Damaged as error:
-            self.damaged(error)
-            return False
-        return True
-
     def save_found_start(self) -> None:
         """Save the log start offset if the checkpoint has a lower one.
 
@@ -917,14 +906,6 @@ class PartitionLog(WrittenLog):
             return offset_after(region, self.segments, offset, self.readable)
         except OSError as error:
             raise self.unreadable(error) from error
-
-    def find_time(self, timestamp_ms: int, *, up_to: int) -> tuple[int, int, int] | None:
-        """Find the first record at or after a time, without pauses: (offset, timestamp, leader epoch)."""
-        return lookup.find_now(self, timestamp_ms, up_to)
-
-    def max_timestamp(self, up_to: int) -> tuple[int, int, int] | None:
-        """Find the first record with the largest timestamp, without pauses: (offset, timestamp, leader epoch)."""
-        return lookup.find_now(self, None, up_to)
 
     def unreadable(self, error: OSError) -> KafkaError:
         """Report a read that failed. Returns the error for the client."""

@@ -6,7 +6,8 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.storage.segment_size import SEGMENT_BYTES_MIN
-from kbroker.storage.segments.lookup import check_last_crc
+from kbroker.storage.segments.lookup import SearchedLog, check_last_crc
+from kbroker.storage.segments.scan import Damaged
 from kbroker.storage.segments.segment import Segment, count_below
 
 if TYPE_CHECKING:
@@ -87,6 +88,18 @@ def oldest(
         found.append(Old(min(age_ms, found[-1].age_ms) if found else age_ms, end, size))
         bytes_max -= size
     return found
+
+
+def has_sound_timestamps(log: SearchedLog, disk: Disk, below: int) -> bool:
+    """Check the batches that give the segments below an offset their age, and report damage to the log."""
+    try:
+        for segment in log.segments:
+            if segment.base < below:
+                check_last_crc(disk, segment)
+    except Damaged as error:
+        log.damaged(error)
+        return False
+    return True
 
 
 def _is_worth_a_roll(last: Segment, *, urgent: bool) -> bool:

@@ -9,6 +9,7 @@ import pytest
 from kbroker.errors import DiskFailed, ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.storage.files.failures import cure_of, passes
+from kbroker.storage.segments.lookup import find_now
 from tests.support.memory_disk import MemoryDisk, MemoryFile
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config
 
@@ -176,7 +177,7 @@ def test_a_segment_that_the_disk_cannot_read_is_logged_once_and_the_broker_goes_
     monkeypatch.setattr(MemoryFile, "read_into", broken)
     for _ in range(3):
         with pytest.raises(KafkaError, match="Input/output error"):
-            broker.log.find_time(0, up_to=2)
+            find_now(broker.log, 0, up_to=2)
 
     assert 1 == caplog.text.count("log cannot be read")
     assert [] == broker.told
@@ -187,6 +188,6 @@ def test_damage_in_the_middle_of_a_log_is_logged_once(disk, broker, caplog):
 
     for _ in range(3):
         with pytest.raises(KafkaError, match="is damaged"):
-            broker.log.find_time(0, up_to=2)
+            find_now(broker.log, 0, up_to=2)
 
     assert 1 == caplog.text.count("log damaged")

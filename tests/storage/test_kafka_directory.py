@@ -15,6 +15,7 @@ from kbroker.node.takeover.steps import open_log
 from kbroker.protocol.records import decode_records, split_batches
 from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments.lookup import find_now
 from tests.support.storage import Broker, batch, config, region_bytes
 
 ARCHIVE = Path(__file__).parent / "data" / "kafka-4.3-log-directories.tar.gz"
@@ -84,11 +85,11 @@ def test_producers_are_known_and_times_found(broker: Broker) -> None:
     assert [b"v%d" % number for number in range(100)] == values(log)
     (producer,) = log.producers.producers.values()
     assert (99, 99) == (producer.sent[-1].last_sequence, producer.sent[-1].last_offset)
-    newest = log.max_timestamp(log.end)
+    newest = find_now(log, None, log.end)
     assert newest is not None
-    found = log.find_time(newest[1], up_to=log.end)
+    found = find_now(log, newest[1], up_to=log.end)
     assert found == newest
-    assert log.find_time(newest[1] + 1, up_to=log.end) is None
+    assert find_now(log, newest[1] + 1, up_to=log.end) is None
 
 
 def empty_first_segments(broker: Broker) -> Path:
@@ -118,7 +119,7 @@ def test_a_log_keeps_its_start_although_compaction_has_emptied_its_first_segment
 
         assert (0, 3000) == (log.start, log.end)
         assert [b"%05d" % number + b"x" * 900 for number in range(2241, 3000)] == values(log)
-        assert 2241 == log.find_time(0, up_to=log.end)[0]
+        assert 2241 == find_now(log, 0, up_to=log.end)[0]
         broker.directory.close()
         broker = Broker(broker.disk, str(folder))
 

@@ -11,6 +11,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.storage.segments import lookup, scan
+from kbroker.storage.segments.lookup import find_now
 from tests.support.memory_disk import MemoryDisk, MemoryFile
 from tests.support.storage import TOPIC_ID, TP, Broker, config
 
@@ -72,8 +73,8 @@ def test_the_first_record_since_a_time_is_found_among_times_in_any_order(broker,
 
     for asked in (0, *chance.sample(times, 10), *sorted(times)[-20:], max(times) + 1):
         expected = next(((at, time, 0) for at, time in enumerate(times) if time >= asked), None)
-        assert expected == log.find_time(asked, up_to=log.end)
-    assert (times.index(max(times)), max(times), 0) == log.max_timestamp(log.end)
+        assert expected == find_now(log, asked, up_to=log.end)
+    assert (times.index(max(times)), max(times), 0) == find_now(log, None, log.end)
 
 
 @pytest.mark.parametrize("timestamp", [9_999, None])
@@ -192,6 +193,6 @@ def test_a_batch_with_a_wrong_crc_gives_no_offset(broker):
     broker.disk.find(log.segments[0].paths[0]).data[-3] ^= 1
 
     with pytest.raises(KafkaError) as raised:
-        log.find_time(2, up_to=log.end)
+        find_now(log, 2, up_to=log.end)
 
     assert ErrorCode.KAFKA_STORAGE_ERROR == raised.value.code

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments.lookup import find_now
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config
 
@@ -107,11 +108,11 @@ def test_the_first_record_at_or_after_a_time_is_found_in_every_segment(broker: B
     for up_to in (len(times), 7):
         for asked in range(900, 7200, 100):
             expected = next((at for at, time in enumerate(times[:up_to]) if time >= asked), None)
-            found = log.find_time(asked, up_to=up_to)
+            found = find_now(log, asked, up_to=up_to)
             assert expected == (found[0] if found else None)
             if found:
                 assert (times[found[0]], times[found[0]] // 4000) == found[1:]
-        newest = log.max_timestamp(up_to)
+        newest = find_now(log, None, up_to)
         assert newest is not None
         assert max(times[:up_to]) == newest[1] == times[newest[0]]
 
@@ -120,6 +121,6 @@ def test_a_time_inside_a_batch_is_found_by_its_record(broker: Broker) -> None:
     log = make(broker)
     log.append(batch(b"a", b"b", b"c", timestamp=1000), 0)
     broker.settle()
-    assert (1, 1001, 0) == log.find_time(1001, up_to=3)
-    assert (2, 1002, 0) == log.max_timestamp(3)
-    assert log.find_time(1001, up_to=1) is None
+    assert (1, 1001, 0) == find_now(log, 1001, up_to=3)
+    assert (2, 1002, 0) == find_now(log, None, 3)
+    assert find_now(log, 1001, up_to=1) is None

@@ -13,6 +13,7 @@ from kbroker.groups.coordinator import MINUTE_MS
 from kbroker.groups.group_shard import HostedGroup
 from kbroker.replication.partition import Partition
 from kbroker.server.services import Services
+from kbroker.storage.segments.lookup import find_now
 from kbroker.testing.faults.script import Advance
 from kbroker.transactions.hosted import HostedId
 from kbroker.transactions.machine import Status
@@ -72,7 +73,7 @@ async def _delete_old_records(partition: Partition, advances: list[Advance], now
     # Offsets tell which advances a record has seen: its timestamp is the client's choice.
     for each in advances:
         end, oldest_ms = each.ends.get(_key_of(partition), 0), max(now_ms + age_ms - config.retention_ms, 0)
-        kept = log.find_time(oldest_ms, up_to=end) if start < end else None
+        kept = find_now(log, oldest_ms, up_to=end) if start < end else None
         start = max(start, end if kept is None else kept[0])
         await _delete_before(partition, start)
         if kept is not None:

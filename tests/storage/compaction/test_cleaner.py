@@ -14,6 +14,7 @@ from kbroker.protocol.records import Record, RecordBatch, build_batch, decode_re
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.compaction.cleaner import BYTES_PER_KEY, Finished, Stopped, Uncleanable, clean
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments.lookup import find_now
 from kbroker.storage.segments.segment import INT32_MAX
 from tests.support.compacting import NOW_MS, batches, compact, job, made, naive, no_pace, records
 from tests.support.memory_disk import MemoryDisk
@@ -297,11 +298,11 @@ def test_the_newest_time_is_not_that_of_an_emptied_batch(broker):
     roll(broker, log)
     compact(broker, log)
 
-    assert (0, 5000, 0) == log.max_timestamp(log.end)
+    assert (0, 5000, 0) == find_now(log, None, log.end)
     log.segments[0].unload()
     broker.disk.remove(log.segments[0].paths[2])
-    assert (0, 5000, 0) == log.max_timestamp(log.end)
-    assert log.find_time(6000, up_to=log.end) is None
+    assert (0, 5000, 0) == find_now(log, None, log.end)
+    assert find_now(log, 6000, up_to=log.end) is None
 
 
 def test_compaction_keeps_the_leader_epochs(broker):
@@ -651,5 +652,5 @@ def check_every_read(log: PartitionLog, expected: list[Record]) -> None:
 def check_times(log: PartitionLog, expected: list[Record]) -> None:
     for timestamp in (0, 1, 1500, 2999, 3000):
         found = next((each for each in expected if each.timestamp >= timestamp), None)
-        answer = log.find_time(timestamp, up_to=log.end)
+        answer = find_now(log, timestamp, up_to=log.end)
         assert (None if found is None else (found.offset, found.timestamp)) == (answer and answer[:2])

@@ -23,6 +23,7 @@ from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.journal import journal, replay, segment_syncs
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments import segment_file
+from kbroker.storage.segments.lookup import find_now
 from kbroker.storage.segments.segment_file import SegmentFile
 from tests.support.journalled import JOURNAL_FILES, LARGE, Logs, segment, tp
 from tests.support.memory_disk import MemoryDisk
@@ -197,7 +198,7 @@ def readers_see_the_tail() -> None:
     log = logs.logs[0]
 
     assert logs.appended[0] == logs.values(0)
-    assert (0, 1000, 0) == log.find_time(1000, up_to=log.end)
+    assert (0, 1000, 0) == find_now(log, 1000, up_to=log.end)
     for offset in (0, 50):
         check = LogCheck(log, offset)
         while check.stretch is not None:
