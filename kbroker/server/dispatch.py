@@ -167,17 +167,16 @@ class Dispatcher:
                 self._handle(connection, call, row, correlation_id, buffer, produce)
                 return
         body = _read_header(peer, buffer, start, end, client_size, row.flexible)
-        if not connection.may_decode() and self._must_wait(connection, call, row, buffer[body:end]):
-            connection.defer_frame(buffer, start, end)
-            return
-        produce = self._handle(connection, call, row, correlation_id, buffer[body:end], None)
+        produce = None
+        if not connection.may_decode():
+            # Two large requests need no budget: the fast path makes few objects, and logins have a limit.
+            produce = None if row.fast_path is None else row.fast_path.read(call, buffer[body:end])
+            if produce is None and not self._is_logging_in(connection, row):
+                connection.defer_frame(buffer, start, end)
+                return
+        produce = self._handle(connection, call, row, correlation_id, buffer[body:end], produce)
         if produce is not None and row.fast_path is not None:
             peer.prefix = row.fast_path.prefix_of(produce, buffer, start, body)
-
-    def _must_wait(self, connection: Connection, call: Call, row: _ServedApi, body: memoryview) -> bool:
-        """Tell whether a large request needs the budget. The fast path makes few objects, and logins have a limit."""
-        is_usual = row.fast_path is not None and row.fast_path.read(call, body) is not None
-        return not is_usual and not self._is_logging_in(connection, row)
 
     def _handle(
         self,
