@@ -8,6 +8,7 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.entities import Broker
 from kbroker.cluster.parts import brokers
+from kbroker.cluster.raft.leader_silence import LeaderSilence
 from kbroker.cluster.sessions import LONG_SESSION_SECONDS
 from kbroker.errors import KafkaError
 from tests.sim.cluster import SimCluster
@@ -52,6 +53,35 @@ def test_a_paused_broker_is_fenced_after_its_session_and_returns_by_itself(sim, 
     sim.until(lambda: sim.leader_of("t") is broker, 5)
     sim.run(SESSION_SECONDS)
     assert 1 == len(fencings(sim))
+
+
+@pytest.mark.parametrize("role", ["controller", "follower"])
+def test_an_election_adds_nothing_to_the_session_of_a_silent_broker(sim, role):
+    broker, other = victim(sim, role)
+
+    broker.pause()
+    sim.run(SESSION_SECONDS - 0.5)
+    assert broker.id in other.state.unfenced
+    sim.run(1)
+
+    assert broker.id not in other.state.unfenced
+
+
+@pytest.mark.parametrize("counts_votes", [True, False])
+def test_a_successor_that_lost_the_controller_first_goes_by_the_silence_of_its_voter(
+    sim, counts_votes, monkeypatch
+):
+    if not counts_votes:  # without rule F6
+        monkeypatch.setattr(LeaderSilence, "voted", lambda self, seconds: None)
+    broker, successor = victim(sim, "controller")
+    sim.partition([broker], [successor])
+    sim.run(1.5)
+
+    sim.isolate(broker)
+    sim.until(lambda: broker.id not in successor.state.unfenced)
+
+    assert successor.lines("broker fenced")
+    assert counts_votes != broker.node.membership.leased()
 
 
 def test_a_pause_of_the_whole_machine_fences_nobody(sim):

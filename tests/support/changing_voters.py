@@ -29,6 +29,8 @@ class ChangingGroup(Group):
         super().__init__(voters, seed)
         self.ids = range(brokers)
         self.elected_at = {}  # per term
+        self.confirmed_at = {}  # per term: the latest
+        self.silent_since = {}  # per term: the start of the silence that its leader counts
         self.committed_terms = {}  # per index
         self.formed().start(*self.ids[voters:])
         self.until(lambda: all(self[id].applied_index for id in self.ids))
@@ -83,3 +85,12 @@ class ChangingGroup(Group):
             self.elected_at.setdefault(engine.term, self.now)
             later = (at for term, at in self.elected_at.items() if term > engine.term)
             assert log.confirmed_at <= min(later, default=inf), "a lease outlasts an election"
+            self._check_silence(log, engine.term)
+
+    def _check_silence(self, log, term):
+        self.confirmed_at[term] = max(self.confirmed_at.get(term, -inf), log.confirmed_at)
+        if log.leader == log._peers.node_id and log.predecessor is not None:
+            self.silent_since.setdefault(term, self.now - log.predecessor.silence_seconds)
+        for later, since in self.silent_since.items():
+            earlier = (at for each, at in self.confirmed_at.items() if each < later)
+            assert max(earlier, default=-inf) <= since, "a successor counts too much silence (rule F6)"

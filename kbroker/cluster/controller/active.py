@@ -46,6 +46,8 @@ class ActiveController:
         self._returns = returns
         self._proposer = Proposer(log)
         self._fencing = Fencing(state, sessions, tick_seconds=tick_seconds, now=now)
+        if log.predecessor is not None:
+            self._fencing.count_earlier_silence(*log.predecessor)
         self._demotions = Demotions(state, settings, now=now)
         self._upkeep = Upkeep(state, settings, voters=peers.voters, now=now)
         self.mover = Mover(

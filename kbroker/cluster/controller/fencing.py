@@ -12,9 +12,12 @@ from kbroker.cluster.decision import Decision
 from kbroker.cluster.sessions import Sessions
 from kbroker.cluster.state import Broker, ClusterState
 
+# The share of its session that a former controller may have used up. In the rest it can reach its successor.
+EARLIER_SILENCE_SHARE_MAX = 2 / 3
+
 
 class Fencing:
-    """The sessions of all brokers. Each begins with a full session, also when the controller is new."""
+    """The sessions of all brokers. A new controller gives each a full session, except its silent predecessor."""
 
     def __init__(self, state: ClusterState, sessions: Sessions, *, tick_seconds: float, now: float) -> None:
         self._state = state
@@ -27,6 +30,13 @@ class Fencing:
         self._behind: set[int] = (
             set()
         )  # broker epochs whose last heartbeat said that they cannot apply the log
+
+    def count_earlier_silence(self, broker_id: int, seconds: float) -> None:
+        """Count the time before the election in which the former controller could renew no lease (rule F6)."""
+        if (broker := self._state.brokers.get(broker_id)) is not None:
+            seconds_max = EARLIER_SILENCE_SHARE_MAX * self._sessions.silence_seconds_max(broker)
+            # This silence begins exactly, so it does not need the further tick of `_why_absent`.
+            self._silence[broker.epoch] = min(seconds + self._tick_seconds, seconds_max)
 
     def heard(self, broker_id: int, epoch: int, *, ready: bool, current: bool = True) -> bool:
         """Take a heartbeat. Return whether it renews the broker's lease."""

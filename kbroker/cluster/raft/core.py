@@ -16,6 +16,7 @@ from kbroker.cluster.raft.engine import Engine, Send
 from kbroker.cluster.raft.followers import Followers
 from kbroker.cluster.raft.format import Snapshot, with_voters
 from kbroker.cluster.raft.journal import Journal, digest_of
+from kbroker.cluster.raft.leader_silence import LeaderSilence, Predecessor
 from kbroker.cluster.raft.timing import QUORUM_SECONDS, RaftTime
 from kbroker.cluster.voters import Voters, VoterSet
 from kbroker.errors import ProtocolError
@@ -43,7 +44,9 @@ class Core:
         self.members: list[tuple[int, int, int, int]] = []  # as a leader last reported them
         self.members_at = 0.0  # the time of that report
         self.acknowledged: dict[int, int] = {}  # per broker, a committed entry that it had on its disk
-        self.engine = Engine(node_id, journal, now=time.now, send=send, on_commit=on_commit)
+        self.predecessor: Predecessor | None = None  # as of this broker's last election
+        self._silence = LeaderSilence(time.now)
+        self.engine = Engine(node_id, journal, self._silence, now=time.now, send=send, on_commit=on_commit)
         self._node_id = node_id
         self._voters = voters
         self._journal = journal
@@ -106,6 +109,7 @@ class Core:
             self._followers = None
             return
         if self._followers is None or self._followers.term != self.engine.term:
+            self.predecessor = self._silence.elected()
             self._followers = Followers(
                 self._node_id, self._voters, self._journal, self.connected, self._send, self._time.real
             )
@@ -151,6 +155,7 @@ class Core:
         if self.engine.leader == NO_BROKER:
             self.engine.follow(self.engine.term)  # a candidate has counted the votes of another set
         journal.reset(snapshot)
+        self._silence.forget()
         self._follow_voters()
         self.engine.skip_to(snapshot.index)
         return True
@@ -206,6 +211,7 @@ class Core:
             )
         self.engine.follow(message.term, leader)
         self._elections.leader_heard()
+        self._silence.heard(leader)
         self._note_progress(message.members, message.settled_index, message.commit_index)
         if previous >= journal.base_index and not journal.holds(
             previous, message.previous_term, message.previous_digest

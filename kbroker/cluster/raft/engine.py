@@ -13,6 +13,7 @@ from typing import Any
 from kbroker.cluster.raft import library
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft.journal import Journal
+from kbroker.cluster.raft.leader_silence import LeaderSilence
 from kbroker.cluster.raft.library import syncobj
 from kbroker.model import NO_BROKER
 
@@ -47,9 +48,10 @@ class _Trimmed(syncobj.SyncObj):  # type: ignore[misc]
 class _Transport(syncobj.Transport):  # type: ignore[misc]
     """A transport that turns PySyncObj's dictionaries into typed messages."""
 
-    def __init__(self, journal: Journal, send: Send) -> None:
+    def __init__(self, journal: Journal, silence: LeaderSilence, send: Send) -> None:
         super().__init__(None, None, None)
         self._journal = journal
+        self._silence = silence
         self._send = send
 
     def send(self, node: Any, message: dict[str, Any]) -> None:
@@ -58,7 +60,7 @@ class _Transport(syncobj.Transport):  # type: ignore[misc]
             case "request_vote":
                 self._send(node.id, m.RequestVote(term, message["last_log_term"], message["last_log_index"]))
             case "response_vote":
-                self._send(node.id, m.Vote(term))
+                self._send(node.id, m.Vote(term, self._silence.own_seconds))
             case "timeout_now":
                 self._send(node.id, m.TimeoutNow(term))
             case "apply_command":
@@ -77,6 +79,7 @@ class Engine:
         self,
         node_id: int,
         journal: Journal,
+        silence: LeaderSilence,
         *,
         now: Callable[[], float],
         send: Send,
@@ -84,8 +87,9 @@ class Engine:
     ) -> None:
         self._node_id = node_id
         self._journal = journal
+        self._silence = silence
         self._now = now
-        self._transport = _Transport(journal, send)
+        self._transport = _Transport(journal, silence, send)
         library.now.set(now())
         self._raft: Any = _Trimmed(
             _Node(node_id),
@@ -160,6 +164,7 @@ class Engine:
 
     def count_vote(self, voter: int, vote: m.Vote) -> None:
         """Count a vote, and lead with a majority. The caller leaves out repeated ones, and those of outsiders."""
+        self._silence.voted(vote.silence_seconds)
         self._receive(voter, type="response_vote", term=vote.term)
 
     def count_answer(self, voter: int, index: int) -> None:

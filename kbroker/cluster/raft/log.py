@@ -24,6 +24,7 @@ from kbroker.cluster.raft.core import Core
 from kbroker.cluster.raft.divergence import Conflict
 from kbroker.cluster.raft.enrollment import Enrollment
 from kbroker.cluster.raft.format import Snapshot
+from kbroker.cluster.raft.leader_silence import Predecessor
 from kbroker.cluster.raft.machine import StateMachine, Unreadable
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.raft.proposals import Proposals, call_back
@@ -201,6 +202,11 @@ class RaftLog:
     def confirmed_at(self) -> float:
         """The monotonic time up to which this broker is known to have been the only leader."""
         return -inf if self._core is None else self._core.confirmed_at
+
+    @property
+    def predecessor(self) -> Predecessor | None:
+        """The leader before this broker's last election, and its silence until then."""
+        return None if self._core is None else self._core.predecessor
 
     @property
     def committed_voters(self) -> tuple[int, ...]:

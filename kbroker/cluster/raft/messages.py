@@ -91,6 +91,7 @@ class Vote(_Message, frozen=True, tag=7):
     """The sender's one vote of `term`."""
 
     term: Count
+    silence_seconds: _Seconds = 0.0  # see `LeaderSilence.own_seconds`. Versions before 0.12.1 name none
 
 
 class TimeoutNow(_Message, frozen=True, tag=8):

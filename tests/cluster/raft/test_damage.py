@@ -1,5 +1,7 @@
 """A damaged Raft journal costs no committed entry and no vote, and its broker rejoins."""
 
+from unittest.mock import ANY
+
 import pytest
 
 from kbroker.cluster.raft import messages as m
@@ -96,7 +98,7 @@ def test_a_voter_that_has_lost_its_vote_gives_no_second_one(group):
     older = group.disks[1].read(PATH)
     group.silence(1)
     group.inject(2, 1, m.RequestVote(9, 8, 100))
-    group.until(lambda: (1, 2, m.Vote(9)) in group.sent)
+    group.until(lambda: (1, 2, m.Vote(9, ANY)) in group.sent)
     group.crash(1, keep="all")
     replace_journal(group.disks[1], older)
     group.start(1).run(0.1)
@@ -104,7 +106,7 @@ def test_a_voter_that_has_lost_its_vote_gives_no_second_one(group):
     group.inject(0, 1, m.RequestVote(9, 8, 100))
     group.run(0.1)
 
-    assert (1, 0, m.Vote(9)) not in group.sent
+    assert (1, 0, m.Vote(9, ANY)) not in group.sent
 
 
 def test_a_torn_write_and_a_lost_mark_are_no_damage(group):

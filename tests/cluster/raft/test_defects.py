@@ -7,6 +7,7 @@ import pickle
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 
@@ -279,7 +280,7 @@ def test_a_repeated_request_for_a_vote_is_answered_again(group):
         group.inject(2, 1, m.RequestVote(9, 8, 100))
     group.run(0.1)
 
-    assert [m.Vote(9), m.Vote(9)] == sent(group, m.Vote)
+    assert [m.Vote(9, ANY), m.Vote(9, ANY)] == sent(group, m.Vote)
 
 
 def test_a_listener_that_raises_does_not_apply_a_command_twice(group):

@@ -80,7 +80,11 @@ def test_mutated_bytes_are_read_or_refused_with_the_readers_own_error():
 
 
 def test_a_field_that_a_later_version_adds_is_skipped():
-    assert m.Vote(5) == m.decode(msgspec.msgpack.encode([7, 5, "later"]))
+    assert m.Vote(5, 1.5) == m.decode(msgspec.msgpack.encode([7, 5, 1.5, "later"]))
+
+
+def test_the_vote_of_an_older_version_names_no_silence():
+    assert m.Vote(5, 0.0) == m.decode(msgspec.msgpack.encode([7, 5]))
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import itertools
+from unittest.mock import ANY
 
 import pytest
 
@@ -67,14 +68,14 @@ def test_a_command_is_on_a_majority_of_disks_when_any_broker_applies_it(group):
 def test_a_vote_survives_a_power_cut_at_the_moment_when_it_is_sent(group):
     group.silence(1)
     group.inject(2, 1, m.RequestVote(9, 8, 100))
-    group.until(lambda: (1, 2, m.Vote(9)) in group.sent)
+    group.until(lambda: (1, 2, m.Vote(9, ANY)) in group.sent)
     group.crash(1, keep="none")
     group.start(1).run(0.1)
 
     group.inject(0, 1, m.RequestVote(9, 8, 100))
     group.run(0.1)
 
-    assert (1, 0, m.Vote(9)) not in group.sent
+    assert (1, 0, m.Vote(9, ANY)) not in group.sent
 
 
 def test_a_missing_frame_is_damage(group):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import ANY
+
 import msgspec
 import pytest
 
@@ -335,7 +337,7 @@ def test_a_wiped_broker_that_nobody_remembers_is_not_promoted_and_gives_no_vote_
     assert "Broker 3 has not caught up" in four.promote(3).error.message
     four.inject(1, 3, m.RequestVote(99, 98, 1000))
     four.run(0.01)
-    assert (3, 1, m.Vote(99)) not in four.sent
+    assert (3, 1, m.Vote(99, ANY)) not in four.sent
 
 
 # Refusals, and older versions.

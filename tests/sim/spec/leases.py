@@ -7,7 +7,7 @@ version or option. Time passes in steps of 3 s. `violation` visits every state.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from itertools import product
+from itertools import combinations, product
 from typing import NamedTuple
 
 RULES = {
@@ -16,6 +16,7 @@ RULES = {
     "F3": "A new controller outwaits the leases that an older version may have granted, also after a heartbeat.",
     "F4": "A broker that starts assumes that an older version has run until then.",
     "F5": "When an older version leaves, whose snapshots drop sessions, each is recorded again before its next lease.",
+    "F6": "A new controller counts its predecessor's silence only from the last Append that one of its voters has taken.",
 }
 DEFAULT, FORMER_DEFAULT = 1, 3
 
@@ -58,6 +59,16 @@ def violation(
         found = set(_steps(state, processes, without, later)) - seen
         seen |= found
         queue += found
+    return None
+
+
+def overcounted_silence(voters: int, without: Collection[str] = ()) -> tuple[int, ...] | None:
+    """Return the ages of the followers' last Appends with which the first counts more silence than a lease has lost."""
+    for ages in product(range(3), repeat=voters - 1):
+        lease_age = sorted([0, *ages])[voters // 2]  # the old controller confirms itself
+        for votes in combinations([0, *ages[1:]], voters // 2):
+            if (ages[0] if "F6" in without else min(ages[0], *votes)) > lease_age:
+                return ages
     return None
 
 
