@@ -22,7 +22,7 @@ DEFAULT_FOLDER = "kafka"
 # More voters make every change of metadata slower, and few need to survive three losses.
 VOTERS_MAX = 5
 
-# Stock producers wait 30 to 60 s on the connection to a leader that has gone silent. These give it up before the
+# Stock producers wait 30 to 60 s on the connection to a leader that has gone silent. These give it up about when the
 # cluster has a new leader. A request that is only slow is sent again, which idempotence makes harmless.
 JAVA_PRODUCER = {
     "enable.idempotence": "true",
@@ -37,6 +37,8 @@ LIBRDKAFKA_PRODUCER = {
     "request.timeout.ms": "3000",
     "socket.timeout.ms": "3000",
     "socket.connection.setup.timeout.ms": "2000",
+    # With a connection to the silent broker alone, librdkafka asks for the new leader one time-out later.
+    "enable.sparse.connections": "false",
 }
 KAFKA_PYTHON_PRODUCER = {
     "enable_idempotence": True,
