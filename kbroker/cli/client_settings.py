@@ -215,7 +215,7 @@ def _notice(servers: Servers, properties: Mapping[str, str], file: Path | None) 
     except ValueError:
         same = False
     used = ",".join(str(Address(*each)) for each in servers.addresses)
-    return "" if same else f"{VARIABLE} stands above {file}: asking {used}, not {named}"
+    return "" if same else f"{VARIABLE} overrides {file}: asking {used}, not {named}"
 
 
 def _short(name: str) -> str:

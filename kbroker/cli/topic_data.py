@@ -172,7 +172,11 @@ def _space_in_words(rows: list[dict[str, Any]], segments: TopicSegments, *, dry_
         row for row in rows if row["frees_more_at"] and segments.replicas[row["partition"]].keys() & without
     ]
     if not further:
-        return words
+        return (
+            words
+            if freed.total()
+            else f"{words}: only whole segments are removed, and a small last one stays"
+        )
     row = min(further, key=lambda row: row["frees_more_at"] - row["to"])
     partition, offset = row["partition"], row["frees_more_at"]
     size = sum(segments.freed_bytes(partition, row["to"], offset).values())

@@ -186,7 +186,7 @@ def test_a_variable_that_overrides_the_files_cluster_is_reported(of_file):
 
     notice = of_file(text, bootstrap="here:2", by_variable=True).notice
 
-    assert notice.startswith("KBROKER_BOOTSTRAP stands above ")
+    assert notice.startswith("KBROKER_BOOTSTRAP overrides ")
     assert notice.endswith("client.properties: asking here:2, not there:1")
     assert "" == of_file(text, bootstrap="PLAINTEXT://there:1", by_variable=True).notice
     assert "" == of_file("client.id=me", bootstrap="here:2", by_variable=True).notice

@@ -180,6 +180,6 @@ def test_a_variable_that_overrides_the_file_is_reported_once(cli, tmp_path, brok
 
     assert topic in done.out
     assert (
-        f"KBROKER_BOOTSTRAP stands above {file}: asking {broker.bootstrap_servers}, not localhost:1\n"
+        f"KBROKER_BOOTSTRAP overrides {file}: asking {broker.bootstrap_servers}, not localhost:1\n"
         == done.err
     )

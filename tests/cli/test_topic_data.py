@@ -88,3 +88,9 @@ def test_a_deletion_says_what_it_frees_or_which_deletion_would_free_space(cli, b
     assert [{"partition": 0, "from": 4, "to": 5, "freed_bytes": last, "frees_more_at": None}] == cli(
         *delete, "end", "-o", "json"
     ).json["partitions"]
+
+
+def test_a_deletion_in_small_partitions_says_why_it_frees_nothing(cli, filled):
+    said = cli("topic", "delete-records", filled, "--before", "end").err
+
+    assert "this frees no space: only whole segments are removed, and a small last one stays\n" == said
