@@ -1,7 +1,8 @@
-"""Run these tests on a released version, which must pass all of them; or let it make the tables of what it offers.
+"""Run these tests on a released version, which must pass all of them; or let it make its tables or its data.
 
-python -m tests.released.against 427a4603
-python -m tests.released.against 427a4603 --tables
+python -m tests.released.against 581a0119
+python -m tests.released.against 581a0119 --tables
+python -m tests.released.against 581a0119 --write test_level_16
 """
 
 from __future__ import annotations
@@ -46,6 +47,10 @@ def main(commit: str, *arguments: str) -> int:
         command = ["-m", "tests.released.tables"]
     elif arguments[:1] == ("--data",):
         command = ["-m", "tests.released.written", *arguments[1:]]
+    elif arguments[:1] == ("--write",):
+        # `kbroker.testing` starts the version that its own process has imported, so the release must come first
+        environment["PYTHONPATH"] += os.pathsep + str(ROOT)
+        command = ["-P", "-m", f"tests.released.{arguments[1]}", *arguments[2:]]
     else:
         # -P and pythonpath keep the sources here out of the way, confcutdir what other tests need of them
         command = [
