@@ -2,7 +2,7 @@
 
 The released version makes them:
 
-    python -m tests.released.against 427a4603 --tables
+    python -m tests.released.against 581a0119 --tables
 """
 
 from __future__ import annotations
