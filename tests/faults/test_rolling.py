@@ -27,8 +27,10 @@ LAST_WITHOUT_JOURNAL = "c7b9579"
 VERSION_0_5 = "b8c787d"
 VERSION_0_9 = "955dba7a"
 LAST_RELEASE = "427a4603"
+VERSION_0_12 = "581a0119"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
     LAST_RELEASE,
+    pytest.param(VERSION_0_12, marks=pytest.mark.long),
     pytest.param(VERSION_0_9, marks=pytest.mark.long),
     pytest.param(VERSION_0_5, marks=pytest.mark.long),
     pytest.param(FIRST_CLUSTER, marks=pytest.mark.long),
