@@ -277,12 +277,15 @@ class Kafka:
             self.wait_until_serving()
 
     def wait_until_serving(self) -> None:
-        """Until the clients' port accepts."""
+        """Wait until all ports for clients accept. With an authorizer, Kafka opens them one after the other."""
+        ports = [self.port, self.tls_port, *(port for _, port in self._listeners.values())]
         deadline = time.monotonic() + START_S_MAX
         while time.monotonic() < deadline:
             if self._process is not None and self._process.poll() is not None:
                 break
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port), timeout=1):
+            with contextlib.suppress(OSError):
+                for port in filter(None, ports):
+                    socket.create_connection(("127.0.0.1", port), timeout=1).close()
                 return
             time.sleep(0.05)
         text = self.log_text()

@@ -38,6 +38,7 @@ from tests.compat.transcript import NotingClient, Transcript
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
 from tests.support.raw_members import Group, subscription
+from tests.support.waiting import eventually
 
 LONG_STRING = "x" * 30_000
 
@@ -184,6 +185,7 @@ def test_joins_of_any_content(talk: Talk) -> None:
     for timeout in (0, -1, -5):
         one = talk.group.member()
         one.join(rebalance_timeout_ms=timeout)
+        eventually(lambda: not talk.group.describe().members, "the member's time for its SyncGroup is over")
         one.leave()
     static = talk.group.member("i" * 249)
     static.join()
