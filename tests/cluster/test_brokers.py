@@ -161,14 +161,16 @@ def test_a_new_controller_outwaits_the_leases_of_an_older_version(upgraded_at, f
     assert fenced_at == now
 
 
-@pytest.mark.parametrize(("silence", "fenced_at"), [(0, 103.25), (1.5, 101.75), (60, 101.5)])
-def test_a_former_controller_keeps_a_third_of_its_session_to_reach_its_successor(silence, fenced_at):
+@pytest.mark.parametrize(("silence", "fenced_at"), [(0, 103.25), (1.5, 101.75), (2.9, 101.5), (3, 103.5)])
+def test_a_former_controller_keeps_a_third_of_its_session_and_all_of_it_after_an_outage(silence, fenced_at):
     scene = Scene((0,))
     sessions = Sessions(scene.state, Settings({}), 0)
     controller, now = Fencing(scene.state, sessions, tick_seconds=0.25, now=100), 100
     controller.count_earlier_silence(2, silence)
 
     while controller.decide({}) is None and now < 200:
+        for id in 0, 1:
+            controller.heard(id, scene.epoch(id), ready=True)
         controller.tick(now := now + 0.25)
 
     assert (fenced_at, c.FenceBroker(2, scene.epoch(2))) == (now, controller.decide({}).command)

@@ -33,10 +33,13 @@ class Fencing:
 
     def count_earlier_silence(self, broker_id: int, seconds: float) -> None:
         """Count the time before the election in which the former controller could renew no lease (rule F6)."""
-        if (broker := self._state.brokers.get(broker_id)) is not None:
-            seconds_max = EARLIER_SILENCE_SHARE_MAX * self._sessions.silence_seconds_max(broker)
-            # This silence begins exactly, so it does not need the further tick of `_why_absent`.
-            self._silence[broker.epoch] = min(seconds + self._tick_seconds, seconds_max)
+        if (broker := self._state.brokers.get(broker_id)) is None:
+            return
+        session = self._sessions.silence_seconds_max(broker)
+        # A longer time without a leader was an outage of the majority, whose links return one by one.
+        if seconds < session:
+            seconds += self._tick_seconds  # cancels the tick that `_why_absent` allows after a heartbeat
+            self._silence[broker.epoch] = min(seconds, EARLIER_SILENCE_SHARE_MAX * session)
 
     def heard(self, broker_id: int, epoch: int, *, ready: bool, current: bool = True) -> bool:
         """Take a heartbeat. Return whether it renews the broker's lease."""

@@ -1,7 +1,7 @@
 """`LeaderSilence`: the time for which no earlier leader can have been confirmed, as an election shows it (rule F6). Pure.
 
 A controller's leases count from its last Append that a majority has taken. That majority shares a voter with the one
-that elects the successor, so the shortest silence among the votes has passed of every lease.
+that elects the successor, so every lease is at least as old as the shortest silence among the votes.
 """
 
 from __future__ import annotations

@@ -91,7 +91,8 @@ class Vote(_Message, frozen=True, tag=7):
     """The sender's one vote of `term`."""
 
     term: Count
-    silence_seconds: _Seconds = 0.0  # see `LeaderSilence.own_seconds`. Versions before 0.12.1 name none
+    # See `LeaderSilence.own_seconds`. 0 is always safe: repeated votes have it, and versions before 0.13.0.
+    silence_seconds: Annotated[float, msgspec.Meta(ge=0, le=1e15)] = 0.0
 
 
 class TimeoutNow(_Message, frozen=True, tag=8):
