@@ -43,6 +43,7 @@ from bench.cases import (
 from bench.common import Bench, StallsChoice
 from bench.metrics import BEFORE, CLOUD, DISKS, LOCAL
 from bench.page import plan
+from bench.page import rounds as page_rounds
 from bench.page import run as page_run
 from bench.page.result import Result
 from bench.profiles.table import CLIENTS, PROFILES, Client, Profile, ProfilesChoice
@@ -66,6 +67,7 @@ Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, Scene, Profile, Clien
 
 def options(argv: list[str]) -> argparse.Namespace:
     names = [*FRESH, *SIDE_BY_SIDE, *LOADED]
+    page_s = sum(step.seconds(FULL["rounds"]) for step in plan.STEPS)
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     parser.add_argument("--only", metavar="CASES", help=f"of {', '.join(names)}")
     parser.add_argument(
@@ -76,7 +78,7 @@ def options(argv: list[str]) -> argparse.Namespace:
     parser.add_argument(
         "--page",
         action="store_true",
-        help=f"measure the figures of the manual, in about {sum(step.seconds for step in plan.STEPS) / 60:.0f} minutes; "
+        help=f"measure the figures of the manual, in about {page_s / 60:.0f} minutes; "
         "--only, --rows and --setups leave some out",
     )
     parser.add_argument(
@@ -94,7 +96,7 @@ def options(argv: list[str]) -> argparse.Namespace:
     parser.add_argument(
         "--rounds",
         type=int,
-        help="rounds of each case; the median counts (3; keyed: 1; --before: 12 and 6)",
+        help="rounds of each case; the median counts (3; keyed without --page: 1; --before: 12 and 6)",
     )
     for flag, cases, known in (
         ("--rows", "keyed and deployed", keyed_rows.ROWS),
@@ -196,7 +198,7 @@ def main(argv: list[str]) -> int:
             "kbroker is not compiled: make compiled, or --source for the sources as they are", file=sys.stderr
         )
         return 1
-    builds = {"kbroker": code}
+    builds = {"kbroker": code, plan.UNSYNCED: code, plan.UNCOMPILED: ROOT}
     if asked.before:
         try:
             builds[BEFORE] = build_of(asked.before, root=ROOT, compiled=not asked.source)
@@ -248,17 +250,14 @@ def main(argv: list[str]) -> int:
             stalls=StallsChoice(tuple(each.name for each in asked.scenes), asked.size, asked.profile),
             profiles=ProfilesChoice(asked.profiles, asked.clients),
         )
-        try:
-            if asked.page:
-                run_page(bench, names, asked, facts, began)
-            else:
-                run(bench, names, asked)
-        finally:  # a run that is interrupted keeps its figures
-            bench.notes += [f"not measured: {problem}" for problem in bench.failed]
-            write(bench, facts, asked.out or asked.data, asked.disk)
         if asked.page:
-            say(f"to write the pages: python -m bench.page {(asked.out or asked.data) / PAGE_RESULT}")
-            say("removing the brokers' data, which can take a minute")
+            run_page(bench, names, asked, facts, began)
+        else:
+            try:
+                run(bench, names, asked)
+            finally:  # a run that is interrupted keeps its figures
+                bench.notes += [f"not measured: {problem}" for problem in bench.failed]
+                write(bench, facts, asked.out or asked.data, asked.disk)
     return 1 if bench.failed else 0
 
 
@@ -296,11 +295,7 @@ def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
 def run_page(
     bench: Bench, names: list[str], asked: argparse.Namespace, facts: dict[str, str], began: float
 ) -> None:
-    """Run the steps behind the manual's figures, and leave their result beside the report."""
-
-    def run_step(part: Bench, step: plan.Step) -> None:
-        run(part, list(step.brokers), argparse.Namespace(**vars(asked) | {"only": step.cases}))
-
+    """Run the steps behind the manual's figures, and save their result."""
     if (KEYED | {"wide"}) & set(asked.only):
         common.franz_program("keyed")  # its first build must not count against a step's limit
     short = (
@@ -319,10 +314,13 @@ def run_page(
         plan.steps(names, asked.only, asked.keyed),
         Result(method),
         folder / PAGE_RESULT,
-        run=run_step,
-        length=max(asked.seconds * asked.rounds / (FULL["seconds"] * FULL["rounds"]), asked.keyed.rounds),
+        started=partial(page_rounds.started, bench, warm_s),
+        length=asked.seconds / FULL["seconds"],
         deadline=began + 60 * (math.inf if asked.minutes is None else asked.minutes),
     )
+    for line in (*bench.notes, *(f"not measured: {problem}" for problem in bench.failed)):
+        bench.say(line)
+    bench.say(f"to write the pages: python -m bench.page {folder / PAGE_RESULT}")
 
 
 def run_on_new_broker(load: Callable[[Bench, Peer], None], bench: Bench, name: str) -> None:

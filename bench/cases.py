@@ -40,6 +40,7 @@ KBROKER_ONLY = frozenset(
     {
         "scaling",
         "partitions",
+        "disk",
         "fsync",
         "fsync-start",
         "fsync-memory",
@@ -61,7 +62,7 @@ KBROKER_ONLY = frozenset(
 )
 
 # They run only if --only names them.
-ON_REQUEST = frozenset({"bucket", "stalls", "profiles", "transaction-round", *bursts.CASES})
+ON_REQUEST = frozenset({"disk", "bucket", "stalls", "profiles", "transaction-round", *bursts.CASES})
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
 # do all of theirs at once.
@@ -88,6 +89,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "memory": fresh.memory,
     "scaling": fresh.scaling,
     "partitions": fresh.partitions,
+    "disk": fresh.disk,
     "fsync": fresh.fsync,
     "fsync-start": partial(fresh.start_up, fsync=True),
     "fsync-memory": partial(fresh.memory, fsync=True),

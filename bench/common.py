@@ -146,8 +146,10 @@ def running(peer: Peer) -> Iterator[Peer]:
 def topic(peer: Peer, name: str, partitions: int) -> Iterator[str]:
     """A topic that leaves disk and page cache when its case is over."""
     client.create_topic(peer.plain, name, partitions)
-    yield name
-    client.delete_topics(peer.plain, [name])
+    try:
+        yield name
+    finally:  # the next round needs the name
+        client.delete_topics(peer.plain, [name])
     time.sleep(1.5)  # the delay in brokers.SHARED_CONFIG, and the deletion itself
 
 

@@ -144,6 +144,16 @@ def _scaling_step(bench: Bench, peer: Peer, step: str) -> None:
         bench.put(peer.name, f"fetch_at_{step}", meter.cpu_s() / run.requests * 1e6)
 
 
+def disk(bench: Bench, name: str) -> None:
+    """One round of synced appends without a broker, with the batches that `produce` has in flight."""
+    batch = frames.batch_of_size(REQUEST_SIZE, 1024).data
+    with bench.page_cache():
+        appends = machine.grouped_appends(
+            bench.folder, batch, seconds=bench.seconds, group=PARTITIONS * IN_FLIGHT
+        )
+    bench.put(name, "bare_produce", appends * len(batch) / MB)
+
+
 def fsync(bench: Bench, name: str) -> None:
     """kbroker with fsync before ack, and what the disk gives without any broker."""
     batch = frames.batch_of_size(REQUEST_SIZE, 1024)
@@ -157,10 +167,7 @@ def fsync(bench: Bench, name: str) -> None:
                 most = bench.requests_max(len(batch.data))
                 run = produced(peer.plain, of_round, batch, seconds=bench.seconds, requests_max=most)
                 put_rate(bench, peer, "fsync_produce", run, meter)
-            with bench.page_cache():
-                in_flight = PARTITIONS * IN_FLIGHT
-                appends = machine.grouped_appends(bare, batch.data, seconds=bench.seconds, group=in_flight)
-                bench.put(name, "bare_produce", appends * len(batch.data) / MB)
+            disk(bench, name)
             with topic(peer, f"fsync-sync-{i}", PARTITIONS) as of_round:
                 bench.put(name, "bare_synced", machine.synced_appends(bare, record, seconds=bench.seconds))
                 synced(bench, peer, of_round, "fsync_sync16", sync_frames(of_round, 16))

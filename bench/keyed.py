@@ -47,6 +47,7 @@ class _Usage(NamedTuple):
     loop_s: float  # of all brokers
     write_calls: int  # of all brokers
     disk_writes: int | None
+    disk_bytes: int
     segment_syncs: int  # of all brokers, if they count them
 
 
@@ -55,7 +56,8 @@ class _Target(NamedTuple):
 
     brokers: Peer | Cluster
     flags: dict[str, object]
-    counts_syncs: bool
+    has_probes: bool  # segment syncs are counted, and a bare file is synced beside each row
+    topics: list[str]  # that the rows have left
 
 
 def keyed(bench: Bench, name: str) -> None:
@@ -71,6 +73,25 @@ def deployed(bench: Bench, name: str) -> None:
     _measure(bench, name, [setup for setup in bench.keyed.setups if setup.fsync or setup.secure], secure=True)
 
 
+@contextlib.contextmanager
+def taking_turns(bench: Bench, name: str, setup: Setup) -> Iterator[Callable[[Row], None]]:
+    """Start a broker without probes, and yield the call for one round. That leaves no work for another broker's round."""
+
+    def one_round(row: Row) -> None:
+        _control(bench, name, setup, row)
+        try:
+            with limited(_seconds(bench, row) + SLACK_S):
+                _round(bench, target, setup, row)
+        finally:
+            _delete_topics(bench, target)
+
+    with _started(bench, name, setup, probes=False) as target:
+        if name == "kafka":
+            _warm(bench, target, setup)
+            _delete_topics(bench, target)
+        yield one_round
+
+
 def _measure(bench: Bench, name: str, setups: Sequence[Setup], *, secure: bool) -> None:
     """Kafka runs as one broker without fsync: three on one machine carry none of the loads."""
     if name == "kafka":
@@ -80,7 +101,7 @@ def _measure(bench: Bench, name: str, setups: Sequence[Setup], *, secure: bool) 
         if not rows:
             continue
         for row in rows:
-            if name == "kbroker" and setup.fsync and row.rate and not row.pauses:
+            if f"{setup.key(row)}_control_p50" not in bench.values:
                 _control(bench, name, setup, row)
         with _started(bench, name, setup) as target:
             if name == "kafka":
@@ -92,9 +113,9 @@ def _measure(bench: Bench, name: str, setups: Sequence[Setup], *, secure: bool) 
 
 
 def _control(bench: Bench, name: str, setup: Setup, row: Row) -> None:
-    """Write and sync a row's bytes evenly while no broker runs, once in a run: these delays are the disk's own."""
+    """Write and sync a row's bytes evenly while no broker works: these delays are the disk's own."""
     key = f"{setup.key(row)}_control"
-    if f"{key}_p50" in bench.values:
+    if name != "kbroker" or not setup.fsync or not row.rate or row.pauses:
         return
     payload = bytes(2 * VALUE_BYTES * setup.brokers)  # a broker writes to its journal and to a segment
     os.sync()
@@ -106,10 +127,10 @@ def _control(bench: Bench, name: str, setup: Setup, row: Row) -> None:
 
 
 @contextlib.contextmanager
-def _started(bench: Bench, name: str, setup: Setup) -> Iterator[_Target]:
+def _started(bench: Bench, name: str, setup: Setup, *, probes: bool = True) -> Iterator[_Target]:
     assert bench.certificate is not None
     brokers: Peer | Cluster
-    probe = segment_syncs.PROBE if setup.fsync else None
+    probe = segment_syncs.PROBE if setup.fsync and probes else None
     with contextlib.ExitStack() as stack:
         if setup.brokers > 1:
             brokers = stack.enter_context(
@@ -130,7 +151,7 @@ def _started(bench: Bench, name: str, setup: Setup) -> Iterator[_Target]:
             secured.allow(plain, [(kind, PREFIX, secured.PREFIXED, secured.USER) for kind in kinds])
             flags |= {"trust": bench.certificate.chain, "user": secured.USER, "password": secured.PASSWORD}
             flags |= {"group": "true"}
-        yield _Target(brokers, flags, counts_syncs=probe is not None)
+        yield _Target(brokers, flags, has_probes=probe is not None, topics=[])
 
 
 def _warm(bench: Bench, target: _Target, setup: Setup) -> None:
@@ -139,7 +160,7 @@ def _warm(bench: Bench, target: _Target, setup: Setup) -> None:
     seconds = KAFKA_WARM_ROWS * (bench.keyed.seconds or ROW_S_MIN) / len(rows)
     for row in rows:
         with limited(seconds + 2 * SLACK_S):
-            _load(bench, target, _new_topic(target.brokers, row), row, seconds=seconds)
+            _load(bench, target, _new_topic(target, row), row, seconds=seconds)
 
 
 def _seconds(bench: Bench, row: Row) -> float:
@@ -152,12 +173,12 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
     """Run one row on a new topic. The topic stays, because the disk writes of a deletion would count for the next row."""
     brokers = target.brokers
     name, key = brokers.name, setup.key(row)
-    topic = _new_topic(brokers, row)
+    topic = _new_topic(target, row)
 
     @contextlib.contextmanager
     def meanwhile() -> Iterator[None]:
         pausing = _pausing(brokers, topic) if row.pauses else contextlib.nullcontext()
-        with disk_beside(bench, brokers, key, fsync=setup.fsync), pausing:
+        with disk_beside(bench, brokers, key, fsync=target.has_probes), pausing:
             yield
 
     os.sync()
@@ -181,9 +202,11 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
     if before.disk_writes is not None and after.disk_writes is not None:
         # The brokers share one disk, and each of them stores every record.
         bench.put(name, f"{key}_writes", (after.disk_writes - before.disk_writes) / seconds / setup.brokers)
+        disk_bytes = (after.disk_bytes - before.disk_bytes) / setup.brokers
+        bench.put(name, f"{key}_disk_bytes", disk_bytes / max(result["written"], 1))
     elif (note := f"no disk writes: {bench.folder} is not on a block device; see --data") not in bench.notes:
         bench.notes.append(note)
-    if target.counts_syncs:
+    if target.has_probes:
         bench.put(
             name, f"{key}_syncs", (after.segment_syncs - before.segment_syncs) / seconds / setup.brokers
         )
@@ -239,8 +262,20 @@ def _pausing(cluster: Cluster, topic: str) -> Iterator[None]:
         thread.join()
 
 
-def _new_topic(brokers: Peer | Cluster, row: Row) -> str:
-    topic = f"{PREFIX}{row.name}-{time.monotonic_ns()}"
+def _delete_topics(bench: Bench, target: _Target) -> None:
+    """Empty a single broker, and wait until the disk has done that. A cluster takes turns with no other."""
+    if target.topics and not isinstance(peer := target.brokers, Cluster):
+        with limited(2 * SLACK_S):
+            client.delete_topics(peer.plain, target.topics)
+            target.topics.clear()
+            while any(peer.data.glob(f"{PREFIX}*")):
+                time.sleep(0.1)
+            machine.until_freed(bench.folder)
+
+
+def _new_topic(target: _Target, row: Row) -> str:
+    brokers, topic = target.brokers, f"{PREFIX}{row.name}-{time.monotonic_ns()}"
+    target.topics.append(topic)
     if isinstance(brokers, Cluster):
         controller = brokers.metadata("none").controller
         leaders = NODES if row.spread else [controller, (controller + 1) % len(NODES)] if row.pauses else []
@@ -300,5 +335,6 @@ def _usage(bench: Bench, target: _Target) -> _Usage:
         sum(machine.cpu_s(pid, first_thread=True) for pid in pids),
         sum(map(machine.write_calls, pids)),
         machine.disk_writes(bench.folder),
-        sum(map(segment_syncs.count_of, pids)) if target.counts_syncs else 0,
+        machine.disk_written_bytes(bench.folder),
+        sum(map(segment_syncs.count_of, pids)) if target.has_probes else 0,
     )

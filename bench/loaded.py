@@ -102,9 +102,9 @@ def rdkafka(bench: Bench, peer: Peer) -> None:
     bench.told(peer.name, "rd_produce", "rd_produce_cpu", "rd_consume", "rd_consume_cpu")
 
 
-def latency(bench: Bench, peer: Peer) -> None:
+def latency(bench: Bench, peer: Peer, *, seconds: float | None = None) -> None:
     with topic(peer, "latency", 1) as name:
-        delays = generator.end_to_end(peer.plain, name, per_second=1_000, seconds=bench.latency_s)
+        delays = generator.end_to_end(peer.plain, name, per_second=1_000, seconds=seconds or bench.latency_s)
         put_delays(bench, peer, "e2e", delays)
     bench.told(peer.name, "e2e_p50", "e2e_p99")
 

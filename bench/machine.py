@@ -50,12 +50,30 @@ def busy_s() -> float:
 
 def disk_writes(folder: Path) -> int | None:
     """Return the writes that the block device of `folder` has completed, or None if it is on no such device."""
+    return _disk_counter(folder, 4)
+
+
+def disk_written_bytes(folder: Path) -> int:
+    """Return the bytes of those writes, or 0."""
+    return 512 * (_disk_counter(folder, 6) or 0)
+
+
+def until_freed(folder: Path) -> None:
+    """Wait until the file system has synced, and gains no more space. The caller limits the time."""
+    before = -math.inf
+    while (free := shutil.disk_usage(folder).free) > before + MB:
+        before = free
+        time.sleep(0.3)
+        os.sync()
+
+
+def _disk_counter(folder: Path, field: int) -> int | None:
     device = folder.stat().st_dev
     try:
         counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text()
     except FileNotFoundError:
         return None
-    return int(counters.split()[4])
+    return int(counters.split()[field])
 
 
 def remove(folder: Path) -> None:

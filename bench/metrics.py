@@ -228,6 +228,7 @@ def _costs(setup: Setup, row: Row) -> Iterator[Metric]:
     key, unsynced = setup.key(row), replace(setup, fsync=False).key(row)
     to_kafka = {"ratio": 0.9, "against": f"{unsynced}_gb_cpu", "peer": "kafka"} if setup.brokers == 1 else {}
     yield _less(f"{key}_gb_cpu", "the same: CPU of all brokers", "s/GB", digits=1, **to_kafka)
+    yield _less(f"{key}_disk_bytes", "the same: written to each disk", "B/B of values", digits=1)
     yield _more(f"{key}_batch_kb", "the same: values in a batch", "KiB", digits=1)
     yield _less(f"{key}_batch_cpu", "the same: CPU of all brokers", "us/batch", digits=1)
     yield _less(f"{key}_batch_loop", "  on the loop's thread", "us/batch", digits=1)

@@ -1,4 +1,4 @@
-"""Write the figures of README.md, docs/performance.md and docs/sizing.md, and the chart, from one run.
+"""Write the figures of README.md, docs/performance.md and the sizing tables, and the chart, from one run.
 
 `make bench ARGS=--page` makes that run. Its result is kept as docs/performance.json.
 """
@@ -14,7 +14,7 @@ from bench.page.result import NO_RESULT, Result
 
 ROOT = Path(__file__).resolve().parents[2]
 STORED, CHART = "docs/performance.json", "docs/performance.svg"
-PAGES = ("README.md", "docs/performance.md", "docs/sizing.md")
+PAGES = ("README.md", "docs/performance.md", "docs/sizing.md", "helm/gke/README.md")
 
 
 def files(result: Result, root: Path = ROOT) -> dict[str, str]:

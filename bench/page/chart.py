@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from html import escape
 
 from bench.page import lines
+from bench.page.plan import KAFKA, KBROKER, UNSYNCED
 from bench.page.result import Result
 
 WIDTH, MARGIN = 820, 16
@@ -55,27 +56,27 @@ def drawn(result: Result) -> str:
     return "\n".join(parts) + "\n"
 
 
-def _bars(line: lines.Line, result: Result) -> Iterator[tuple[float | str, bool]]:
-    """Yield the advantage of kbroker with fsync and without, or words where one broker has no figure."""
-    kafka, *ours = line.cells(result)
-    for value, synced in zip(ours, (True, False), strict=True):
+def _bars(line: lines.Line, result: Result) -> Iterator[tuple[lines.Verdict | str, bool]]:
+    """Yield the verdict on kbroker with fsync and without, or words where one broker has no figure."""
+    kafka = result.median(KAFKA, line.key)
+    for broker, synced in ((KBROKER, True), (UNSYNCED, False)):
+        value = result.median(broker, line.key)
         if value is None or kafka is None:
             continue
         if gaps := [
             f"{who}: {word}" for who, word in (("Kafka", kafka), ("kbroker", value)) if isinstance(word, str)
         ]:
             yield ", ".join(gaps), synced
-        elif (advantage := line.advantage(value, kafka)) is not None:
-            yield advantage, synced
+        elif (verdict := line.verdict(result, broker)) is not None:
+            yield verdict, synced
 
 
-def _bar(y: int, value: float | str, *, synced: bool) -> list[str]:
+def _bar(y: int, value: lines.Verdict | str, *, synced: bool) -> list[str]:
     if isinstance(value, str):
         side = -1 if "kbroker" in value else 1
         return [_label(MIDDLE, y, side, value)]
-    side, colour = (1, "won") if value > 1 else (-1, "lost")
-    label = lines.factor(value)
-    apart = lines.apart(value)
+    side, colour = (-1, "lost") if value.word == "worse" else (1, "won")
+    label, apart = value.factor, max(value.times, lines.LEVEL)  # a level row shows which kind of bar it has
     end = MIDDLE + side * _length(min(apart, FACTOR_MAX))
     point = side * BAR * (apart > FACTOR_MAX)
     shape = _shape(MIDDLE, end, y, "ink" if label == "level" else colour, point=point, synced=synced)

@@ -7,94 +7,144 @@ from dataclasses import dataclass, replace
 
 from bench.keyed_rows import ROWS, SETUPS, Choice, Row, Setup
 
-KAFKA, KBROKER = "kafka", "kbroker"
+# The brokers that take turns. KBROKER is compiled and has its defaults; the last two differ from it in one respect.
+KAFKA, KBROKER, UNSYNCED, UNCOMPILED = ALL = "kafka", "kbroker", "unsynced", "uncompiled"
+DEFAULTS = (KAFKA, KBROKER)
+ALONE = (KBROKER,)
+SYNCED = (KBROKER, UNCOMPILED)
 
 # Patterns of the keys of each case's figures.
-_BY_ROUNDS = {
+_FIGURES = {
     "start": ("start",),
-    "fsync-start": ("fsync_start",),
+    "memory": ("idle", "connection_kb"),
     "produce": ("produce", "produce_cpu"),
     "sync": ("sync1*",),
     "fetch": ("fetch", "fetch_cpu"),
     "latency": ("e2e_*",),
-    "fsync": ("fsync_produce*", "fsync_sync16*", "bare_*"),
-    "fsync-latency": ("fsync_sync1", "fsync_e2e_*"),
-}
-_ONCE = {
-    "memory": ("idle", "connection_kb"),
-    "fsync-memory": ("fsync_idle", "fsync_connection_kb"),
+    "disk": ("bare_produce",),
     "failover": ("failover", "failover_worst"),
     "silence": ("failover_silent*",),
     "wide": ("wide_*", "failover_many"),
     "partitions": ("partition_*",),
 }
+_ROWS = {row.name: row for row in ROWS}
+
+
+@dataclass(frozen=True, slots=True)
+class Load:
+    """A case, or a row of `keyed` or `deployed`, at which brokers take turns."""
+
+    case: str
+    brokers: tuple[str, ...]
+    usual_s: int  # of one round, on two quiet cores with the default lengths
+    row: Row | None = None
+    replicas: int = 1
+    once: bool = False  # it is compared with nothing, and is long or repeats itself
+
+    @property
+    def title(self) -> str:
+        return self.case if self.row is None else self.setup(UNSYNCED).key(self.row)
+
+    @property
+    def figures(self) -> tuple[str, ...]:
+        """Patterns of the keys that the load measures."""
+        return _FIGURES[self.case] if self.row is None else (f"{self.title}*",)
+
+    def setup(self, broker: str) -> Setup:
+        """Return the set-up in which a broker takes this row."""
+        (plain,) = (
+            each for each in SETUPS if (each.brokers, each.fsync) == (self.replicas, broker in SYNCED)
+        )
+        return replace(plain, secure=self.case == "deployed")
+
+    def turns(self, rounds: int) -> list[str]:
+        """Return the brokers in the order of their rounds. Each round has another one first."""
+        count = len(self.brokers)
+        firsts = range(1 if self.once else rounds)
+        return [self.brokers[(first + at) % count] for first in firsts for at in range(count)]
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Cases that run together. With a set-up, the only case is `keyed` or `deployed`."""
+    """Loads that share their running brokers, unless each round starts its own."""
 
-    brokers: tuple[str, ...]
-    cases: tuple[str, ...]
-    seconds: int  # about, on two quiet cores with the default lengths
-    setup: Setup | None = None
-    rows: tuple[Row, ...] = ()
+    loads: tuple[Load, ...]
+    start_s: int = 0  # for starting and warming the brokers
 
     @property
     def title(self) -> str:
-        rows = f" {self.setup.name} ({', '.join(row.name for row in self.rows)})" if self.setup else ""
-        return f"{', '.join(self.cases)}{rows}"
+        return ", ".join(load.title for load in self.loads)
 
-    def figures(self, rounds: int, keyed_rounds: int) -> dict[str, int]:
-        """Return the patterns of the keys that the step measures, each with its number of rounds."""
-        if self.setup is not None:
-            return {f"{self.setup.key(row)}*": keyed_rounds for row in self.rows}
-        return {
-            pattern: rounds if case in _BY_ROUNDS else 1
-            for case in self.cases
-            for pattern in (_BY_ROUNDS | _ONCE)[case]
-        }
+    @property
+    def brokers(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(broker for load in self.loads for broker in load.brokers))
+
+    def seconds(self, rounds: int) -> int:
+        """Return the usual length."""
+        return self.start_s + sum(load.usual_s * len(load.turns(rounds)) for load in self.loads)
 
 
-def _keyed(broker: str, case: str, setup: str, rows: str, seconds: int) -> Step:
-    (plain,) = (each for each in SETUPS if each.name == setup)
-    by_name = {row.name: row for row in ROWS}
-    chosen = tuple(by_name[name] for name in rows.split())
-    return Step((broker,), (case,), seconds, replace(plain, secure=case == "deployed"), chosen)
+def _replicated(case: str) -> Step:
+    at_a_rate = Load(case, ALONE, 70, _ROWS["10k"], replicas=3, once=True)
+    return Step((at_a_rate, Load(case, ALONE, 10, _ROWS["full"], replicas=3)), 5)
 
 
-# The most important come first: a run that is short of time leaves out the last ones.
+# The most important come first: a run that is short of time leaves out the last ones. Within a step, a long load comes
+# first, since it warms Kafka further.
 STEPS = (
-    Step((KAFKA,), ("start", "memory"), 31),
-    Step((KBROKER,), ("fsync-start", "fsync-memory"), 6),
-    Step((KAFKA, KBROKER), ("produce", "sync", "fetch", "latency"), 210),
-    Step((KBROKER,), ("fsync", "fsync-latency"), 90),
-    # The row of 1,000 partitions is the last, because a broker that does not carry it stays busy afterwards.
-    _keyed(KAFKA, "keyed", "one", "10k full lz4 minute wide", 330),
-    _keyed(KBROKER, "keyed", "one-fsync", "10k full lz4 minute wide", 231),
-    _keyed(KBROKER, "keyed", "one", "10k full lz4 minute", 162),
-    _keyed(KAFKA, "deployed", "one", "10k full", 161),
-    _keyed(KBROKER, "deployed", "one-fsync", "10k full", 80),
-    _keyed(KBROKER, "deployed", "one", "full", 12),
-    _keyed(KBROKER, "keyed", "three-fsync", "10k full", 82),
-    _keyed(KBROKER, "deployed", "three-fsync", "10k full", 82),
-    Step((KBROKER,), ("failover",), 35),
-    Step((KBROKER,), ("silence",), 75),
-    Step((KBROKER,), ("wide",), 40),
-    Step((KBROKER,), ("partitions",), 38),
+    Step((Load("start", (*DEFAULTS, UNCOMPILED), 2), Load("memory", (*DEFAULTS, UNCOMPILED), 7))),
+    Step(
+        (
+            Load("latency", DEFAULTS, 64),
+            Load("sync", ALL, 8),
+            Load("fetch", ALL, 8),
+            Load("produce", ALL, 6),
+        ),
+        50,
+    ),
+    Step((Load("disk", ALONE, 4),)),
+    Step(
+        (
+            Load("keyed", DEFAULTS, 67, _ROWS["10k"]),
+            Load("keyed", ALL, 12, _ROWS["full"]),
+            Load("keyed", DEFAULTS, 14, _ROWS["lz4"]),
+            Load("keyed", DEFAULTS, 70, _ROWS["minute"]),
+            # The last, because a broker that does not carry it stays busy afterwards.
+            Load("keyed", DEFAULTS, 75, _ROWS["wide"]),
+        ),
+        100,
+    ),
+    Step(
+        (
+            Load("deployed", (*DEFAULTS, UNCOMPILED), 67, _ROWS["10k"]),
+            Load("deployed", ALL, 12, _ROWS["full"]),
+        ),
+        90,
+    ),
+    _replicated("keyed"),
+    _replicated("deployed"),
+    Step((Load("failover", ALONE, 35, once=True),)),
+    Step((Load("silence", ALONE, 50, once=True),)),
+    Step((Load("wide", ALONE, 40, once=True),)),
+    Step((Load("partitions", ALONE, 38, once=True),)),
 )
-CASES = tuple(dict.fromkeys(case for step in STEPS for case in step.cases))
+CASES = tuple(dict.fromkeys(load.case for step in STEPS for load in step.loads))
 
 
-def steps(brokers: Collection[str], cases: Collection[str], keyed: Choice) -> Iterator[Step]:
-    """Yield the steps, narrowed to what the command line has chosen."""
-    for step in STEPS:
-        narrowed = replace(
-            step,
-            brokers=tuple(each for each in step.brokers if each in brokers),
-            cases=tuple(each for each in step.cases if each in cases),
-            rows=tuple(each for each in step.rows if each in keyed.rows),
+def steps(peers: Collection[str], cases: Collection[str], keyed: Choice) -> Iterator[Step]:
+    """Yield the steps, narrowed to what the command line has chosen. `peers` has KAFKA, KBROKER or both."""
+
+    def is_chosen(load: Load, broker: str) -> bool:
+        if load.case not in cases or (KAFKA if broker == KAFKA else KBROKER) not in peers:
+            return False
+        return load.row is None or (
+            load.row in keyed.rows and replace(load.setup(broker), secure=False) in keyed.setups
         )
-        has_rows = step.setup is None or (narrowed.rows and replace(step.setup, secure=False) in keyed.setups)
-        if narrowed.brokers and narrowed.cases and has_rows:
-            yield narrowed
+
+    for step in STEPS:
+        loads = (
+            replace(load, brokers=tuple(each for each in load.brokers if is_chosen(load, each)))
+            for load in step.loads
+        )
+        if chosen := tuple(load for load in loads if load.brokers):
+            yield replace(step, loads=chosen)

@@ -31,7 +31,6 @@ class Method:
     rounds: int
     seconds: float
     latency_s: float
-    keyed_rounds: int
     keyed_s_min: float
     keyed_bytes_min: int
     kafka_warm_s: float
@@ -46,7 +45,7 @@ class Method:
 
 @dataclass(slots=True)
 class Result:
-    """The figures of a run, by broker."""
+    """The figures of a run, by broker. The broker says whether there was an fsync, so the keys do not."""
 
     method: Method
     figures: dict[str, dict[str, list[float]]] = field(default_factory=dict)
@@ -61,18 +60,21 @@ class Result:
         not_carried: Iterable[tuple[str, str]],
     ) -> None:
         """Keep those figures of a step that have all their rounds. `wanted` has the rounds by pattern."""
-        overloaded = {f"{key}*" for name, key in not_carried if name == broker}
+        overloaded = {f"{_plain(key)}*" for name, key in not_carried if name == broker}
         for pattern, rounds in wanted.items():
             self.gaps.setdefault(broker, {})[pattern] = NOT_CARRIED if pattern in overloaded else NO_RESULT
             for key, of in values.items():
-                if fnmatchcase(key, pattern) and len(of.get(broker, ())) == rounds:
-                    self.figures.setdefault(broker, {})[key] = [float(f"{each:.5g}") for each in of[broker]]
+                if fnmatchcase(_plain(key), pattern) and len(of.get(broker, ())) == rounds:
+                    kept = [float(f"{each:.5g}") for each in of[broker]]
+                    self.figures.setdefault(broker, {})[_plain(key)] = kept
+
+    def rounds(self, broker: str, key: str) -> list[float]:
+        return self.figures.get(broker, {}).get(key, [])
 
     def median(self, broker: str, key: str) -> float | str | None:
         """Return a figure, or the word for why it is missing, or None if the run did not attempt it."""
-        if rounds := self.figures.get(broker, {}).get(key):
-            median = statistics.median(rounds)
-            return median if median >= 0 else WITHIN_NOISE
+        if rounds := self.rounds(broker, key):
+            return statistics.median(rounds) if min(rounds) >= 0 else WITHIN_NOISE
         gaps = self.gaps.get(broker, {})
         return next((word for pattern, word in gaps.items() if fnmatchcase(key, pattern)), None)
 
@@ -85,3 +87,7 @@ class Result:
     def from_json(cls, text: str) -> Result:
         fields = json.loads(text)
         return cls(Method(**fields["method"]), fields["figures"], fields["gaps"])
+
+
+def _plain(key: str) -> str:
+    return key.replace("fsync_", "")

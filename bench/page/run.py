@@ -1,4 +1,4 @@
-"""The run behind the manual's figures: its steps, each within a limit, and a result that is saved after each."""
+"""The run behind the manual's figures: its steps, each within a limit, and a result that is saved after each load."""
 
 from __future__ import annotations
 
@@ -8,17 +8,18 @@ import re
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 
 import kbroker
-from bench import keyed, machine
+from bench import keyed, machine, report
 from bench.brokers import ROOT
 from bench.cluster_life import kills_of
 from bench.common import OTHERS, Bench
 from bench.page.plan import KBROKER, Step
 from bench.page.result import Method, Result
+from bench.page.rounds import Round, latency_s
 from tools import kafka
 
 # A step may take this many times its usual length, and this much more.
@@ -31,31 +32,43 @@ def measure(
     result: Result,
     path: Path,
     *,
-    run: Callable[[Bench, Step], object],
+    started: Callable[[Step], AbstractContextManager[Round]],
     length: float = 1.0,
     deadline: float = math.inf,
     clock: Callable[[], float] = time.monotonic,
 ) -> None:
     """Run the steps that end before the deadline. `length` says how many times longer than usual they are."""
+    # Also has the rounds of figures that lack some, and no later run replaces it.
+    all_rounds = path.with_name(time.strftime("rounds-%Y%m%d-%H%M%S.json", time.gmtime()))
+
+    def save(step: Step) -> None:
+        for load in step.loads:
+            wanted = dict.fromkeys(load.figures, 1 if load.once else bench.rounds)
+            for broker in load.brokers:
+                result.take(broker, wanted, bench.values, bench.not_carried)
+        if OTHERS in bench.values:
+            result.method.others_share = round(bench.values[OTHERS][OTHERS][0], 3)
+        all_rounds.write_text(report.as_json(bench.values, bench.client_busy, {"notes": bench.notes}))
+        path.write_text(result.as_json())
+
+    def take_turns(step: Step) -> None:
+        with started(step) as one_round:
+            for load in step.loads:
+                for broker in load.turns(bench.rounds):
+                    bench.attempt(broker, load.title, partial(one_round, load, broker))
+                save(step)
+
     for step in steps:
-        left_s, usual_s = deadline - clock(), step.seconds * length
-        if usual_s > left_s:
+        left_s, usual_s = deadline - clock(), step.seconds(bench.rounds)
+        if usual_s * length > left_s:
             bench.notes.append(f"left out for lack of time: {step.title}")
             continue
-        setups = () if step.setup is None else (step.setup,)
-        part = replace(bench, keyed=replace(bench.keyed, rows=step.rows, setups=setups))
-        limit_s = min(left_s, LIMIT_TIMES * max(usual_s, step.seconds) + LIMIT_MORE_S)
+        limit_s = min(left_s, LIMIT_TIMES * usual_s * max(length, 1) + LIMIT_MORE_S)
         try:
-            title = f"{step.title}, about {usual_s:.0f} s"
-            bench.attempt(" and ".join(step.brokers), title, partial(run, part, step), limit_s=limit_s)
+            title = f"{step.title}, about {usual_s * length:.0f} s"
+            bench.attempt(", ".join(step.brokers), title, partial(take_turns, step), limit_s=limit_s)
         finally:
-            for broker in step.brokers:
-                result.take(
-                    broker, step.figures(bench.rounds, bench.keyed.rounds), bench.values, bench.not_carried
-                )
-            if OTHERS in bench.values:
-                result.method.others_share = round(bench.values[OTHERS][OTHERS][0], 3)
-            path.write_text(result.as_json())
+            save(step)
 
 
 def method_of(
@@ -83,8 +96,7 @@ def method_of(
         java=f"{java[1].replace('openjdk', 'OpenJDK')} {java[2]}" if java else "Java",
         rounds=bench.rounds,
         seconds=bench.seconds,
-        latency_s=bench.latency_s,
-        keyed_rounds=bench.keyed.rounds,
+        latency_s=latency_s(bench),
         keyed_s_min=keyed_s,
         keyed_bytes_min=0 if bench.keyed.seconds else keyed.ROW_BYTES_MIN,
         kafka_warm_s=warm_s["kafka"],

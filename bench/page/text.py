@@ -5,15 +5,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from bench.page import lines
+from bench.page import lines, sizing
 from bench.page.lines import Line
-from bench.page.plan import KAFKA, KBROKER
+from bench.page.plan import ALL, KAFKA, KBROKER, UNCOMPILED, UNSYNCED
 from bench.page.result import Result
 
 _BLOCK = re.compile(r"(?s)<!--bench:([\w-]+)-->\n.*?<!--/bench-->")
 NOT_MEASURED = "The run did not measure this."
-# The share of a broker's full speed that the sizing plans for.
-PLANNED_SHARE = 0.5
+# A figure whose rounds differ by more shows the lowest and the highest.
+SHOWN_SPREAD = 1.25
+COLUMNS = {KBROKER: "kbroker", UNCOMPILED: "uncompiled", UNSYNCED: "without fsync"}
 
 
 def filled(page: str, result: Result) -> str:
@@ -41,6 +42,8 @@ def blocks(result: Result) -> dict[str, str]:
         "summary": _warning(result) + _summary(result),
         "capacities": _capacities(result),
         "costs": _costs(result),
+        "gke": _gke(result),
+        "control": _control(result),
         "disk": _alone(lines.DISK, result, "the bare disk"),
         "method": _method(result),
     }
@@ -51,47 +54,66 @@ def _compared(rows: Sequence[Line], result: Result) -> str:
     kafka = "Apache Kafka " + result.method.kafka.rpartition(".")[0]
     table = []
     for line in rows:
-        theirs, *ours = line.cells(result)
-        if any(each is not None for each in ours):
-            cells = [_number(line, each) + _verdict(line.advantage(each, theirs)) for each in ours]
-            table.append([line.name, line.metric.unit, _number(line, theirs), *cells])
-    return _table(["", "unit", kafka, "kbroker", "kbroker without fsync"], table, words=2)
+        cells = [_figure(line, result, each) + _verdict(line.verdict(result, each)) for each in COLUMNS]
+        if any(cells):
+            table.append([line.name, line.metric.unit, _figure(line, result, KAFKA), *cells])
+    return _table(["", "unit", kafka, *COLUMNS.values()], table, words=2)
 
 
 def _alone(rows: Sequence[Line], result: Result, heading: str = "kbroker") -> str:
-    found = [(line, result.median(KBROKER, line.key)) for line in rows]
-    table = [[line.name, line.metric.unit, _number(line, ours)] for line, ours in found if ours is not None]
+    table = [[line.name, line.metric.unit, ours] for line in rows if (ours := _figure(line, result, KBROKER))]
     return _table(["", "unit", heading], table, words=2)
+
+
+def _control(result: Result) -> str:
+    table = [
+        [line.name, ours, _figure(line, result, KBROKER, line.key.replace("_p99", "_control_p99"))]
+        for line in lines.CONTROLLED
+        if (ours := _figure(line, result, KBROKER))
+    ]
+    return _table(["99th percentile, ms", "kbroker", "the control"], table, words=1)
 
 
 def _summary(result: Result) -> str:
     """Count the verdicts of kbroker's defaults."""
-    rows = [(line, line.cells(result)) for _, some in lines.COMPARED.values() for line in some]
-    found = [line.advantage(cells.synced, cells.kafka) for line, cells in rows]
-    verdicts = [_verdict(each) for each in found if each is not None]
-    better, worse, level = (sum(word in each for each in verdicts) for word in ("better", "worse", "level"))
+    found = (line.verdict(result, KBROKER) for _, some in lines.COMPARED.values() for line in some)
+    words = [each.word for each in found if each is not None]
     return (
-        f"Of the {len(verdicts)} rows that have figures of both defaults, kbroker is better in {better}, worse in "
-        f"{worse}, and level (within {100 * (lines.LEVEL - 1):.0f} %) in {level}."
+        f"Of the {len(words)} rows that have figures of both defaults, kbroker is better in {words.count('better')}, "
+        f"worse in {words.count('worse')}, and level in {words.count('level')}."
     )
 
 
 def _capacities(result: Result) -> str:
-    table = []
-    for line in lines.CAPACITIES:
-        if isinstance(ours := result.median(KBROKER, line.key), float):
-            planned = float(f"{ours * PLANNED_SHARE:.2g}")
-            table.append([line.name, f"{planned:,g} {line.metric.unit}"])
-    return _table(["load", f"plan for at most ({100 * PLANNED_SHARE:.0f} % of full speed)"], table, words=1)
+    small_disk = f"at most, on a disk of {sizing.SMALL_DISK_MIB_S} MiB/s"
+    headings = ["MB/s", "at most, for one core", "disk throughput for that", small_disk]
+    return _table(headings, sizing.capacities(result), words=1)
 
 
 def _costs(result: Result) -> str:
     table = []
-    for name, key in lines.COSTS.items():
-        costs = [Line(name, f"{key}_{figure}") for figure in ("cpu", "writes")]
+    for name, key in sizing.COSTS.items():
+        costs = [Line(name, f"{key}_{figure}") for figure in ("cpu", "writes", "disk_bytes")]
         if any(cells := [_number(line, result.median(KBROKER, line.key)) for line in costs]):
             table.append([name, *cells])
-    return _table(["records with keys", "CPU, % of a core", "disk writes a second"], table, words=1)
+    headings = [
+        "records with keys",
+        "CPU, % of a core",
+        "disk writes a second",
+        "bytes written for each byte",
+    ]
+    return _table(headings, table, words=1)
+
+
+def _gke(result: Result) -> str:
+    headings = [
+        "records of 1 KiB with keys, for each broker",
+        "CPUs and memory",
+        "disk limits",
+        "smallest `standard-rwo` with those",
+        "space for each day",
+    ]
+    return _table(headings, sizing.on_gke(result), words=3)
 
 
 def _method(result: Result) -> str:
@@ -103,14 +125,15 @@ def _method(result: Result) -> str:
         "Machine": f"{m.cpu}, {m.memory}, {m.system}, {m.file_system}."
         + " All free memory was touched first." * m.memory_touched
         + (
-            f" Other processes and the kernel took {100 * m.others_share:.0f} % of it during produce, fetch and "
-            "small requests."
+            f" Other processes and the kernel took {100 * m.others_share:.0f} % of it during the rows of large "
+            "batches and small requests."
             if m.others_share is not None
             else ""
         ),
-        "Lengths": f"A figure is the median of {_rounds(m.rounds)} of at most {m.seconds:g} s, or {m.latency_s:g} s "
-        f"end to end. A row with keys is {_rounds(m.keyed_rounds)} of at least {m.keyed_s_min:g} s{keyed_bytes}. "
-        f"There are {m.kills} kills and {m.silences} silences. Memory and 10,000 partitions are measured once.",
+        "Lengths": f"A figure is the median of {_rounds(m.rounds)}. A round of latency lasts {m.latency_s:g} s, one "
+        f"with keys at least {m.keyed_s_min:g} s{keyed_bytes}, and the others at most {m.seconds:g} s. There are "
+        f"{m.kills} kills and {m.silences} silences. "
+        "Latency on three brokers is measured once, as are the rows of 10,000 partitions.",
         "Warming": f"Kafka gets {m.kafka_warm_s:g} s of load first, and {m.kafka_keyed_warm_s:g} s before rows with "
         f"keys. It may still gain after that. kbroker gets at most {m.kbroker_warm_s:g} s.",
     }
@@ -124,10 +147,8 @@ def _method(result: Result) -> str:
 
 def _spreads(result: Result) -> Iterable[float]:
     keys = {line.key for _, rows in lines.COMPARED.values() for line in rows}
-    for key in keys | {key.replace("fsync_", "") for key in keys}:
-        for broker in (KAFKA, KBROKER):
-            if len(rounds := result.figures.get(broker, {}).get(key, ())) > 1 and min(rounds) > 0:
-                yield max(rounds) / min(rounds)
+    found = (result.rounds(broker, key) for key in keys for broker in ALL)
+    return [lines.spread(rounds) for rounds in found if len(rounds) > 1 and min(rounds) > 0]
 
 
 def _rounds(count: int) -> str:
@@ -139,15 +160,25 @@ def _warning(result: Result) -> str:
     return f"**A trial, not a measurement: {'; '.join(reasons)}.**\n\n" if reasons else ""
 
 
+def _figure(line: Line, result: Result, broker: str, key: str | None = None) -> str:
+    """Return a median in the unit of its row, with the range of its rounds if that is wide."""
+    rounds, median = (
+        result.rounds(broker, key or line.key),
+        _number(line, result.median(broker, key or line.key)),
+    )
+    if rounds and lines.spread(rounds) > SHOWN_SPREAD:
+        return f"{median} <sub>{_number(line, min(rounds))}-{_number(line, max(rounds))}</sub>"
+    return median
+
+
 def _number(line: Line, value: float | str | None) -> str:
     return f"{value:,.{line.metric.digits}f}" if isinstance(value, float) else value or ""
 
 
-def _verdict(advantage: float | None) -> str:
-    if advantage is None:
+def _verdict(verdict: lines.Verdict | None) -> str:
+    if verdict is None:
         return ""
-    apart = lines.factor(advantage)
-    return " (level)" if apart == "level" else f" ({apart} {'better' if advantage > 1 else 'worse'})"
+    return " (level)" if verdict.word == "level" else f" ({verdict.factor} {verdict.word})"
 
 
 def _table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, words: int) -> str:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
+from contextlib import nullcontext
 from dataclasses import fields
+from functools import partial
 from xml.etree import ElementTree
 
 import pytest
@@ -13,7 +15,7 @@ from bench.cases import FRESH, LOADED
 from bench.common import Bench
 from bench.metrics import BY_KEY
 from bench.page import __main__ as command
-from bench.page import chart, lines, plan, run, text
+from bench.page import chart, lines, plan, run, sizing, text
 from bench.page.result import NO_RESULT, Method, Result
 
 
@@ -22,25 +24,28 @@ def empty_result(**method):
     return Result(Method(**ones | {"kafka": "4.4.0", "trial": []} | method))
 
 
-def result_with(kafka=(), kbroker=()):
-    """Return the result of a run with one round of each of these figures."""
+def result_with(kafka=(), kbroker=(), **others):
+    """Return the result of a run with these figures: a list of rounds, or one round."""
     result = empty_result()
-    for broker, figures in (("kafka", dict(kafka)), ("kbroker", dict(kbroker))):
-        values = {key: {broker: [value]} for key, value in figures.items()}
-        result.take(broker, dict.fromkeys(figures, 1), values, [])
+    for broker, figures in ({"kafka": kafka, "kbroker": kbroker} | others).items():
+        for key, value in dict(figures).items():
+            rounds = value if isinstance(value, list) else [value]
+            result.take(broker, {key: len(rounds)}, {key: {broker: rounds}}, [])
     return result
 
 
 def whole_result():
     """Return the result of a run in which each step gave all its figures."""
     result = empty_result()
-    values = {key: {"kafka": [2.0], "kbroker": [3.0]} for key in BY_KEY}
-    for step in plan.STEPS:
-        for broker in step.brokers:
-            result.take(broker, step.figures(1, 1), values, [])
+    values = {key: {broker: [3.0] for broker in plan.ALL} for key in BY_KEY}
+    for load in LOADS:
+        for broker in load.brokers:
+            result.take(broker, dict.fromkeys(load.figures, 1), values, [])
     return result
 
 
+LOADS = [load for step in plan.STEPS for load in step.loads]
+COMPARED = [*(line for _, some in lines.COMPARED.values() for line in some), *lines.README]
 WHOLE = whole_result()
 
 
@@ -53,16 +58,23 @@ def rows(result, block):
 
 def test_the_steps_name_cases_of_the_bench_and_rows_that_their_set_ups_have():
     assert set(plan.CASES) <= FRESH.keys() | LOADED.keys()
-    assert all(step.setup.has(row) for step in plan.STEPS for row in step.rows)
+    assert all(load.setup(broker).has(load.row) for load in LOADS if load.row for broker in load.brokers)
 
 
 def test_the_steps_measure_each_row_of_the_pages():
-    compared = [*(line for _, some in lines.COMPARED.values() for line in some), *lines.README]
-    alone = [*(line for some in lines.ALONE.values() for line in some), *lines.CAPACITIES, *lines.DISK]
+    alone = [*(line for some in lines.ALONE.values() for line in some), *sizing.CAPACITIES, *lines.DISK]
 
-    assert [] == [line for line in compared if line.cells(WHOLE)[0] != 2.0 or 3.0 not in line.cells(WHOLE)]
+    assert [] == [line for line in COMPARED if line.verdict(WHOLE, "kbroker") is None]
+    assert ["keyed1_minute"] == [
+        line.key for line in lines.README if line.verdict(WHOLE, "uncompiled") is None
+    ]
     assert [] == [line for line in alone if WHOLE.median("kbroker", line.key) != 3.0]
-    assert len(lines.COSTS) == len(rows(WHOLE, "costs"))
+    for block, wanted in {
+        "costs": sizing.COSTS,
+        "gke": sizing.GKE_LOADS,
+        "control": lines.CONTROLLED,
+    }.items():
+        assert len(wanted) == len(rows(WHOLE, block))
 
 
 def test_the_command_line_narrows_the_steps():
@@ -71,8 +83,7 @@ def test_the_command_line_narrows_the_steps():
     steps = plan.steps(["kafka", "kbroker"], asked.only, asked.keyed)
 
     assert [
-        (("kafka",), "deployed one (10k)"),
-        (("kbroker",), "deployed one-fsync (10k)"),
+        (("kafka", "kbroker", "uncompiled"), "deployed1_10k"),
         (("kbroker",), "silence"),
     ] == [(step.brokers, step.title) for step in steps]
 
@@ -95,45 +106,52 @@ def test_options_that_do_not_fit_the_page_are_refused(arguments, message, capsys
 # -- the run
 
 
-def measured(tmp_path, steps, run_step, **more):
-    """Run steps of kbroker with three rounds, and return the result that is saved."""
+def measured(tmp_path, steps, one_round, brokers=("kbroker",), **more):
+    """Run steps with three rounds, and return the result that is saved."""
     bench = Bench(3.0, 3, tmp_path, "python", {}, None, say=lambda line: None)
-    steps = [plan.Step(("kbroker",), (case,), seconds) for case, seconds in steps.items()]
-    run.measure(bench, steps, empty_result(), tmp_path / "page.json", run=run_step, **more)
+    steps = [plan.Step((plan.Load(case, brokers, 0),), seconds) for case, seconds in steps.items()]
+    running = nullcontext(partial(one_round, bench))
+    run.measure(bench, steps, empty_result(), tmp_path / "page.json", started=lambda step: running, **more)
     return Result.from_json((tmp_path / "page.json").read_text())
 
 
-def three_rounds(bench, step):
-    for value in (1, 5, 2):
-        bench.put("kbroker", step.cases[0], value)
+def next_round(bench, load, broker):
+    bench.put(broker, load.case, (1, 5, 2)[len(bench.values.get(load.case, {}).get(broker, ()))])
+
+
+def test_brokers_take_turns_and_each_round_has_another_one_first(tmp_path):
+    order = []
+
+    measured(tmp_path, {"produce": 1}, lambda bench, load, broker: order.append(broker), ("a", "b", "c"))
+
+    assert "abcbcacab" == "".join(order)
 
 
 def test_a_step_that_fails_in_a_later_round_has_no_result_and_the_next_one_has(tmp_path):
-    def run_step(bench, step):
-        if step.cases == ("produce",):
-            bench.put("kbroker", "produce", 100.0)
+    def one_round(bench, load, broker):
+        if load.case == "produce" and bench.values:
             raise ConnectionError
-        three_rounds(bench, step)
+        next_round(bench, load, broker)
 
-    result = measured(tmp_path, {"produce": 1, "fetch": 1}, run_step)
+    result = measured(tmp_path, {"produce": 1, "fetch": 1}, one_round)
 
     assert ["no result", 2.0] == [result.median("kbroker", key) for key in ("produce", "fetch")]
 
 
 def test_a_step_that_does_not_fit_the_time_is_left_out_and_a_shorter_one_runs(tmp_path):
-    result = measured(tmp_path, {"produce": 100, "fetch": 50}, three_rounds, deadline=60, clock=lambda: 0)
+    result = measured(tmp_path, {"produce": 100, "fetch": 50}, next_round, deadline=60, clock=lambda: 0)
 
     assert [None, 2.0] == [result.median("kbroker", key) for key in ("produce", "fetch")]
 
 
 def test_an_interrupted_run_keeps_the_steps_that_are_done(tmp_path):
-    def run_step(bench, step):
-        if step.cases == ("fetch",):
+    def one_round(bench, load, broker):
+        if load.case == "fetch":
             raise KeyboardInterrupt
-        three_rounds(bench, step)
+        next_round(bench, load, broker)
 
     with pytest.raises(KeyboardInterrupt):
-        measured(tmp_path, {"produce": 1, "fetch": 1}, run_step)
+        measured(tmp_path, {"produce": 1, "fetch": 1}, one_round)
 
     assert 2.0 == Result.from_json((tmp_path / "page.json").read_text()).median("kbroker", "produce")
 
@@ -141,14 +159,31 @@ def test_an_interrupted_run_keeps_the_steps_that_are_done(tmp_path):
 # -- the tables
 
 
-def test_a_rate_with_fsync_and_without_stands_beside_kafkas():
-    result = result_with({"produce": 3000}, {"fsync_produce": 2000, "produce": 4500})
+def test_the_rate_of_each_kind_of_kbroker_stands_beside_kafkas():
+    result = result_with(
+        {"produce": 3000}, {"produce": 2000}, uncompiled={"produce": 1000}, unsynced={"produce": 4500}
+    )
 
     assert [
-        "| | unit | Apache Kafka 4.4 | kbroker | kbroker without fsync |",
-        "|---|---|--:|--:|--:|",
-        "| produce | MB/s | 3,000 | 2,000 (1.50x worse) | 4,500 (1.50x better) |",
+        "| | unit | Apache Kafka 4.4 | kbroker | uncompiled | without fsync |",
+        "|---|---|--:|--:|--:|--:|",
+        "| produce | MB/s | 3,000 | 2,000 (1.50x worse) | 1,000 (3.0x worse) | 4,500 (1.50x better) |",
     ] == text.blocks(result)["requests"].splitlines()
+
+
+@pytest.mark.parametrize(
+    "kafka, ours, cell",
+    [
+        ([100, 100, 101], [106, 107, 107], "107 (1.07x better)"),
+        ([85, 100, 101], [102, 107, 120], "107 (level)"),
+        ([100, 100, 101], [99, 300, 300], "300 <sub>99-300</sub> (level)"),
+        ([100, 100, 101], [2, 50, 50], "50 <sub>2-50</sub> (2.0x worse)"),
+    ],
+)
+def test_a_row_is_level_within_the_spread_of_its_rounds(kafka, ours, cell):
+    result = result_with({"produce": kafka}, {"produce": ours})
+
+    assert [f"| produce | MB/s | 100 | {cell} |"] == rows(result, "requests")
 
 
 @pytest.mark.parametrize(
@@ -156,7 +191,7 @@ def test_a_rate_with_fsync_and_without_stands_beside_kafkas():
     [(30, "30 (10.0x better)"), (310, "310 (level)"), (290, "290 (level)"), (330, "330 (1.10x worse)")],
 )
 def test_less_memory_is_better(ours, cell):
-    result = result_with({"idle": 300}, {"fsync_idle": ours})
+    result = result_with({"idle": 300}, {"idle": ours})
 
     assert [f"| memory after the start | MB | 300 | {cell} |"] == rows(result, "start")
 
@@ -168,21 +203,23 @@ def test_a_broker_that_does_not_carry_a_load_is_shown_so_in_table_and_chart(over
     result = empty_result()
     for broker, key in (("kafka", "keyed1_wide"), ("kbroker", "keyed1_fsync_wide")):
         values = {} if broker == overloaded else {f"{key}_p50": {broker: [8.0]}}
-        result.take(broker, {f"{key}*": 1}, values, [(overloaded, key)])
+        result.take(broker, {"keyed1_wide*": 1}, values, [(overloaded, key)])
 
     assert f"| 1,000 partitions: median | ms | {cells} |" == rows(result, "keyed")[0]
     assert f">{overloaded}: not carried<" in chart.drawn(result).lower()
 
 
 def test_a_row_is_lost_also_if_kafkas_figure_is_zero():
-    result = result_with({"keyed1_10k_writes": 0}, {"keyed1_fsync_10k_writes": 900, "keyed1_10k_writes": 0})
+    result = result_with(
+        {"keyed1_10k_writes": 0}, {"keyed1_10k_writes": 900}, unsynced={"keyed1_10k_writes": 0}
+    )
 
     assert rows(result, "keyed")[0].endswith("| 0 | 900 (far worse) | 0 (level) |")
     assert 1 == chart.drawn(result).count("lost lost-line")
 
 
 def test_a_growth_of_memory_below_zero_is_no_figure():
-    result = result_with({"connection_kb": -1.4}, {"fsync_connection_kb": 2.9})
+    result = result_with({"connection_kb": -1.4}, {"connection_kb": 2.9})
 
     assert ["| memory of an idle connection | KB | within the noise | 2.90 |"] == rows(result, "start")
 
@@ -193,16 +230,33 @@ def test_a_table_of_which_nothing_was_attempted_says_so():
 
 def test_the_summary_counts_the_lost_rows_of_the_defaults():
     kafka = {"produce": 100, "sync1": 100, "sync16": 100, "idle": 100, "fetch": 100}
-    ours = {"fsync_produce": 50, "fsync_sync1": 50, "fsync_sync16": 101, "fsync_idle": 50, "fetch": 200}
+    ours = {"produce": 50, "sync1": 50, "sync16": 101, "idle": 50}
 
     assert (
-        "better in 1, worse in 2, and level (within 5 %) in 1."
-        in text.blocks(result_with(kafka, ours))["summary"]
+        "better in 1, worse in 2, and level in 1."
+        in text.blocks(result_with(kafka, ours, unsynced={"fetch": 200}))["summary"]
     )
 
 
-def test_the_sizing_plans_half_of_full_speed():
-    assert ["| batches of 64 KiB | 140 MB/s |"] == rows(result_with({}, {"fsync_produce": 282}), "capacities")
+@pytest.mark.parametrize("full, cells", [(282, "140 | 560 | 33"), (40, "20 | 80 | 20")])
+def test_the_sizing_plans_half_of_a_core_and_half_of_a_disk_that_gets_each_byte_twice(full, cells):
+    assert [f"| batches of 64 KiB | {cells} |"] == rows(result_with({}, {"produce": full}), "capacities")
+
+
+@pytest.mark.parametrize(
+    "full, writes, cells",
+    [
+        (20, 1000, "40 MB/s, 2,000 IOPS | 10 GiB | 1,010 GiB"),
+        (20, 2100, "40 MB/s, 4,200 IOPS | 200 GiB | 1,010 GiB"),
+        (160, 1000, "320 MB/s, 2,000 IOPS | 590 GiB | 8,050 GiB"),
+    ],
+)
+def test_a_disk_of_gke_is_as_large_as_its_throughput_or_its_writes_need(full, writes, cells):
+    result = result_with(
+        {}, {"deployed3_full": full, "deployed3_full_cpu": 70, "deployed3_full_writes": writes}
+    )
+
+    assert [f"| {full // 2} MB/s, likewise | 2 and 4 GiB | {cells} |"] == rows(result, "gke")
 
 
 def test_a_trial_is_marked_in_readme_page_and_chart():
@@ -217,7 +271,7 @@ def test_a_trial_is_marked_in_readme_page_and_chart():
 
 def bar_ends(kafka, ours):
     """Return how far the bar of the row `produce` reaches from the axis: its end and its point."""
-    picture = ElementTree.fromstring(chart.drawn(result_with({"produce": kafka}, {"fsync_produce": ours})))
+    picture = ElementTree.fromstring(chart.drawn(result_with({"produce": kafka}, {"produce": ours})))
     (bar,) = (each for each in picture if each.get("class") in ("won won-line", "lost lost-line"))
     return [int(x) - chart.MIDDLE for x in re.search(r"H(\d+)L(\d+)", bar.get("d")).groups()]
 
@@ -237,6 +291,7 @@ def test_the_manual_has_the_figures_of_the_stored_run_which_is_whole_and_no_tria
 
     assert [] == [name for name, content in files.items() if content != (command.ROOT / name).read_text()]
     assert [] == result.method.trial
+    assert min(len(result.rounds(broker, line.key)) for line in COMPARED for broker in plan.DEFAULTS) >= 3
     assert [] == [
         name for name in command.PAGES if NO_RESULT in files[name] or text.NOT_MEASURED in files[name]
     ]
@@ -244,9 +299,9 @@ def test_the_manual_has_the_figures_of_the_stored_run_which_is_whole_and_no_tria
 
 @pytest.fixture
 def clone(tmp_path):
-    (tmp_path / "docs").mkdir()
     (tmp_path / "run.json").write_text(WHOLE.as_json())
     for name in command.PAGES:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text("# Title\n")
     blocks = "".join(f"<!--bench:{name}-->\nold\n<!--/bench-->\nProse.\n" for name in text.blocks(WHOLE))
     (tmp_path / "README.md").write_text(blocks)

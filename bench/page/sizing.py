@@ -1,0 +1,94 @@
+"""The rows of the sizing tables: the load that a broker's core carries, and the load that its disk does. Pure."""
+
+from __future__ import annotations
+
+import math
+
+from bench.common import MB
+from bench.keyed import VALUE_BYTES
+from bench.page.lines import Line
+from bench.page.plan import KBROKER
+from bench.page.result import Result
+
+MIB, GIB = 1 << 20, 1 << 30
+# The share of a core's and of a disk's full speed that the sizing plans for.
+PLANNED_SHARE = 0.5
+# A byte goes to the journal and to its segment. Large batches skip the journal, but not at all times.
+WRITES_PER_BYTE = 2
+SPACE_PER_BYTE = 1.25
+# The default of AWS gp3.
+SMALL_DISK_MIB_S = 125
+# GKE's standard-rwo (pd-balanced): what every disk has, and what each GiB adds.
+GKE_MIB_S, GKE_MIB_S_PER_GIB = 140, 0.28
+GKE_WRITES, GKE_WRITES_PER_GIB = 3000, 6
+GKE_GIB_MIN = 10
+
+# The loads at full speed, of which the sizing plans a share.
+CAPACITIES = (
+    Line("batches of 64 KiB", "produce"),
+    Line("records with keys in 100 partitions", "keyed1_minute"),
+    Line("the same, secured", "deployed1_full"),
+    Line("the same, secured, with three replicas", "deployed3_full"),
+)
+
+# The keyed loads whose CPU and disk writes the sizing gives.
+COSTS = {
+    "10,000 records/s, secured": "deployed1_10k",
+    "the same with three replicas": "deployed3_10k",
+    "5,000 records/s in 1,000 partitions": "keyed1_wide",
+    "full speed for a minute": "keyed1_minute",
+}
+
+# The loads of GKE's table, with their records a second. 0 is the planned share of full speed.
+GKE_LOADS = (
+    (Line("5,000/s in 1,000 partitions, one replica", "keyed1_wide"), 5_000),
+    (Line("10,000/s in 100 partitions, secured, three replicas", "deployed3_10k"), 10_000),
+    (Line("{:g} MB/s, likewise", "deployed3_full"), 0),
+)
+
+
+def capacities(result: Result) -> list[list[str]]:
+    """Return for each load the MB/s that a core carries, the disk's limit that they need, and the MB/s on a small disk."""
+    rows = []
+    on_small_disk = _two_digits(SMALL_DISK_MIB_S * MIB / MB * PLANNED_SHARE / WRITES_PER_BYTE)
+    for line in CAPACITIES:
+        if isinstance(full := result.median(KBROKER, line.key), float):
+            planned = _two_digits(full * PLANNED_SHARE)
+            figures = planned, _disk_limit(planned), min(planned, on_small_disk)
+            rows.append([line.name, *(f"{each:,g}" for each in figures)])
+    return rows
+
+
+def on_gke(result: Result) -> list[list[str]]:
+    """Return for each load its resources, the disk's limits, the smallest disk with those, and the space for a day."""
+    rows = []
+    for line, rate in GKE_LOADS:
+        full, cpu, writes = (result.median(KBROKER, line.key + each) for each in ("", "_cpu", "_writes"))
+        if not (isinstance(cpu, float) and isinstance(writes, float)):
+            continue
+        mb_s = rate * VALUE_BYTES / MB or _two_digits(float(full or 0) * PLANNED_SHARE)
+        # At half of full speed batches are smaller, so CPU and writes do not halve.
+        cores, writes_limit = math.ceil(cpu / 100 / PLANNED_SHARE), _two_digits(writes / PLANNED_SHARE)
+        gib_min = max(
+            GKE_GIB_MIN,
+            (_disk_limit(mb_s) * MB / MIB - GKE_MIB_S) / GKE_MIB_S_PER_GIB,
+            (writes_limit - GKE_WRITES) / GKE_WRITES_PER_GIB,
+        )
+        day_gib = mb_s * MB * 86_400 * SPACE_PER_BYTE / GIB
+        rows.append(
+            [
+                line.name.format(mb_s),
+                f"{cores} and {2 * cores} GiB",
+                f"{_disk_limit(mb_s):,.0f} MB/s, {writes_limit:,.0f} IOPS",
+                *(f"{10 * math.ceil(each / 10):,} GiB" for each in (gib_min, day_gib)),
+            ]
+        )
+    return rows
+
+
+def _disk_limit(mb_s: float) -> float:
+    return mb_s * WRITES_PER_BYTE / PLANNED_SHARE
+
+
+def _two_digits(value: float) -> float:
+    return float(f"{value:.2g}")
