@@ -22,9 +22,10 @@ PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
 HEAD = """# Configuration
 
 `kbroker start` takes Kafka's options from `--config server.properties` and from `--set NAME=VALUE`, which overrides the
-file. Names, types and meanings are those of Apache Kafka 4.4. This page lists the options that act here. Kafka's others
-are accepted, and so are those of its plug-ins (`confluent.*`, `ldap.*`): one log line at the start names them. A mistyped
-name stops the start, with the right one. The file is read in UTF-8, and in UTF-16 with a byte-order mark.
+file. Names, types and meanings are those of Apache Kafka 4.4. This page lists the options that kbroker uses.
+Kafka's others are ignored, and so are those of its plug-ins (`confluent.*`, `ldap.*`): one log line at the start names
+them. A mistyped name stops the start, and the error suggests the right one.
+The file is read in UTF-8, and in UTF-16 with a byte-order mark.
 
 "Changes at run time" means that `kbroker config set` or `kafka-configs.sh` changes the option without a restart.
 
