@@ -149,7 +149,7 @@ def test_users_and_acls_come_back_on_one_broker_and_old_producers_are_fenced(new
     producer.produce("t", b"first half", key=b"a", partition=0)
     producer.flush(WAIT_SECONDS)
     lost.produce("t", b"behind it", key=b"b", partition=0)
-    wait_for_point(url)
+    kbroker("backup", "now", *at)  # the last point may have all of this already, and then no other follows
     producer.produce("t", b"second half", key=b"a", partition=0)
     producer.flush(WAIT_SECONDS)
     shown = [kbroker(*each, *at) for each in (("user", "list"), ("acl", "list"))]
