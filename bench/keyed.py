@@ -75,7 +75,7 @@ def deployed(bench: Bench, name: str) -> None:
 
 @contextlib.contextmanager
 def taking_turns(bench: Bench, name: str, setup: Setup) -> Iterator[Callable[[Row], None]]:
-    """Start a broker without probes, and yield the call for one round. That leaves no work for another broker's round."""
+    """Start a broker without probes, and yield the call for one round. Each round deletes its topic."""
 
     def one_round(row: Row) -> None:
         _control(bench, name, setup, row)
@@ -263,7 +263,7 @@ def _pausing(cluster: Cluster, topic: str) -> Iterator[None]:
 
 
 def _delete_topics(bench: Bench, target: _Target) -> None:
-    """Empty a single broker, and wait until the disk has done that. A cluster takes turns with no other."""
+    """Delete a single broker's topics, so that their disk work cannot slow the next broker's round."""
     if target.topics and not isinstance(peer := target.brokers, Cluster):
         with limited(2 * SLACK_S):
             client.delete_topics(peer.plain, target.topics)

@@ -76,7 +76,8 @@ def _bar(y: int, value: lines.Verdict | str, *, synced: bool) -> list[str]:
         side = -1 if "kbroker" in value else 1
         return [_label(MIDDLE, y, side, value)]
     side, colour = (-1, "lost") if value.word == "worse" else (1, "won")
-    label, apart = value.factor, max(value.times, lines.LEVEL)  # a level row shows which kind of bar it has
+    # A level row gets a short bar, which shows whether it is filled or hollow.
+    label, apart = value.factor, max(value.times, lines.LEVEL)
     end = MIDDLE + side * _length(min(apart, FACTOR_MAX))
     point = side * BAR * (apart > FACTOR_MAX)
     shape = _shape(MIDDLE, end, y, "ink" if label == "level" else colour, point=point, synced=synced)

@@ -60,13 +60,13 @@ class Result:
         not_carried: Iterable[tuple[str, str]],
     ) -> None:
         """Keep those figures of a step that have all their rounds. `wanted` has the rounds by pattern."""
-        overloaded = {f"{_plain(key)}*" for name, key in not_carried if name == broker}
+        overloaded = {f"{_without_fsync(key)}*" for name, key in not_carried if name == broker}
         for pattern, rounds in wanted.items():
             self.gaps.setdefault(broker, {})[pattern] = NOT_CARRIED if pattern in overloaded else NO_RESULT
             for key, of in values.items():
-                if fnmatchcase(_plain(key), pattern) and len(of.get(broker, ())) == rounds:
+                if fnmatchcase(_without_fsync(key), pattern) and len(of.get(broker, ())) == rounds:
                     kept = [float(f"{each:.5g}") for each in of[broker]]
-                    self.figures.setdefault(broker, {})[_plain(key)] = kept
+                    self.figures.setdefault(broker, {})[_without_fsync(key)] = kept
 
     def rounds(self, broker: str, key: str) -> list[float]:
         return self.figures.get(broker, {}).get(key, [])
@@ -89,5 +89,5 @@ class Result:
         return cls(Method(**fields["method"]), fields["figures"], fields["gaps"])
 
 
-def _plain(key: str) -> str:
+def _without_fsync(key: str) -> str:
     return key.replace("fsync_", "")

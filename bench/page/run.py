@@ -38,7 +38,7 @@ def measure(
     clock: Callable[[], float] = time.monotonic,
 ) -> None:
     """Run the steps that end before the deadline. `length` says how many times longer than usual they are."""
-    # Also has the rounds of figures that lack some, and no later run replaces it.
+    # The raw rounds: the result drops a figure if one round has failed, and the next run overwrites it.
     all_rounds = path.with_name(time.strftime("rounds-%Y%m%d-%H%M%S.json", time.gmtime()))
 
     def save(step: Step) -> None:

@@ -15,6 +15,7 @@ MIB, GIB = 1 << 20, 1 << 30
 PLANNED_SHARE = 0.5
 # A byte goes to the journal and to its segment. Large batches skip the journal, but not at all times.
 WRITES_PER_BYTE = 2
+# Disk space is planned with a quarter to spare.
 SPACE_PER_BYTE = 1.25
 # The default of AWS gp3.
 SMALL_DISK_MIB_S = 125

@@ -162,10 +162,8 @@ def _warning(result: Result) -> str:
 
 def _figure(line: Line, result: Result, broker: str, key: str | None = None) -> str:
     """Return a median in the unit of its row, with the range of its rounds if that is wide."""
-    rounds, median = (
-        result.rounds(broker, key or line.key),
-        _number(line, result.median(broker, key or line.key)),
-    )
+    key = key or line.key
+    rounds, median = result.rounds(broker, key), _number(line, result.median(broker, key))
     if rounds and lines.spread(rounds) > SHOWN_SPREAD:
         return f"{median} <sub>{_number(line, min(rounds))}-{_number(line, max(rounds))}</sub>"
     return median

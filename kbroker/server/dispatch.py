@@ -169,7 +169,8 @@ class Dispatcher:
         body = _read_header(peer, buffer, start, end, client_size, row.flexible)
         produce = None
         if not connection.may_decode():
-            # Two large requests need no budget: the fast path makes few objects, and logins have a limit.
+            # A large request waits for the memory budget, except a Produce on the fast path, which makes
+            # few objects, and a login, whose size has its own limit.
             produce = None if row.fast_path is None else row.fast_path.read(call, buffer[body:end])
             if produce is None and not self._is_logging_in(connection, row):
                 connection.defer_frame(buffer, start, end)
