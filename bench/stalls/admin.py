@@ -29,6 +29,8 @@ def descriptions(stage: Stage) -> None:
         "no bucket", own.CreateRestorePointRequest(timeout_ms=1000), expected=[ErrorCode.INVALID_CONFIG]
     )
     stage.measure("", own.DescribeHistoryRequest())
+    stage.measure("none lost", own.DescribeLostPartitionsRequest())
+    stage.measure("none lost", own.AcceptLossRequest())
     stage.measure("", own.DescribeDeadLettersRequest(group_id="nobody"))
     stage.measure("", own.DescribeRetriesRequest(group_id="nobody"))
     update = cluster.FeatureUpdateKey(feature="group.version", max_version_level=1)

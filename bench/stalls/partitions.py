@@ -116,6 +116,7 @@ def partition_views(stage: Stage) -> None:
         cluster.DescribeLogDirsRequest(
             topics=[cluster.DescribableLogDirTopic(topic=name, partitions=indexes)]
         ),
+        own.DescribeSegmentsRequest(topic=name),
         cluster.AlterReplicaLogDirsRequest(
             dirs=[cluster.AlterReplicaLogDir(path=str(stage.broker.data), topics=[moved])]
         ),
