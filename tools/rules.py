@@ -26,24 +26,62 @@ class Family(NamedTuple):
     title: str
     letter: str
     source: str
+    introduction: str  # the subject of the rules, and the terms that they use
 
 
 FAMILIES = (
-    Family("Replication", "", "tests/sim/spec/rules.py"),
-    Family("The journal", "J", "docs/decisions/0030-one-journal-for-small-writes.md"),
-    Family("A start", "S", "kbroker/storage/files/durable.py"),
-    Family("Voters", "V", "docs/decisions/0036-voters-change-one-at-a-time.md"),
-    Family("Leases", "F", "tests/sim/spec/leases.py"),
-    Family("Histories", "L", "tests/sim/spec/lineage.py"),
-    Family("The backup", "B", "tests/sim/spec/backup.py"),
+    Family(
+        "Replication",
+        "",
+        "tests/sim/spec/rules.py",
+        "A *member* is a replica in the in-sync set. A replica's *position* is the offset up to which the leader "
+        "counts its records as stored. A *proposal* is a leader's request to the controller to change the set.",
+    ),
+    Family(
+        "The journal",
+        "J",
+        "docs/decisions/0030-one-journal-for-small-writes.md",
+        "The J rules keep the write-ahead log safe.",
+    ),
+    Family(
+        "A start",
+        "S",
+        "kbroker/storage/files/durable.py",
+        "A starting broker distrusts the page cache. A *durable point* is a file position known to be synced.",
+    ),
+    Family(
+        "Voters",
+        "V",
+        "docs/decisions/0036-voters-change-one-at-a-time.md",
+        "The V rules govern changes of the Raft quorum.",
+    ),
+    Family(
+        "Leases",
+        "F",
+        "tests/sim/spec/leases.py",
+        "A *lease* is the time after a heartbeat in which a running broker cannot be fenced for silence. "
+        "*Old* versions, before 0.12, do not register their session timeout.",
+    ),
+    Family(
+        "Histories",
+        "L",
+        "tests/sim/spec/lineage.py",
+        "A *history* is one timeline of a cluster, and its *lineage* lists it with its ancestors. A new one begins "
+        "with a *recovery* from quorum loss, a restore from backup, or a *drill*, which rehearses a recovery on a copy.",
+    ),
+    Family(
+        "The backup",
+        "B",
+        "tests/sim/spec/backup.py",
+        "A *point* is one numbered [backup](design-backup.md). It ends at each partition's *mark*, a noted high "
+        "watermark. It is *whole* if consistent across partitions, and otherwise *partial*. A *sweep* deletes old points.",
+    ),
 )
 
 HEAD = """# Numbered rules
 
-Comments cite these rules where the code keeps them.
-`python -m tools.rules --write` generates this page from the linked files.
-A *member* is a replica in the in-sync set, and its *position* is how far the leader counts its log.
-[How the backup works](design-backup.md) explains marks, cuts and points."""
+Comments in the code cite these invariants by number.
+`python -m tools.rules --write` generates this page from the linked files."""
 
 _NUMBER = r"[A-Z]?\d+[a-z]?\b"
 # A row of a table, `| J1. Text | ...`, or a line of a docstring, `Rule S1: text`.
@@ -80,21 +118,18 @@ def page(root: Path = ROOT) -> str:
     """Return the whole page."""
     parts = [HEAD]
     for family in FAMILIES:
-        parts += [f"## {family.title}", f"From [`{family.source}`]({_from_docs(family.source)})."]
-        parts += [
-            f"**{number}.** {_sentence(rule, posixpath.dirname(family.source))}"
-            for number, rule in stated(family, root)
-        ]
+        source = f"[`{family.source}`]({posixpath.relpath(family.source, 'docs')})"
+        parts.append(f"## {family.title}")
+        if family.source.startswith("docs/"):  # already a page of the manual
+            parts.append(f"{family.introduction} They are in {source}.")
+        else:
+            parts.append(f"{family.introduction} From {source}:")
+            parts += [f"**{number}.** {_sentence(rule)}" for number, rule in stated(family, root)]
     return "\n\n".join(parts) + "\n"
 
 
-def _from_docs(path: str) -> str:
-    return posixpath.relpath(path, "docs")
-
-
-def _sentence(rule: str, folder: str) -> str:
-    """Return a rule as a sentence of the page, with links that lead where they did in its own folder."""
-    rule = re.sub(r"(?<=\]\()[^)#:]+(?=[)#])", lambda link: _from_docs(f"{folder}/{link[0]}"), rule)
+def _sentence(rule: str) -> str:
+    """Return a rule as a sentence of the page."""
     rule = re.sub(r"(?<!`)\b__\w+", r"`\g<0>`", rule)  # Markdown takes the name of an internal topic for bold
     return f"{rule[0].upper()}{rule[1:].removesuffix('.')}."
 

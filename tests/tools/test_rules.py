@@ -1,4 +1,4 @@
-"""docs/rules.md has every numbered rule as its source states it, and each citation leads to exactly one."""
+"""docs/rules.md has or links to every numbered rule, and each citation leads to exactly one."""
 
 import re
 from collections import Counter
@@ -58,4 +58,4 @@ def test_citations_are_found_in_lists_and_across_lines(text, expected):
 def test_a_number_that_a_source_states_twice_is_not_hidden(tmp_path):
     (tmp_path / "a.py").write_text('A_RULES = {"10": "b", "2": "a"}\nRULES = {**A_RULES, "2": "c"}\n')
 
-    assert [("2", "a"), ("2", "c"), ("10", "b")] == rules.stated(rules.Family("A", "", "a.py"), tmp_path)
+    assert [("2", "a"), ("2", "c"), ("10", "b")] == rules.stated(rules.Family("A", "", "a.py", ""), tmp_path)

@@ -14,22 +14,22 @@ from typing import TypeVar
 S = TypeVar("S")
 
 CUT_RULES = {
-    "B2a": "The watermarks of __transaction_state are marked first, and held until all others are marked.",
-    "B2b": "A cut whose hold has ended early is not whole.",
+    "B2a": "The watermarks of __transaction_state are marked first, and frozen until all others are marked.",
+    "B2b": "If that freeze ends early, the point is partial.",
     "B2c": "Offsets of groups are marked before share states, and both before the records.",
     "B2d": "A new leader marks nothing until its watermark has reached that of the earlier leaders.",
-    "B2e": "A mark counts only if a barrier afterwards shows its leader epoch.",
+    "B2e": "A mark counts only if its leader epoch is still current after a later write to the Raft log.",
 }
 LOG_RULES = {
     "B3": (
-        "Compaction leaves a log alone from its mark to the end of its upload. Otherwise a value at offset "
-        "90 could be dropped for one at 110, which a backup up to 100 lacks. If compaction cannot wait, the "
-        "point is partial."
+        "Compaction of a log pauses from the time of its mark until its upload ends. Otherwise a value at "
+        "offset 90 could be dropped for one at 110, which a backup up to 100 lacks. If compaction cannot "
+        "wait, the point is partial."
     ),
     "B4": (
         "The leader uploads a log anew if compaction has removed records that the backup lacks, since one "
         "may have been the tombstone of an uploaded value. If it has removed only uploaded records, the "
-        "leader reads them from the bucket when it merges small objects."
+        "backup keeps them, also when small objects are merged."
     ),
     "B5": (
         "The leader uploads a log anew if the last uploaded offset now has another leader epoch, as after "
@@ -37,14 +37,23 @@ LOG_RULES = {
     ),
 }
 POINT_RULES = {
-    "B6a": "A cluster builds only on a point whose token it has committed, and otherwise writes and deletes nothing.",
-    "B6b": "The newest point is looked up in the bucket before each round and each sweep.",
+    "B6a": (
+        "Each point has a random token, which is first written to the Raft log. A cluster that does not "
+        "know the newest point's token neither writes to the bucket nor deletes from it."
+    ),
+    "B6b": "The newest point is looked up in the bucket before each backup attempt and each sweep.",
     "B7a": "A point is created only if its number is free.",
-    "B7b": "Point n names only objects that point n-1 reaches, and objects with the number n.",
-    "B8a": "The oldest kept point is committed before anything is deleted, and never goes back.",
-    "B8b": "A sweep deletes no object with a higher number than the oldest kept point.",
-    "B8c": "The newest whole point up to the oldest kept one stays too, however old.",
-    "B8d": "A sweep deletes nothing if the oldest kept point is newer than its listing, or changes during its reads.",
+    "B7b": "Point n uses only objects that point n-1 uses, and new objects, which carry the number n.",
+    "B8a": (
+        "Before a sweep deletes anything, the Raft log records its *cutoff*: the number from which on all "
+        "points stay. The cutoff never falls."
+    ),
+    "B8b": "A sweep deletes no object with a higher number than the cutoff.",
+    "B8c": "The newest whole point at or below the cutoff stays too, however old.",
+    "B8d": (
+        "A sweep deletes nothing if the cutoff is above the points that it has listed, or changes during "
+        "its reads."
+    ),
     "B8e": "An old point that the store refuses to delete keeps its objects.",
 }
 RULES = {

@@ -11,12 +11,24 @@ from itertools import combinations, product
 from typing import NamedTuple
 
 RULES = {
-    "F1": "A lease lasts for the session that its holder has registered, whatever the controller's own is.",
-    "F2": "A controller waits at least for that session. An older version's is the former default, unless one is set.",
-    "F3": "A new controller outwaits the leases that an older version may have granted, also after a heartbeat.",
-    "F4": "A broker that starts assumes that an older version has run until then.",
-    "F5": "When an older version leaves, whose snapshots drop sessions, each is recorded again before its next lease.",
-    "F6": "A new controller counts its predecessor's silence only from the last Append that one of its voters has taken.",
+    "F1": "A lease lasts for the session timeout that its broker has registered, not for the controller's.",
+    "F2": (
+        "A controller fences a silent broker only after that timeout. For an old version it assumes its own "
+        "configured value, or else the former default of 9 s."
+    ),
+    "F3": (
+        "A new controller fences no silent broker while a lease from an old controller may still run, even "
+        "if it has granted a shorter one since."
+    ),
+    "F4": "A broker that starts assumes that an old version was the controller until then.",
+    "F5": (
+        "Snapshots of old versions lose the timeouts. So once the last old broker is gone, each broker's "
+        "timeout is recorded again before its next lease."
+    ),
+    "F6": (
+        "To fence its predecessor, a new controller counts the timeout from the last Raft Append that any "
+        "broker which elected it has received."
+    ),
 }
 DEFAULT, FORMER_DEFAULT = 1, 3
 

@@ -14,16 +14,31 @@ from kbroker.cluster import lineage
 from kbroker.cluster.lineage import Fork, History
 
 RULES = {
-    "L1": "A recovery replaces the log that it was made from, and all logs that this one has replaced.",
-    "L2": "A founding, a restore and a drill replace nothing, and a later recovery does not reach back beyond them.",
-    "L3": "Two brokers compare their lineages first. Majorities, terms, clocks and the order of starts do not count.",
+    "L1": "A recovery replaces the history that it was made from, and all histories which that one has replaced.",
+    "L2": (
+        "A new cluster, a restore and a drill replace nothing. Recovering one of them later does not "
+        "replace its ancestors."
+    ),
+    "L3": (
+        "When two brokers connect, their lineages alone decide which history wins. Majorities, terms, "
+        "clocks and the order of starts do not count."
+    ),
     "L4": "A broker that learns of a history that replaces its own answers no client from then on, also after a restart.",
-    "L5": "That broker tells each peer of the later history before it ends.",
-    "L6": "A broker without a log tells a peer whose history another of its peers replaces, and does not join it.",
-    "L7": "Brokers of two histories of which neither replaces the other have no link, go on, and report each other.",
-    "L8": "Partitions that have followed a fork join no cluster whose lineage lacks it.",
-    "L9": "A recovery skips more leader epochs than the replaced history can use by itself.",
-    "L10": "A drill calls no address from the copied log, and changes no bucket.",
+    "L5": "Before that broker exits, it tells its peers about the later history.",
+    "L6": (
+        "An empty broker that meets both a history and its replacement does not join the replaced one, and "
+        "tells its brokers."
+    ),
+    "L7": (
+        "If neither of two histories replaces the other, their brokers refuse each other's connections, log "
+        "that, and keep running."
+    ),
+    "L8": (
+        "A broker whose partitions were used in a history joins only a cluster that has this history in its "
+        "lineage."
+    ),
+    "L9": "A recovery skips more leader epochs than the replaced cluster can use up if it keeps running.",
+    "L10": "A drill connects to no address in the copied metadata, and changes no backup.",
 }
 WAYS = ("recovery", "drill", "restore", "restore under the same cluster id")
 

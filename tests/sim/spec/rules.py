@@ -7,21 +7,24 @@ RULES = {
     "1a": "A follower's position is its flushed end, which it sends beside the fetch offset.",
     "1b": "The leader's own position is its flushed end too.",
     "2": "The high watermark is the lowest position of all members, because any member may be elected.",
-    "3": "While a proposal is undecided, the members of the proposed set count as well.",
+    "3": "While a proposal is undecided, the high watermark also waits for the members of the proposed set.",
     "4a": "No proposal and no fencing takes the in-sync set below a majority of the replicas.",
     "4b": "While a lost disk keeps the set below a majority, the high watermark stands still.",
     "5a": "A follower joins the set only at or beyond the leader's high watermark.",
     "5b": "A follower joins the set only at or beyond the offset at which the leader's epoch began.",
-    "6": "A proposal names the version that it was made on, and is applied only to that version.",
+    "6": "A proposal names the partition epoch that it was based on, and is refused if that has changed.",
     "7a": "A registration with a new directory id takes the replica out of the set, in the same command.",
-    "7b": "Fetches and proposals name directory ids (in the code, broker epochs), which must be the registered ones.",
+    "7b": "Fetches and proposals are accepted only with the registered broker epochs (in the model, directory ids).",
     "8": "Only a member is elected, and each election raises the leader epoch.",
     "9": "The registration of a restarted broker raises the epoch of the partitions that it led.",
     "10": "A restarted broker takes no role before it has applied its own registration.",
     "11": "A leader accepts only fetches of exactly its own epoch.",
-    "12": "A position counts only if the fetch offset and the epoch before it lie on the leader's log.",
+    "12": "A position counts only if the follower's fetch offset and last leader epoch match the leader's log.",
     "13": "A follower truncates only to the divergence point that its leader names, never to its watermark.",
-    "14": "A follower applies a response only at the leader epoch, log end and last epoch of its request.",
+    "14": (
+        "A follower applies a response only if its leader epoch, log end and last epoch are unchanged since "
+        "the request."
+    ),
     "15a": "A truncation is on disk before anything is written after it.",
     "15b": "An fsync covers only bytes that were there when it began and were not truncated since.",
     "16": "A start reads epochs from the batches wherever the file of epochs may lag behind the log.",
@@ -31,17 +34,26 @@ RULES = {
     "19b": "A duplicate batch is answered only when the high watermark has passed the original.",
     "20": "ListOffsets(latest) is refused until the high watermark has reached the start of the leader's epoch.",
     "21": "An undecided proposal is sent again, or withdrawn by proposing the unchanged set.",
-    "22": "Records that are read after their response was made are sent only if the log was not truncated since.",
+    "22": (
+        "A response may refer to a file range that is read only while it is sent. It is not sent if the log "
+        "was truncated meanwhile."
+    ),
     "23": "A follower's high watermark is the lower of its leader's and its own flushed end.",
-    "24": "A leader whose lease is over says nothing about the end of its log.",
-    "25a": "After a crash a member leaves the set as unproven, names its log's end, and raises the leader epoch.",
-    "25b": "The high watermark stands still until a proposal of the leader has dropped the unproven replicas.",
+    "24": "A leader whose lease has expired may have been replaced, so it tells no client where its log ends.",
+    "25a": (
+        "A member that restarts after a crash may have lost records. It reports its log end, and the "
+        "controller moves it from the set to a list of *unproven* replicas and raises the leader epoch."
+    ),
+    "25b": (
+        "The high watermark stands still until a proposal of the leader has cleared the list of unproven "
+        "replicas."
+    ),
     "25c": (
         "Once a majority of the replicas is unproven, the one with the longest log returns to the set, "
         "because one bad disk cannot have shortened them all. Of logs that end at 90 and 100, the second "
-        "returns. It also returns if no undamaged member is left to copy from."
+        "returns. No majority is needed if no undamaged member is left to copy from."
     ),
-    "26a": "A replica with known damage is not elected while a member is whole.",
+    "26a": "A replica with known damage is not elected while another member is undamaged.",
     "26b": "A damaged replica drops its log only outside the set, and that raises the leader epoch.",
     "30a": "A follower learns where the epoch of each batch began, also if compaction removed its first records.",
     "30b": "A follower also learns the start of an epoch of which compaction has left no record.",
@@ -50,9 +62,18 @@ RULES = {
 
 # The rules of the model in tombstones.py. They hold for transaction markers too.
 TOMBSTONE_RULES = {
-    "31a": "A replica drops a tombstone only below the partition's tombstone bound in the cluster state.",
-    "31b": "The leader raises the bound only to what all replicas have flushed, but for those absent for too long.",
-    "31c": "A leader admits a follower whose log is empty or reaches the bound. Any other is copied anew.",
+    "31a": (
+        "A replica drops a tombstone only below the partition's *tombstone bound*, an offset in the "
+        "cluster's metadata."
+    ),
+    "31b": (
+        "The leader raises the bound only to what all replicas have flushed, ignoring replicas absent for "
+        "too long."
+    ),
+    "31c": (
+        "A leader lets a follower replicate (*admits* it) if its log is empty or reaches the bound. Any "
+        "other may have missed tombstones, and is copied anew."
+    ),
     "31d": "A leader drops no tombstone that an admitted follower lacks.",
     "31e": "An admission ends with the leader's epoch: the next leader may have dropped more.",
 }
