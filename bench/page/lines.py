@@ -137,7 +137,7 @@ ALONE = {
 CONTROLLED = (
     Line("10,000 records/s", "keyed1_10k_p99"),
     Line("the same, secured", "deployed1_10k_p99"),
-    Line("the same with three replicas", "deployed3_10k_p99"),
+    Line("secured, with three replicas", "deployed3_10k_p99"),
 )
 DISK = (Line("synced appends of 64 KiB", "bare_produce"),)
 

@@ -79,14 +79,14 @@ def _summary(result: Result) -> str:
     found = (line.verdict(result, KBROKER) for _, some in lines.COMPARED.values() for line in some)
     words = [each.word for each in found if each is not None]
     return (
-        f"Of the {len(words)} rows that have figures of both defaults, kbroker is better in {words.count('better')}, "
+        f"Of the {len(words)} rows that compare the brokers' defaults, kbroker is better in {words.count('better')}, "
         f"worse in {words.count('worse')}, and level in {words.count('level')}."
     )
 
 
 def _capacities(result: Result) -> str:
     small_disk = f"at most, on a disk of {sizing.SMALL_DISK_MIB_S} MiB/s"
-    headings = ["MB/s", "at most, for one core", "disk throughput for that", small_disk]
+    headings = ["MB/s", "at most, for one core", "disk throughput to provision", small_disk]
     return _table(headings, sizing.capacities(result), words=1)
 
 
@@ -123,16 +123,16 @@ def _method(result: Result) -> str:
         "Run": f"{m.date}: kbroker {m.version} at revision {m.revision} on {m.python}; "
         f"Apache Kafka {m.kafka} on {m.java}.",
         "Machine": f"{m.cpu}, {m.memory}, {m.system}, {m.file_system}."
-        + " All free memory was touched first." * m.memory_touched
+        + " The bench first wrote to all free memory, since its first use is slow." * m.memory_touched
         + (
-            f" Other processes and the kernel took {100 * m.others_share:.0f} % of it during the rows of large "
+            f" Other processes and the kernel took {100 * m.others_share:.0f} % of the CPU during the rows of large "
             "batches and small requests."
             if m.others_share is not None
             else ""
         ),
         "Lengths": f"A figure is the median of {_rounds(m.rounds)}. A round of latency lasts {m.latency_s:g} s, one "
         f"with keys at least {m.keyed_s_min:g} s{keyed_bytes}, and the others at most {m.seconds:g} s. There are "
-        f"{m.kills} kills and {m.silences} silences. "
+        f"{m.kills} kills and {m.silences} SIGSTOPs. "
         "Latency on three brokers is measured once, as are the rows of 10,000 partitions.",
         "Warming": f"Kafka gets {m.kafka_warm_s:g} s of load first, and {m.kafka_keyed_warm_s:g} s before rows with "
         f"keys. It may still gain after that. kbroker gets at most {m.kbroker_warm_s:g} s.",

@@ -282,7 +282,7 @@ groups:
           summary: The event loop is more than 50 ms late on average
           description: Requests to {{ $labels.instance }} wait {{ $value | humanizeDuration }} before they are read.
           runbook: >-
-            Give the broker a whole core and no lower CPU limit. If it uses one already, let clients send larger
+            Allow the broker at least one CPU core. If it already saturates that core, let clients send larger
             batches, or set quotas.
 
       - alert: KbrokerConnectionsRefused
@@ -320,7 +320,7 @@ groups:
           description: >-
             A revocation list of listener {{ $labels.listener }} on {{ $labels.instance }} has {{
             $value | humanizeDuration }} left.
-          runbook: Put a current list into the truststore. Without it, all clients of its CA are refused.
+          runbook: Put a current list into the truststore. Once the old one expires, all clients of its CA are refused.
 
       - alert: KbrokerConsumerStalled
         expr: |-
@@ -390,7 +390,7 @@ groups:
           summary: The backup has made no whole restore point for three intervals
           description: A restore would lose the changes of the last {{ $value | humanizeDuration }}.
           runbook: >-
-            `kbroker cluster status` and the controller's log name the cause. A first upload may take this long.
+            `kbroker cluster status` and the controller's log name the cause. A long first upload also fires this.
 
       - alert: KbrokerBackupNotSwept
         expr: kbroker_backup_sweep_failed > 0
@@ -413,7 +413,7 @@ groups:
           summary: Producer ids take much memory
           description: >-
             {{ $labels.instance }} remembers {{ $value | humanize }} producer ids, at about 300 bytes each.
-          runbook: Let applications keep their producers, lower `producer.id.expiration.ms`, or add memory.
+          runbook: Let applications reuse their producers, lower `producer.id.expiration.ms`, or add memory.
 
       - alert: KbrokerMetricsTruncated
         expr: kbroker_metrics_truncated > 0
