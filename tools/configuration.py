@@ -14,7 +14,7 @@ from pathlib import Path
 
 from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.groups import GROUP_OPTIONS, bounds_of
-from kbroker.config.options import READ_ONLY, Option
+from kbroker.config.options import LIST, READ_ONLY, Option
 from kbroker.config.topics import TOPIC_OPTIONS
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
@@ -74,8 +74,8 @@ def page() -> str:
             "",
             "## Broker options of Kafka",
             "",
-            "Further ones stand beside the options of [topics](#topic-options) and [groups](#group-options) whose defaults",
-            "and bounds they set. Such a default for topics changes at run time.",
+            "Broker options that set defaults and bounds for [topics](#topic-options) and [groups](#group-options) are",
+            "listed in those sections. The topic defaults can change at run time.",
             "",
             *_table(kafkas),
             "",
@@ -157,7 +157,8 @@ def _default(row: Option) -> str:
 
 
 def _meaning(row: Option) -> str:
-    choices = f" One of {', '.join(f'`{choice}`' for choice in row.choices)}." if row.choices else ""
+    how_many = "Any" if row.type is LIST else "One"
+    choices = f" {how_many} of {', '.join(f'`{choice}`' for choice in row.choices)}." if row.choices else ""
     return row.doc.replace("|", "\\|") + choices
 
 

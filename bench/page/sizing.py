@@ -37,7 +37,7 @@ COSTS = {
     "10,000 records/s, secured": "deployed1_10k",
     "the same with three replicas": "deployed3_10k",
     "5,000 records/s in 1,000 partitions": "keyed1_wide",
-    "full speed for a minute": "keyed1_minute",
+    "unthrottled producer, 100 partitions, one minute": "keyed1_minute",
 }
 
 # The loads of GKE's table, with their records a second. 0 is the planned share of full speed.

@@ -123,7 +123,8 @@ def _method(result: Result) -> str:
         "Run": f"{m.date}: kbroker {m.version} at revision {m.revision} on {m.python}; "
         f"Apache Kafka {m.kafka} on {m.java}.",
         "Machine": f"{m.cpu}, {m.memory}, {m.system}, {m.file_system}."
-        + " The bench first wrote to all free memory, since its first use is slow." * m.memory_touched
+        + " The bench touched all free memory beforehand, since a VM's first access is slow."
+        * m.memory_touched
         + (
             f" Other processes and the kernel took {100 * m.others_share:.0f} % of the CPU during the rows of large "
             "batches and small requests."

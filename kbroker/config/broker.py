@@ -94,8 +94,8 @@ class BrokerOptions:
     # Cluster
     kbroker_cluster_voters: tuple[str, ...] = option(
         "kbroker.cluster.voters", LIST, (),
-        doc="Brokers that found a cluster and are its first voters, ID@HOST:PORT of each one's inter-broker listener. "
-        "Once the cluster exists, these addresses serve as seeds.",
+        doc="Initial voters of a new cluster, ID@HOST:PORT of each one's inter-broker listener. Once the cluster "
+        "exists, these addresses serve as seeds.",
     )  # fmt: skip
     kbroker_cluster_seed: tuple[str, ...] = option(
         "kbroker.cluster.seed", LIST, (),
@@ -104,20 +104,20 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_cluster_open: bool = option(
         "kbroker.cluster.open", BOOLEAN, False,
-        doc="Whether a single broker lets others join it. Without this, kbroker.cluster.voters and "
-        "kbroker.cluster.seed, a broker runs alone and admits no other.",
+        doc="Whether a broker that starts alone, or as the only voter, lets others join it. A cluster founded by "
+        "several voters always does.",
     )  # fmt: skip
     kbroker_cluster_voter_count: int | None = option(
         "kbroker.cluster.voter.count", INT, None, at_least=1, at_most=VOTERS_MAX, dynamic=CLUSTER_WIDE,
-        doc="Number of voters. At the first start, with kbroker.cluster.seed: the brokers whose node.id is below it found "
-        "the cluster. Set for all brokers while they run: the number that the cluster keeps. Default: as many as founded "
-        "it; 3 after one founder.",
+        doc="Number of voters. With kbroker.cluster.seed, the brokers whose node.id is below this number form the new "
+        "cluster. Set cluster-wide at run time, it resizes the quorum. Default: the initial number of voters, or "
+        "3 if that was 1.",
     )  # fmt: skip
     kbroker_cluster_founding_brokers: int = option(
         "kbroker.cluster.founding.brokers", INT, 0, at_least=0, at_most=1000,
-        doc="Number of brokers, by node.id from 0, that must answer before a new cluster is founded. Founders that have "
-        "lost their disks then wait for the others, which may hold the cluster's log. A restore from a bucket "
-        "waits for so many brokers, too.",
+        doc="Number of brokers, by node.id from 0, that must answer before a new cluster is founded. This keeps the "
+        "initial voters from forming a second cluster after losing their disks. A restore from a bucket also "
+        "waits for this many brokers.",
     )  # fmt: skip
     kbroker_cluster_voter_auto_enable: bool = option(
         "kbroker.cluster.voter.auto.enable", BOOLEAN, True, dynamic=CLUSTER_WIDE,
@@ -196,14 +196,14 @@ class BrokerOptions:
     )
     quota_window_num: int = option(
         "quota.window.num", INT, 11, at_least=1,
-        doc="Windows over which what clients with quotas use is measured.",
+        doc="Windows over which quota usage is measured.",
     )  # fmt: skip
     quota_window_size_seconds: int = option(
         "quota.window.size.seconds", INT, 1, at_least=1, doc="How long each of quota.window.num is."
     )
     controller_quota_window_num: int = option(
         "controller.quota.window.num", INT, 11, at_least=1,
-        doc="Windows whose changes of partitions a client with such a quota may make at once.",
+        doc="Number of windows of its controller_mutation_rate quota that a client may spend in one burst.",
     )  # fmt: skip
     controller_quota_window_size_seconds: int = option(
         "controller.quota.window.size.seconds", INT, 1, at_least=1,
@@ -243,11 +243,12 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_replica_slow_ms: int = option(
         "kbroker.replica.slow.ms", LONG, 500, at_least=100, dynamic=CLUSTER_WIDE,
-        doc="A follower leaves the in-sync set early when it holds up records for so long that a majority has flushed.",
+        doc="A follower leaves the in-sync set early if it lags this long behind records that a majority has flushed.",
     )  # fmt: skip
     kbroker_repair_bytes_per_second: int = option(
         "kbroker.repair.bytes.per.second", LONG, 50 * 1024 * 1024, at_least=1024, dynamic=CLUSTER_WIDE,
-        doc="Rate at which a broker checks and sends logs for the repair of damaged replicas, unless writes wait for them.",
+        doc="Rate at which a broker checks and sends logs to repair damaged replicas. A repair that blocks producers "
+        "is not throttled.",
     )  # fmt: skip
     cordoned_log_dirs: tuple[str, ...] = option(
         "cordoned.log.dirs", LIST, (), dynamic=PER_BROKER,
@@ -255,7 +256,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_move_bytes_per_second: int = option(
         "kbroker.move.bytes.per.second", LONG, 20 * 1024 * 1024, at_least=1024, dynamic=CLUSTER_WIDE,
-        doc="Rate at which a broker sends old records for a balance, a removal or a rebuild. New records come on top.",
+        doc="Rate at which a broker sends existing records when replicas move for balancing, broker removal or a "
+        "rebuild. New writes are not throttled.",
     )  # fmt: skip
     kbroker_move_disk_percent_max: int = option(
         "kbroker.move.disk.percent.max", INT, 80, at_least=1, at_most=100, dynamic=CLUSTER_WIDE,
@@ -267,7 +269,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_balance_excluded_topics: tuple[str, ...] = option(
         "kbroker.balance.excluded.topics", LIST, (), dynamic=CLUSTER_WIDE,
-        doc="Topics whose replicas neither a balance nor the return of a rack moves.",
+        doc="Topics excluded from `kbroker cluster balance` and from automatic reassignments that spread replicas "
+        "over racks.",
     )  # fmt: skip
     replica_selector_class: str | None = option(
         "replica.selector.class", STRING, None,
@@ -421,11 +424,11 @@ class BrokerOptions:
     )
     log_cleaner_threads: int = option(
         "log.cleaner.threads", INT, 1, at_least=0, dynamic=CLUSTER_WIDE,
-        doc="Logs that are compacted at the same time, each by a process of its own.",
+        doc="Logs compacted in parallel, each by its own process.",
     )  # fmt: skip
     log_cleaner_backoff_ms: int = option(
         "log.cleaner.backoff.ms", LONG, 15_000, at_least=0, dynamic=CLUSTER_WIDE,
-        doc="Time between two looks for logs that should be compacted.",
+        doc="Time between checks for logs to compact.",
     )  # fmt: skip
     kbroker_replica_absence_max_ms: int = option(
         "kbroker.replica.absence.max.ms", LONG, 86_400_000, at_least=0, dynamic=CLUSTER_WIDE,
@@ -467,7 +470,7 @@ class BrokerOptions:
     )  # fmt: skip
     log_retention_check_interval_ms: int = option(
         "log.retention.check.interval.ms", LONG, 5 * MINUTE_MS, at_least=1,
-        doc="Time between two rounds that look for segments to delete.",
+        doc="Time between checks for segments to delete.",
     )  # fmt: skip
     log_initial_task_delay_ms: int = option(
         "log.initial.task.delay.ms",
@@ -520,7 +523,7 @@ class BrokerOptions:
     group_coordinator_rebalance_protocols: tuple[str, ...] = option(
         "group.coordinator.rebalance.protocols", LIST, ("classic", "consumer", "streams"),
         choices=("consumer", "classic", "share", "streams"),
-        doc="Without `consumer` or `streams`, members of that protocol cannot join. Only these two entries count.",
+        doc="Without `consumer` or `streams`, members of that protocol cannot join. Other entries are ignored.",
     )  # fmt: skip
     group_consumer_session_timeout_ms: int = option(
         "group.consumer.session.timeout.ms", INT, 45_000, at_least=1,
@@ -792,7 +795,7 @@ class BrokerOptions:
     )  # fmt: skip
     errors_deadletterqueue_topic_name_prefix: str = option(
         "errors.deadletterqueue.topic.name.prefix", STRING, "dlq.", dynamic=CLUSTER_WIDE,
-        doc="Beginning that the name of a dead-letter topic must have; empty: any.",
+        doc="Required prefix of dead-letter topic names; empty: any.",
     )  # fmt: skip
     share_coordinator_state_topic_num_partitions: int = option(
         "share.coordinator.state.topic.num.partitions", INT, 50, at_least=1,
@@ -859,7 +862,7 @@ class BrokerOptions:
     )
     ssl_truststore_location: str | None = option(
         "ssl.truststore.location", STRING, None, dynamic=PER_BROKER,
-        doc="File with the certificates of the authorities that clients' certificates must come from.",
+        doc="File with the CA certificates that verify clients.",
     )  # fmt: skip
     ssl_truststore_password: str | None = option(
         "ssl.truststore.password",
@@ -887,7 +890,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_adopt_without_acls: bool = option(
         "kbroker.adopt.without.acls", BOOLEAN, False,
-        doc="Whether a log directory of Apache Kafka is taken over even if clients that its ACLs denied are then served.",
+        doc="Whether to take over Kafka's log directory even if this broker cannot enforce its ACLs, and may serve "
+        "clients that Kafka denied.",
     )  # fmt: skip
     kbroker_audit_log: str | None = option(
         "kbroker.audit.log", STRING, None,
@@ -950,14 +954,14 @@ class BrokerOptions:
     )  # fmt: skip
     sasl_oauthbearer_allow_unverified_issuer: bool = option(
         "sasl.oauthbearer.allow.unverified.issuer", BOOLEAN, False,
-        doc="Ends the warning that no issuer is expected. A token may name any issuer then, with or without it.",
+        doc="Only silences the warning that any issuer is accepted while sasl.oauthbearer.expected.issuer is not set.",
     )  # fmt: skip
     sasl_oauthbearer_sub_claim_name: str = option(
         "sasl.oauthbearer.sub.claim.name", STRING, "sub", doc="Claim of a token that holds the user name."
     )
     sasl_oauthbearer_clock_skew_seconds: int = option(
         "sasl.oauthbearer.clock.skew.seconds", INT, 30,
-        doc="Difference that the clocks of broker and identity provider may have.",
+        doc="Allowed clock skew between broker and identity provider.",
     )  # fmt: skip
     kbroker_sasl_users: str | None = option(
         "kbroker.sasl.users", PASSWORD, None,
@@ -1080,9 +1084,9 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_produce_validation: str = option(
         "kbroker.produce.validation", STRING, "records", choices=("records", "batch"),
-        doc="records: lengths and count of a batch's records are checked, and their newest timestamp is found, as Kafka "
-        "does; batch: only its header and checksum are checked. A newest timestamp that the header names is then believed "
-        "if it is of the last minute; else the records are looked at, so that retention never deletes new ones.",
+        doc="`records` checks the lengths and count of a batch's records and finds their newest timestamp, as Kafka "
+        "does. `batch` checks only header and checksum, but still reads the records unless the header's newest "
+        "timestamp is within the last minute, so that retention never deletes new records.",
     )  # fmt: skip
 
 

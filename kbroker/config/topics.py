@@ -53,7 +53,7 @@ class TopicConfig:
 
     segment_bytes: int = option(
         "segment.bytes", INT, 1 << 30, at_least=1 << 20, falls_back_to=[("log.segment.bytes", 1)],
-        doc="Size at which a partition's log goes on in a new segment file. Where not set, less on a small volume.",
+        doc="Size at which a new segment begins. Where not set, less on a small volume.",
     )  # fmt: skip
     segment_ms: int = option(
         "segment.ms", LONG, 7 * 24 * HOUR_MS, at_least=1,
@@ -131,7 +131,7 @@ class TopicConfig:
     cleanup_policy: frozenset[str] = option(
         "cleanup.policy", LIST, ("delete",), choices=("compact", "delete"),
         falls_back_to=[("log.cleanup.policy", 1)],
-        doc="What happens to old records: delete them by age and size, compact them to the last of each key, or both.",
+        doc="Delete old records by age and size, compact them to the last of each key, or both.",
     )  # fmt: skip
     unclean_leader_election_enable: bool = option(
         "unclean.leader.election.enable", BOOLEAN, False,

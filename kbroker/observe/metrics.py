@@ -95,7 +95,7 @@ FENCED = _cluster.add(
 )
 DEMOTED = _cluster.add(
     Gauge, "kbroker_demoted", "reason",
-    help="1 while this broker is too slow to lead, with the evidence. Otherwise it has no series.",
+    help="1 while this broker is too slow to lead partitions; otherwise absent. The reason says what was slow.",
 )
 CONTROLLER = _cluster.add(
     Gauge, "kbroker_controller_id",
@@ -115,8 +115,8 @@ CLUSTER_REPAIRS = _cluster.add(
 )
 OTHER_HISTORY = _cluster.add(
     Gauge, "kbroker_other_history_brokers", "history",
-    help="Brokers of another history of this cluster that this broker has met in the last 30 s: "
-    "of one that a recovery has replaced, or of a rival.",
+    help="Brokers seen in the last 30 s that run a diverged copy of this cluster: `replaced` if a recovery from "
+    "quorum loss superseded their copy, `rival` if neither copy supersedes the other.",
 )
 LEADERLESS = _cluster.add(
     Gauge, "kbroker_leaderless_partitions",
@@ -198,11 +198,12 @@ FSYNC_DURATION = _storage.add(
 )
 JOURNAL_SYNCS = _storage.add(
     Counter, "kbroker_journal_syncs_total",
-    help="Syncs of the journal, each for the small writes of all partitions that waited.",
+    help="Syncs of the journal (the write-ahead log), each for the small writes of all partitions that waited.",
 )
 PARTITION_SYNCS = _storage.add(
     Counter, "kbroker_partition_syncs_total",
-    help="Flushes that synced a partition's own files: large writes, new segments, and all while the journal is full.",
+    help="Flushes that synced a partition's own files: large writes, new segments, and every flush while the "
+    "journal is full.",
 )
 JOURNAL_LIVE = _storage.add(
     Gauge, "kbroker_journal_live_bytes",
@@ -260,8 +261,8 @@ SCRUB_PASSES = _storage.add(
 _backup = Section("Backup")
 BACKUP_UNSAVED = _backup.add(
     Gauge, "kbroker_backup_unsaved_seconds",
-    help="Age of the oldest change that the newest whole restore point may lack. The controller has the highest value; "
-    "the others count from its last look for changes. Only with a bucket.",
+    help="Age of the oldest change that the newest consistent backup may lack. Use the controller's value, the "
+    "highest: other brokers report the time since it last polled them for changes. Only with a bucket.",
 )
 BACKUP_INTERVAL = _backup.add(
     Gauge, "kbroker_backup_interval_seconds",
@@ -269,7 +270,7 @@ BACKUP_INTERVAL = _backup.add(
 )
 BACKUP_SWEEP_FAILED = _backup.add(
     Gauge, "kbroker_backup_sweep_failed",
-    help="1 at the controller while the last sweep of the bucket has failed. Only with a bucket.",
+    help="1 at the controller if its last attempt to delete expired backups failed. Only with a bucket.",
 )
 
 _groups = Section("Consumer groups")
@@ -312,8 +313,8 @@ DEAD_LETTERS = _groups.add(
 )
 DEAD_LETTERS_WAITING = _groups.add(
     Gauge, "kbroker_dead_letters_waiting", "group", "reason",
-    help="Records of led partitions whose dead letters cannot be written: no_topic, prefix, not_enabled, refused, "
-    "unavailable or unreadable. Only while there are some.",
+    help="Records of led partitions whose dead letters cannot be written. Only while there are some. "
+    "docs/dead-letters.md explains each reason.",
 )
 
 _transactions = Section("Transactions")
@@ -405,8 +406,9 @@ LOOP_DELAY = _process.add(
 )
 LOOP_SECONDS = _process.add(
     Counter, "kbroker_scheduler_seconds_total", "queue",
-    help="Time that the event loop has spent on long work, by queue: requests, replication, shards, groups, "
-    "transactions or background. Short requests and replicated records are not in it.",
+    help="Time that the event loop has spent on long work, by queue: requests, replication, shards (coordinators' "
+    "loading and large writes), groups, transactions or background. Short requests and replicated records are "
+    "not in it.",
 )
 OWN_MEMORY = _process.add(
     Gauge, "kbroker_memory_anonymous_bytes",

@@ -308,7 +308,7 @@ groups:
           description: >-
             A certificate in the {{ $labels.store }} of listener {{ $labels.listener }} on {{ $labels.instance }} has {{
             $value | humanizeDuration }} left.
-          runbook: Replace the file. The broker reads it without a restart.
+          runbook: Replace the certificate file. The broker reads it without a restart.
 
       - alert: KbrokerRevocationListExpires
         expr: kbroker_certificate_expiry_timestamp_seconds{store="crl"} - time() < 6 * 3600
@@ -401,8 +401,8 @@ groups:
           summary: Old objects of the backup are not deleted
           description: The bucket grows, and keeps deleted records.
           runbook: >-
-            `kbroker cluster status` names the cause. The brokers need the rights to list and to delete objects, and
-            `kbroker.bucket.keep.ms` must exceed a retention policy of the bucket.
+            `kbroker cluster status` says why expired backups remain. Brokers need permission to list and delete objects, and
+            `kbroker.bucket.keep.ms` must exceed any period for which the bucket forbids deletion.
 
       - alert: KbrokerManyProducerIds
         expr: kbroker_producer_ids > 500000

@@ -14,11 +14,14 @@ from typing import TypeVar
 S = TypeVar("S")
 
 CUT_RULES = {
-    "B2a": "The watermarks of __transaction_state are marked first, and frozen until all others are marked.",
-    "B2b": "If that freeze ends early, the point is partial.",
+    "B2a": "The watermarks of __transaction_state are marked first, and may not advance until all others are marked.",
+    "B2b": "If they are released early, the point is partial.",
     "B2c": "Offsets of groups are marked before share states, and both before the records.",
     "B2d": "A new leader marks nothing until its watermark has reached that of the earlier leaders.",
-    "B2e": "A mark counts only if its leader epoch is still current after a later write to the Raft log.",
+    "B2e": (
+        "A mark counts only if its leader epoch is still current once a Raft write made after the marking has "
+        "committed."
+    ),
 }
 LOG_RULES = {
     "B3": (
@@ -27,9 +30,9 @@ LOG_RULES = {
         "wait, the point is partial."
     ),
     "B4": (
-        "The leader uploads a log anew if compaction has removed records that the backup lacks, since one "
-        "may have been the tombstone of an uploaded value. If it has removed only uploaded records, the "
-        "backup keeps them, also when small objects are merged."
+        "The leader uploads a log anew if compaction has removed records that the backup lacks, since one may "
+        "have been the tombstone of an uploaded value. If compaction removed only uploaded records, the backup "
+        "keeps them, even when it merges its small objects."
     ),
     "B5": (
         "The leader uploads a log anew if the last uploaded offset now has another leader epoch, as after "
@@ -51,8 +54,8 @@ POINT_RULES = {
     "B8b": "A sweep deletes no object with a higher number than the cutoff.",
     "B8c": "The newest whole point at or below the cutoff stays too, however old.",
     "B8d": (
-        "A sweep deletes nothing if the cutoff is above the points that it has listed, or changes during "
-        "its reads."
+        "A sweep deletes nothing if the cutoff exceeds the newest point found, or changes while the sweep reads "
+        "the bucket."
     ),
     "B8e": "An old point that the store refuses to delete keeps its objects.",
 }

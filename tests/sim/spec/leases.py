@@ -17,17 +17,17 @@ RULES = {
         "configured value, or else the former default of 9 s."
     ),
     "F3": (
-        "A new controller fences no silent broker while a lease from an old controller may still run, even "
-        "if it has granted a shorter one since."
+        "A controller fences no silent broker while a lease granted by an old version may still run, even after a "
+        "shorter renewal."
     ),
-    "F4": "A broker that starts assumes that an old version was the controller until then.",
+    "F4": "A starting broker assumes that an old version has just granted leases, and applies F3 if elected.",
     "F5": (
         "Snapshots of old versions lose the timeouts. So once the last old broker is gone, each broker's "
         "timeout is recorded again before its next lease."
     ),
     "F6": (
-        "To fence its predecessor, a new controller counts the timeout from the last Raft Append that any "
-        "broker which elected it has received."
+        "To fence its predecessor, a new controller counts the timeout from the predecessor's last Raft Append to "
+        "reach any of the electing voters."
     ),
 }
 DEFAULT, FORMER_DEFAULT = 1, 3

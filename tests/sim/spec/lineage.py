@@ -16,8 +16,8 @@ from kbroker.cluster.lineage import Fork, History
 RULES = {
     "L1": "A recovery replaces the history that it was made from, and all histories which that one has replaced.",
     "L2": (
-        "A new cluster, a restore and a drill replace nothing. Recovering one of them later does not "
-        "replace its ancestors."
+        "A history begun by a new cluster, a restore or a drill replaces nothing. A later recovery replaces it, "
+        "but not its ancestors."
     ),
     "L3": (
         "When two brokers connect, their lineages alone decide which history wins. Majorities, terms, "
@@ -26,8 +26,8 @@ RULES = {
     "L4": "A broker that learns of a history that replaces its own answers no client from then on, also after a restart.",
     "L5": "Before that broker exits, it tells its peers about the later history.",
     "L6": (
-        "An empty broker that meets both a history and its replacement does not join the replaced one, and "
-        "tells its brokers."
+        "A broker without data that meets both a history and its replacement refuses the former's brokers, and "
+        "tells them that they are replaced."
     ),
     "L7": (
         "If neither of two histories replaces the other, their brokers refuse each other's connections, log "

@@ -9,37 +9,37 @@ RULES = {
     "2": "The high watermark is the lowest position of all members, because any member may be elected.",
     "3": "While a proposal is undecided, the high watermark also waits for the members of the proposed set.",
     "4a": "No proposal and no fencing takes the in-sync set below a majority of the replicas.",
-    "4b": "While a lost disk keeps the set below a majority, the high watermark stands still.",
+    "4b": "While the set is below a majority after a disk loss (7a), the high watermark stands still.",
     "5a": "A follower joins the set only at or beyond the leader's high watermark.",
     "5b": "A follower joins the set only at or beyond the offset at which the leader's epoch began.",
     "6": "A proposal names the partition epoch that it was based on, and is refused if that has changed.",
-    "7a": "A registration with a new directory id takes the replica out of the set, in the same command.",
-    "7b": "Fetches and proposals are accepted only with the registered broker epochs (in the model, directory ids).",
+    "7a": "A broker that registers with a new directory id leaves the set in the same metadata write.",
+    "7b": "Fetches and proposals are accepted only with the registered broker epochs.",
     "8": "Only a member is elected, and each election raises the leader epoch.",
-    "9": "The registration of a restarted broker raises the epoch of the partitions that it led.",
+    "9": "The registration of a restarted broker raises the leader epoch of the partitions that it led.",
     "10": "A restarted broker takes no role before it has applied its own registration.",
     "11": "A leader accepts only fetches of exactly its own epoch.",
     "12": "A position counts only if the follower's fetch offset and last leader epoch match the leader's log.",
     "13": "A follower truncates only to the divergence point that its leader names, never to its watermark.",
     "14": (
-        "A follower applies a response only if its leader epoch, log end and last epoch are unchanged since "
-        "the request."
+        "A follower applies a response only if its own leader epoch, log end and last batch's epoch are unchanged "
+        "since the request."
     ),
     "15a": "A truncation is on disk before anything is written after it.",
     "15b": "An fsync covers only bytes that were there when it began and were not truncated since.",
-    "16": "A start reads epochs from the batches wherever the file of epochs may lag behind the log.",
-    "17": "A start fsyncs the log that it finds before its end counts as flushed.",
+    "16": "A starting broker reads epochs from the batches wherever `leader-epoch-checkpoint` may lag behind the log.",
+    "17": "A starting broker fsyncs each log before its end counts as flushed.",
     "18": "A produce request that waits for the high watermark fails when the leader's epoch ends.",
     "19a": "Producer state is a function of the log: truncated with it, rebuilt at a start, kept by followers.",
     "19b": "A duplicate batch is answered only when the high watermark has passed the original.",
     "20": "ListOffsets(latest) is refused until the high watermark has reached the start of the leader's epoch.",
     "21": "An undecided proposal is sent again, or withdrawn by proposing the unchanged set.",
     "22": (
-        "A response may refer to a file range that is read only while it is sent. It is not sent if the log "
-        "was truncated meanwhile."
+        "A response may defer reading its records until it is sent. It is dropped if the log was truncated "
+        "meanwhile."
     ),
     "23": "A follower's high watermark is the lower of its leader's and its own flushed end.",
-    "24": "A leader whose lease has expired may have been replaced, so it tells no client where its log ends.",
+    "24": "A leader whose lease (F1) has expired may have been replaced, so it tells no client where its log ends.",
     "25a": (
         "A member that restarts after a crash may have lost records. It reports its log end, and the "
         "controller moves it from the set to a list of *unproven* replicas and raises the leader epoch."
@@ -49,13 +49,14 @@ RULES = {
         "replicas."
     ),
     "25c": (
-        "Once a majority of the replicas is unproven, the one with the longest log returns to the set, "
-        "because one bad disk cannot have shortened them all. Of logs that end at 90 and 100, the second "
-        "returns. No majority is needed if no undamaged member is left to copy from."
+        "Once a majority of the replicas is unproven, the one with the longest log returns to the set, because "
+        "one bad disk cannot have shortened them all. Of logs that end at 90 and 100, the second returns. If the "
+        "set is empty or all members have known damage, the longest undamaged log returns without waiting for a "
+        "majority."
     ),
     "26a": "A replica with known damage is not elected while another member is undamaged.",
-    "26b": "A damaged replica drops its log only outside the set, and that raises the leader epoch.",
-    "30a": "A follower learns where the epoch of each batch began, also if compaction removed its first records.",
+    "26b": "A damaged replica drops its log only after leaving the set. The drop raises the leader epoch.",
+    "30a": "A follower learns where each batch's epoch began, even if compaction removed that epoch's first records.",
     "30b": "A follower also learns the start of an epoch of which compaction has left no record.",
     "30c": "An epoch start that no batch shows is on disk before the records after it are.",
 }
