@@ -168,7 +168,11 @@ def test_a_distributed_worker_keeps_all_it_knows_in_its_compacted_topics(
 
     first = worker(DISTRIBUTED, values)
     first.until("it leads its group", lambda: asked(rest, "/connectors"), [])
-    assert ["compact"] * 3 == [Looker(peer).config(stored, "cleanup.policy") for stored in internal.values()]
+    first.until(  # the worker answers before it has created them
+        "its topics are compacted",
+        lambda: [Looker(peer).config(stored, "cleanup.policy") for stored in internal.values()],
+        ["compact"] * 3,
+    )
     for name, config in files.connectors.items():
         take = partial(asked, rest, f"/connectors/{name}/config", config, method="PUT")
         first.until("it takes a connector, between rebalances", lambda take=take: take()["name"], name)
