@@ -47,8 +47,7 @@ FAMILIES = (
         "A start",
         "S",
         "kbroker/storage/files/durable.py",
-        "A starting broker distrusts the page cache, and reads *past* it with direct I/O. *Names* are directory "
-        "entries. A *durable point* is a file position known to be synced.",
+        "A starting broker distrusts the page cache. A *durable point* is a file position known to be synced.",
     ),
     Family(
         "Voters",

@@ -1,7 +1,7 @@
 """The two rules by which a start trusts only what is on the disk. Knows paths and bytes, and no format.
 
-Rule S1: all files and names that a start finds are made durable before it changes or serves any of them.
-Rule S2: after an unclean stop, bytes above a durable point count only if a read past the page cache finds them too.
+Rule S1: all files and directory entries that a start finds are made durable before it changes or serves any of them.
+Rule S2: after an unclean stop, bytes above a durable point count only if a direct I/O read finds them too.
 
 The rest of the start then meets what a power cut would have left.
 """

@@ -14,6 +14,7 @@ RULES = {
     "5b": "A follower joins the set only at or beyond the offset at which the leader's epoch began.",
     "6": "A proposal names the partition epoch that it was based on, and is refused if that has changed.",
     "7a": "A broker that registers with a new directory id leaves the set in the same metadata write.",
+    # The model has directory ids in place of broker epochs.
     "7b": "Fetches and proposals are accepted only with the registered broker epochs.",
     "8": "Only a member is elected, and each election raises the leader epoch.",
     "9": "The registration of a restarted broker raises the leader epoch of the partitions that it led.",
