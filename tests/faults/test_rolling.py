@@ -26,11 +26,13 @@ FIRST_RELEASE = "12eea7e"
 LAST_WITHOUT_JOURNAL = "c7b9579"
 VERSION_0_5 = "b8c787d"
 VERSION_0_9 = "955dba7a"
-LAST_RELEASE = "427a4603"
+VERSION_0_11 = "427a4603"
 VERSION_0_12 = "581a0119"
+LAST_RELEASE = "f48455ae"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
     LAST_RELEASE,
     pytest.param(VERSION_0_12, marks=pytest.mark.long),
+    pytest.param(VERSION_0_11, marks=pytest.mark.long),
     pytest.param(VERSION_0_9, marks=pytest.mark.long),
     pytest.param(VERSION_0_5, marks=pytest.mark.long),
     pytest.param(FIRST_CLUSTER, marks=pytest.mark.long),
@@ -93,10 +95,11 @@ def test_a_rolling_upgrade_shows_no_error_and_ends_with_replicas(new_cluster, lo
 
 
 @pytest.mark.long
-def test_an_upgrade_to_the_shorter_default_session_fences_and_demotes_no_broker(new_cluster, load_on):
+@pytest.mark.parametrize("commit", [VERSION_0_11, LAST_RELEASE])
+def test_an_upgrade_with_the_default_sessions_fences_and_demotes_no_broker(new_cluster, load_on, commit):
     cluster = new_cluster(3, kind=VersionedCluster)
     cluster.config |= dict.fromkeys(STEADY_CONFIG)
-    cluster.home = str(source_of(LAST_RELEASE))
+    cluster.home = str(source_of(commit))
     load = load_on(cluster.start(), producers=["librdkafka"])
 
     cluster.home = None
