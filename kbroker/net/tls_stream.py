@@ -27,8 +27,11 @@ class Handshake(Protocol):
     def step(self, sock: ssl.SSLSocket) -> None:
         """Begin one call of `do_handshake`, and keep the stream from being read until it has ended."""
 
-    def abandon(self) -> None:
-        """Leave the socket alone from now on."""
+    def is_queued(self) -> bool:
+        """Return whether the first step waits for its turn."""
+
+    def abandon(self) -> bool:
+        """Begin no further step. True: the caller may close the socket. False: the running step closes it."""
 
 
 class TlsStream:
@@ -174,8 +177,13 @@ class TlsStream:
         return self._wants_write
 
     def is_over(self) -> bool:
-        """Return whether the peer has ended or broken the connection, and left nothing but its close_notify."""
-        if self.pending() or self._delegate is not None:  # a handshake finds the end, or the alert, itself
+        """Return whether the peer has ended or broken the connection, and left nothing but its close_notify.
+
+        Called after a hang-up. A handshake that has not begun is over then. Any other finds the end, or the alert, itself.
+        """
+        if self._delegate is not None:
+            return self._delegate.is_queued()
+        if self.pending():
             return False
         try:
             # as they came from the peer: an SSLSocket's own recv has no MSG_PEEK
@@ -196,9 +204,9 @@ class TlsStream:
         before it has read the alert. If the socket were closed with that request unread, the system would reset the
         connection, and the client would not learn the reason.
         """
-        if self._delegate is not None:
-            self._delegate.abandon()
-            self._delegate = None
+        delegate, self._delegate = self._delegate, None
+        if delegate is not None and not delegate.abandon():
+            return None
         if self.hold is None or not self._refused:
             return self._sock.close()
         raw = socket.socket(fileno=self._sock.detach())

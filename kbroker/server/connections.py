@@ -262,6 +262,8 @@ class Connections:
 
     def pause_all(self) -> None:
         """Read no more requests; responses are still sent."""
+        for authenticator in self._authenticators.values():
+            authenticator.pending.give_up()
         for connection in list(self._open):
             connection.pause()
 

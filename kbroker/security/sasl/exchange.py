@@ -37,6 +37,7 @@ class Deferred(NamedTuple):
     """A step that takes too long for the event loop. `start` begins it, and its argument gets the outcome."""
 
     start: Callable[[Callable[[Accepted | Refused], None]], None]
+    is_costly: bool = False  # it takes CPU time for this client alone, so it waits for its turn
 
 
 Outcome = Challenge | Accepted | Refused | Deferred

@@ -68,4 +68,4 @@ def check_derived(find: FindCredential, threads: Threads, user: str, password: s
     def start(done: Callable[[Accepted | Refused], None]) -> None:
         threads.run(matches, lambda matched, _: done(Accepted(user) if matched else refusal))
 
-    return Deferred(start)
+    return Deferred(start, is_costly=True)

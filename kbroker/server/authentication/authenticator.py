@@ -13,9 +13,10 @@ from kbroker.net.connection import Connection
 from kbroker.observe import logs
 from kbroker.seams import Clock, Random, Threads
 from kbroker.security.principals import MappingRules, subject_of
-from kbroker.server.authentication.handshake import Handshakes, ThreadedHandshake
+from kbroker.server.authentication.handshake import HANDSHAKE_THREADS, ThreadedHandshake
 from kbroker.server.authentication.pending import PendingConnections
 from kbroker.server.authentication.reports import CERTIFICATE, LoginReports
+from kbroker.server.authentication.step_queue import StepQueue
 from kbroker.server.connection_warnings import ConnectionWarnings
 
 if TYPE_CHECKING:
@@ -41,7 +42,11 @@ class Authenticator:
         self.reports = LoginReports(self.listeners, ConnectionWarnings(clock))
         self.pending = PendingConnections(settings, clock, self._expel)
         self._stored = stored
-        self._handshakes = Handshakes(threads)
+        self._new_handshake = partial(
+            ThreadedHandshake,
+            first_steps=StepQueue(self.pending.has_time),
+            threads=threads.pool("handshakes", HANDSHAKE_THREADS),
+        )
         # Without an authorizer a name grants nothing, and mapping rules keep no client out.
         self._names_matter = bool(settings.value("authorizer.class.name"))
         self._rules = {
@@ -57,7 +62,8 @@ class Authenticator:
             from kbroker.server.authentication.mechanisms import Mechanisms
 
             self._mechanisms = Mechanisms(settings, stored, clock=clock, threads=threads, random=random)
-            context = LoginContext(settings, clock, self._mechanisms, self.pending, self.reports)
+            checks = StepQueue(self.pending.has_time)
+            context = LoginContext(settings, clock, self._mechanisms, self.pending, self.reports, checks)
             self._new_login: Callable[[Connection], Login] = partial(Login, context)
 
     def _parse_rules(self, text: str) -> MappingRules:
@@ -102,9 +108,7 @@ class Authenticator:
         if connection.context.listener not in self._rules:
             self._logins[connection] = self._new_login(connection)
         if stream is not None:
-            stream.shake_hands_by(
-                ThreadedHandshake(connection, stream, self._handshakes, self._take_certificate)
-            )
+            stream.shake_hands_by(self._new_handshake(connection, stream, self._take_certificate))
 
     def _take_certificate(self, connection: Connection, certificate: bytes | None) -> None:
         """Name the client of an SSL listener after its verified certificate."""

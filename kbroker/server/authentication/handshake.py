@@ -1,13 +1,19 @@
 """`ThreadedHandshake`: a client's TLS handshake in threads.
 
 A handshake takes milliseconds, for which OpenSSL releases the GIL. On the event loop, a thousand clients that connect at
-once would stop all requests and the cluster's heartbeats for seconds.
+once would stop all requests and the cluster's heartbeats for seconds. The first step waits in a `StepQueue`. Later steps
+go straight to the threads, so a handshake that has begun does not wait for a storm to end.
+
+The loop may close the connection during a step. The socket must stay open until that step has ended, because its
+descriptor could become another client's. The loop does not wait for that: it leaves the closing to the thread.
+
+Invariant: only the holder of `_socket_lock` uses or closes the socket of an unfinished handshake. Nothing waits for that
+lock, and it is not released after the close.
 """
 
 from __future__ import annotations
 
 import ssl
-from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
 from threading import Lock
@@ -15,40 +21,10 @@ from threading import Lock
 from kbroker.net.connection import Connection
 from kbroker.net.tls_stream import TlsStream
 from kbroker.seams import Threads
+from kbroker.server.authentication.step_queue import StepQueue
 
 # As many as Kafka has network threads, in which it makes its handshakes.
 HANDSHAKE_THREADS = 3
-# First steps that the threads have or are about to get. A begun handshake waits behind no more than these.
-FIRST_STEPS_MAX = 16
-
-
-class Handshakes:
-    """The threads of all handshakes, and the handshakes that wait to begin.
-
-    In one queue, each second step of a storm would wait for all first ones, and all clients would time out together.
-    """
-
-    def __init__(self, threads: Threads) -> None:
-        self.threads = threads.pool("handshakes", HANDSHAKE_THREADS)
-        self._waiting: OrderedDict[object, Callable[[], None]] = OrderedDict()
-        self._beginning: set[object] = set()
-
-    def enter(self, handshake: object, first_step: Callable[[], None]) -> None:
-        """Call `first_step` when it is this handshake's turn."""
-        self._waiting[handshake] = first_step
-        self._begin_next()
-
-    def leave(self, handshake: object) -> None:
-        """Give up a handshake's place, after its first step or in place of it. Idempotent."""
-        self._waiting.pop(handshake, None)
-        self._beginning.discard(handshake)
-        self._begin_next()
-
-    def _begin_next(self) -> None:
-        if self._waiting and len(self._beginning) < FIRST_STEPS_MAX:
-            handshake, first_step = self._waiting.popitem(last=False)
-            self._beginning.add(handshake)
-            first_step()
 
 
 class ThreadedHandshake:
@@ -58,38 +34,58 @@ class ThreadedHandshake:
         self,
         connection: Connection,
         stream: TlsStream,
-        handshakes: Handshakes,
         on_established: Callable[[Connection, bytes | None], None],
+        *,
+        first_steps: StepQueue,
+        threads: Threads,
     ) -> None:
         """`on_established` gets the client's verified certificate (DER) or None, before any request is read."""
         self._connection = connection
         self._stream = stream
-        self._handshakes = handshakes
-        self._has_entered = False
         self._on_established = on_established
-        self._using_socket = Lock()
+        self._first_steps = first_steps
+        self._threads = threads
+        self._has_asked = False  # for its first step
+        self._socket_lock = Lock()
         self._abandoned = False
 
     def step(self, sock: ssl.SSLSocket) -> None:
         """Begin the next step. The connection is not read from until it has ended."""
         self._connection.pause()
-        run = partial(self._handshakes.threads.run, partial(self._work, sock), self._ended)
-        if self._has_entered:
-            return run()
-        self._has_entered = True
-        self._handshakes.enter(self, run)
+        run = partial(self._threads.run, partial(self._work, sock))
+        if self._has_asked:
+            return run(self._ended)
+        self._has_asked = True
+        self._first_steps.add(self._connection, partial(run, self._first_ended))
+
+    def is_queued(self) -> bool:
+        """Return whether the first step waits for its turn."""
+        return self._connection in self._first_steps
+
+    def abandon(self) -> bool:
+        """Begin no further step. True: the caller may close the socket. False: a thread closes it after its step."""
+        self._first_steps.remove(self._connection)
+        self._abandoned = True  # before the attempt: a thread that has the lock looks after releasing it
+        return self._socket_lock.acquire(blocking=False)
 
     def _work(self, sock: ssl.SSLSocket) -> bytes | None:
-        with self._using_socket:
-            if self._abandoned:
-                return None
+        if not self._socket_lock.acquire(blocking=False):
+            return None
+        try:
             sock.do_handshake()
             return sock.getpeercert(binary_form=True)
+        finally:
+            self._socket_lock.release()
+            if self._abandoned and self._socket_lock.acquire(blocking=False):
+                sock.close()
+
+    def _first_ended(self, certificate: bytes | None, error: BaseException | None) -> None:
+        self._first_steps.step_ended()
+        self._ended(certificate, error)
 
     def _ended(self, certificate: bytes | None, error: BaseException | None) -> None:
         if self._abandoned:
             return
-        self._handshakes.leave(self)
         try:
             self._stream.step_ended(error)
         except OSError as failure:
@@ -97,9 +93,3 @@ class ThreadedHandshake:
         if error is None:
             self._on_established(self._connection, certificate)
         self._connection.resume()
-
-    def abandon(self) -> None:
-        """Wait for a step that is running: once the socket is closed, its descriptor may be another client's."""
-        with self._using_socket:
-            self._abandoned = True
-        self._handshakes.leave(self)

@@ -25,6 +25,7 @@ from kbroker.security.sasl.exchange import Accepted, Challenge, Deferred, Exchan
 from kbroker.server.authentication.mechanisms import Mechanisms
 from kbroker.server.authentication.pending import PendingConnections
 from kbroker.server.authentication.reports import LoginReports
+from kbroker.server.authentication.step_queue import StepQueue
 
 SASL_HANDSHAKE, SASL_AUTHENTICATE = SaslHandshakeResponse.API_KEY, SaslAuthenticateResponse.API_KEY
 
@@ -61,6 +62,7 @@ class LoginContext(NamedTuple):
     mechanisms: Mechanisms
     pending: PendingConnections
     reports: LoginReports
+    checks: StepQueue  # of passwords
 
 
 class Login:
@@ -193,8 +195,10 @@ class Login:
             self._challenge(slot, outcome.data)
         elif isinstance(outcome, Deferred):
             self._state = State.WAITING
-            self._context.pending.hold(self._connection)
-            outcome.start(partial(self._follow_deferred, slot))
+            if outcome.is_costly:
+                self._context.checks.add(self._connection, partial(self._start, slot, outcome))
+            else:
+                self._start(slot, outcome)
         elif isinstance(outcome, Refused):
             self._refuse(slot, outcome)
         elif self._user not in ("", outcome.user):
@@ -203,7 +207,13 @@ class Login:
         else:
             self._accept(slot, outcome)
 
-    def _follow_deferred(self, slot: Slot, outcome: Accepted | Refused) -> None:
+    def _start(self, slot: Slot, step: Deferred) -> None:
+        self._context.pending.hold(self._connection)
+        step.start(partial(self._follow_deferred, slot, step))
+
+    def _follow_deferred(self, slot: Slot, step: Deferred, outcome: Accepted | Refused) -> None:
+        if step.is_costly:
+            self._context.checks.step_ended()
         if isinstance(outcome, Refused):  # stays held, and is reported even if the client has gone
             self._refuse(slot, outcome)
         else:
@@ -290,7 +300,8 @@ class Login:
         self._connection.close(None)
 
     def end(self) -> None:
-        """Cancel the session's timer, and leave no cycle of references: the connection has closed."""
+        """Cancel a waiting check and the session's timer, and leave no cycle of references: the connection has closed."""
+        self._context.checks.remove(self._connection)
         if self._expiry is not None:
             self._expiry.cancel()
         self._connection.route(_drop)

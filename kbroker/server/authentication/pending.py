@@ -6,6 +6,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 
 from kbroker.config import Settings
 from kbroker.net.connection import Connection
@@ -13,12 +14,15 @@ from kbroker.seams import Clock, Timer
 
 # Memory for the unfinished frames of all these connections. Beyond it the connection with the largest frame is closed.
 FRAME_BYTES_MAX = 32 << 20
+# No costly step begins in this last part of a connection's time: the login would hardly end before the time-out.
+LAST_PART = 0.1
 
 
 @dataclass(slots=True)
 class _Entry:
     ip: str
     timer: Timer
+    steps_until: float  # no costly step begins later
     frame_bytes: int = 0
     held: bool = False
 
@@ -62,9 +66,20 @@ class PendingConnections:
 
     def add(self, connection: Connection, ip: str) -> None:
         """Count a connection until `remove`, and close it when its time is over."""
-        due = self._clock.monotonic() + self._settings.kbroker_authentication_timeout_ms / 1000
-        self._entries[connection] = _Entry(ip, self._clock.call_at(due, partial(self._time_out, connection)))
+        seconds = self._settings.kbroker_authentication_timeout_ms / 1000
+        due = self._clock.monotonic() + seconds
+        timer = self._clock.call_at(due, partial(self._time_out, connection))
+        self._entries[connection] = _Entry(ip, timer, steps_until=due - seconds * LAST_PART)
         self._per_ip[ip] += 1
+
+    def has_time(self, connection: Connection) -> bool:
+        """Return whether a costly step is worth beginning: the connection is not about to be closed."""
+        return self._clock.monotonic() < self._entries[connection].steps_until
+
+    def give_up(self) -> None:
+        """Make `has_time` false for all present connections: the broker stops, and reads from them no more."""
+        for entry in self._entries.values():
+            entry.steps_until = -inf
 
     def _time_out(self, connection: Connection) -> None:
         limit = f"kbroker.authentication.timeout.ms={self._settings.kbroker_authentication_timeout_ms}"

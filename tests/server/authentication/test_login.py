@@ -16,6 +16,7 @@ from kbroker.security.sasl import scram
 from kbroker.server.apis import APIS
 from kbroker.server.authentication import pending
 from kbroker.server.authentication.login import VERSION_REQUESTS_MAX, Login
+from kbroker.server.authentication.step_queue import STEPS_MAX
 from tests.support.fake_net import frame
 from tests.support.identity_provider import AUDIENCE, jwks_of, new_key, token_of
 from tests.support.logins import SaslListener, authenticate, handshake, log_in, request_bytes
@@ -308,6 +309,47 @@ def test_hanging_up_on_a_check_or_a_refusal_gains_no_attempt(listen):
     assert (True, {"credentials": 1}) == (listener.connect().closed, listener.failures)
     listener.wait(DELAY_MS)
     assert not listener.connect().closed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "end",
+    [
+        lambda listener: listener.house.clock.advance(28_000),
+        lambda listener: listener.house.clock.advance(30_001),
+        lambda listener: listener.connections.disconnect_all(),
+        lambda listener: listener.connections.pause_all(),
+    ],
+    ids=["about to expire", "expired", "disconnected", "stopping"],
+)
+def test_no_password_is_checked_for_clients_that_are_being_dropped(listen, end):
+    listener = listen()
+    clients = [listener.connect() for _ in range(2 * STEPS_MAX)]
+    for client in clients:
+        handshake(client, "PLAIN")
+    for client in clients:
+        client.write(request_bytes(SaslAuthenticateRequest(auth_bytes=b"\0ann\0guess"), 1))
+
+    end(listener)
+    listener.wait(0)
+
+    assert STEPS_MAX == listener.failures["credentials"]
+    listener.wait(30_001)
+    assert 0 == len(listener.authenticator.pending)
+    assert 0 == log_in(listener.connect(), "PLAIN").error_code
+
+
+def test_more_passwords_than_the_threads_take_at_once_are_all_checked(listen):
+    listener = listen()
+    clients = [listener.connect() for _ in range(STEPS_MAX + 2)]
+    for client in clients:
+        handshake(client, "PLAIN")
+    for client in clients:
+        client.write(request_bytes(SaslAuthenticateRequest(auth_bytes=b"\0ann\0secret"), 1))
+
+    listener.wait(0)
+
+    assert {(listener.NAME, "PLAIN"): len(clients)} == listener.authenticator.reports.logins
 
 
 def test_at_the_brokers_limit_the_oldest_unauthenticated_connection_makes_way(listen):
