@@ -8,6 +8,7 @@ import os
 import random
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,52 @@ from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.log_folder import LogFolder
 from kbroker.storage.segments import scan
 from tests.support.storage import TOPIC_ID, TP, Broker, batch
+
+
+@pytest.mark.parametrize("call", ["open", "close"])
+def test_a_thread_that_hangs_in_opening_or_closing_a_file_holds_up_no_other_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
+) -> None:
+    disk, real, hangs, may_go_on = RealDisk(), getattr(os, call), threading.Event(), threading.Event()
+    other = disk.open(str(tmp_path / "other"), create=True)
+    other.append([b"abc"])
+
+    def hanging(*arguments: Any) -> Any:
+        hangs.set()
+        may_go_on.wait(60)
+        return real(*arguments)
+
+    with ThreadPoolExecutor() as threads, monkeypatch.context() as patch:
+        patch.setattr(os, call, hanging)
+        slow = threads.submit(lambda: disk.open(str(tmp_path / "slow"), create=True).close())
+        try:
+            assert hangs.wait(30)
+            assert 3 == threads.submit(other.read_into, memoryview(bytearray(3)), 0).result(30)
+        finally:
+            may_go_on.set()
+        slow.result(30)
+
+
+def test_two_threads_that_open_a_file_at_once_keep_one_descriptor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "a").write_bytes(b"abc")
+    file, both, real, opened = RealDisk().open(str(tmp_path / "a")), threading.Barrier(2), os.open, []
+
+    def open_together(*arguments: Any) -> int:
+        opened.append(fd := real(*arguments))
+        both.wait(30)
+        return fd
+
+    with ThreadPoolExecutor() as threads, monkeypatch.context() as patch:
+        patch.setattr(os, "open", open_together)
+        reads = [threads.submit(file.read_into, memoryview(bytearray(3)), 0) for _ in range(2)]
+        assert [3, 3] == [each.result(60) for each in reads]
+    file.close()
+
+    for fd in opened:
+        with pytest.raises(OSError, match="Bad file descriptor"):
+            os.fstat(fd)
 
 
 def test_a_handle_appends_where_the_file_ends_and_never_cuts_it(tmp_path: Path) -> None:

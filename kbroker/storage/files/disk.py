@@ -119,10 +119,8 @@ class RealFile:
         try:
             fd = self._fd
             if fd < 0:
-                with self._disk._mutex:
-                    fd = self._fd
-                    if fd < 0:
-                        fd = self._disk._open_descriptor(self)
+                fd = self._pin()
+                self._unpin()
             self._recent = True
             at = self.size
             if len(parts) == 1:
@@ -335,11 +333,13 @@ class RealFile:
         disk = self._disk
         with disk._mutex:
             fd = self._fd
-            if fd < 0:
-                fd = disk._open_descriptor(self)
-            self._users += 1
-            self._recent = True
-            return fd
+            if fd >= 0:
+                self._users += 1
+                self._recent = True
+                return fd
+        fd = disk._open_and_pin(self)
+        self._recent = True
+        return fd
 
     def _unpin(self) -> None:
         with self._disk._mutex:
@@ -477,6 +477,8 @@ class RealDisk:
         self.open_files_max = open_files_max
         self.maps_max = maps_max
         self._ownership = ownership  # of new files and folders; None: this process's user and umask
+        # The loop takes it for each read. So it is never held during a system call: on a busy disk, creating or closing a
+        # file can take seconds.
         self._mutex = threading.Lock()
         self._spare_pages: list[mmap.mmap] = []  # one for each thread that has read at the same time
         self._write_pages: list[mmap.mmap] = []  # likewise, for direct writes
@@ -494,8 +496,8 @@ class RealDisk:
             if not create:
                 raise
         file = RealFile(self, path, 0)
-        with self._mutex:
-            self._open_descriptor(file, os.O_CREAT)
+        self._open_and_pin(file, os.O_CREAT)
+        file._unpin()
         return file
 
     def exists(self, path: str) -> bool:
@@ -621,19 +623,24 @@ class RealDisk:
         except IndexError:
             return _new_pages(DIRECT_WRITE_BYTES)
 
-    def _open_descriptor(self, file: RealFile, flags: int = 0) -> int:
-        """Give `file` a descriptor; the mutex is held."""
-        open_files = self._open
-        if len(open_files) >= self.open_files_max:
+    def _open_and_pin(self, file: RealFile, flags: int = 0) -> int:
+        """Give `file` a descriptor and a user. Of two threads that open it at once, the first one's descriptor stays."""
+        if len(self._open) >= self.open_files_max:
             self._close_idle()
         try:
-            fd = self._descriptor_for(file.path, flags)
+            opened = self._descriptor_for(file.path, flags)
         except FileNotFoundError:
             raise
         except OSError as error:
             raise NotOpened(error.errno, error.strerror, file.path) from error
-        file._fd = fd
-        open_files[file] = None
+        with self._mutex:
+            if file._fd < 0:
+                file._fd = opened
+                self._open[file] = None
+            file._users += 1
+            fd = file._fd
+        if fd != opened:
+            os.close(opened)
         return fd
 
     def _descriptor_for(self, path: str, flags: int) -> int:
@@ -651,8 +658,14 @@ class RealDisk:
         return os.open(path, flags | os.O_RDWR | os.O_CLOEXEC, 0o644)
 
     def _close_idle(self) -> None:
-        """Close descriptors not used since the last look, a sixteenth of them; used ones get a second chance."""
+        with self._mutex:
+            taken = [self._take_descriptor(file) for file in self._idle_files()]
+        _close_all(taken)
+
+    def _idle_files(self) -> Sequence[RealFile]:
+        """Return files not used since the last look, a sixteenth of the limit; used ones get a second chance."""
         wanted = max(1, self.open_files_max // 16)
+        idle = []
         for file in list(self._open):
             if file._users:
                 continue
@@ -660,39 +673,58 @@ class RealDisk:
                 file._recent = False
                 self._open.move_to_end(file)
                 continue
-            self._close_descriptor(file)
-            wanted -= 1
-            if not wanted:
-                return
-        if wanted == max(1, self.open_files_max // 16):  # all were used: the oldest go
-            for file in [file for file in self._open if not file._users][:wanted]:
-                self._close_descriptor(file)
+            idle.append(file)
+            if len(idle) == wanted:
+                break
+        return (
+            idle or [file for file in self._open if not file._users][:wanted]
+        )  # if all were used, the oldest
 
-    def _close_descriptor(self, file: RealFile) -> None:
+    def _take_descriptor(self, file: RealFile) -> int:
+        """Return a file's descriptor for the caller to close; -1: it is in use. The mutex is held."""
         fd, file._fd = file._fd, -1
         if file._writing:  # it has the descriptor already; see `append`
             file._fd = fd
-            return
+            return -1
         del self._open[file]
         file._closed_unsynced |= file.size > file._synced_size
-        os.close(fd)
+        return fd
 
     def _release(self, file: RealFile) -> None:
         with self._mutex:
-            if file._fd >= 0 and not file._users:
-                self._close_descriptor(file)
+            fd = self._take_descriptor(file) if file._fd >= 0 and not file._users else -1
+        _close_all([fd])
 
     def _keep_map(self, file: RealFile, mapped: memoryview) -> None:
         with self._mutex:
+            dropped = [file._map]
             file._map = mapped
             self._maps[file] = None
             self._maps.move_to_end(file)
             while len(self._maps) > self.maps_max:
                 # dropped, not closed: an answer that is being sent may still hold a view; it unmaps itself after the last
-                self._maps.popitem(last=False)[0]._map = None
+                oldest = self._maps.popitem(last=False)[0]
+                dropped.append(oldest._map)
+                oldest._map = None
+        dropped.clear()  # unmaps them
 
     def _drop_map(self, file: RealFile) -> None:
         if file._map is not None:
             with self._mutex:
+                dropped = [file._map]
                 file._map = None
                 self._maps.pop(file, None)
+            dropped.clear()  # unmaps it
+
+
+def _close_all(fds: Sequence[int]) -> None:
+    """Close all descriptors but -1. Raises the first error."""
+    errors = []
+    for fd in fds:
+        try:
+            if fd >= 0:
+                os.close(fd)
+        except OSError as error:
+            errors.append(error)
+    if errors:
+        raise errors[0]
