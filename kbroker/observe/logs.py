@@ -3,6 +3,8 @@
 `logger = get_logger("storage")`, then `logger.info("leader changed", partition=tp, leader=3)`. "storage" is the component:
 the part that logs. `kbroker start` writes the lines to stderr (`to_stderr`). An embedded broker hands them to
 Python's `logging`, as `kbroker.<component>`: the application decides what is shown, and its own set-up is not touched.
+
+A call of a logger raises nothing: it often reports an error, and its caller is in the middle of handling that.
 """
 
 from __future__ import annotations
@@ -73,7 +75,20 @@ class Logger:
     def _log(
         self, level: int, event: str, fields: dict[str, Any], error: BaseException | None = None
     ) -> None:
-        _outlet(self.component, level, event, self._fields | fields if self._fields else fields, error)
+        if self._fields:
+            fields = self._fields | fields
+        try:
+            _outlet(self.component, level, event, fields, error)
+        except Exception:  # noqa: BLE001 - a door: the line is written again, with its values as text
+            with suppress(Exception):  # the outlet itself has failed, and nothing else could report that
+                _outlet(self.component, level, event, {name: _text(fields[name]) for name in fields}, error)
+
+
+def _text(value: object) -> str:
+    try:
+        return str(value)
+    except Exception as error:  # noqa: BLE001 - a door: the line names the error in the value's place
+        return f"<{type(value).__name__}:{type(error).__name__}>"
 
 
 def get_logger(component: str) -> Logger:
@@ -152,9 +167,7 @@ class _ToStream:
     ) -> None:
         if level < self.level(component):
             return
-        line = self._line_of(_now(), component, level, event, fields, error)
-        with suppress(OSError, ValueError):  # the stream is closed: the broker serves on without a log
-            self._write(line)
+        self._write(self._line_of(_now(), component, level, event, fields, error))
 
     def level(self, component: str) -> int:
         return self._levels.get(component, self._root)

@@ -92,7 +92,7 @@ class AuditLog:
             row[name] = (
                 f"{value[:TEXT_MAX]}..." if isinstance(value, str) and len(value) > TEXT_MAX else value
             )
-        self._write(json.dumps(row) + "\n", is_change)
+        self._write(json.dumps(row, default=str) + "\n", is_change)
 
 
 def writer_of(destination: str, option: str = _OPTION) -> Write:

@@ -43,6 +43,41 @@ def test_a_value_cannot_begin_a_line_of_its_own():
     assert 1 == stream.getvalue().count("\n")
 
 
+class Unprintable:
+    def __str__(self):
+        raise KeyError("name")
+
+
+def test_a_value_that_cannot_be_formatted_costs_neither_its_line_nor_its_caller():
+    stream = lines_of()
+
+    logs.get_logger("net").warning("closed", peer=Unprintable(), count=3)
+
+    assert stream.getvalue().endswith(" net: closed peer=<Unprintable:KeyError> count=3\n")
+
+
+def test_a_value_that_json_cannot_hold_is_logged_as_text():
+    stream = lines_of("json")
+
+    logs.get_logger("net").warning("moved", ends={("orders", 0): 5})
+
+    assert "{('orders', 0): 5}" == json.loads(stream.getvalue())["ends"]
+
+
+def test_a_failing_handler_of_an_embedding_program_does_not_reach_the_caller(monkeypatch):
+    class Failing(logging.Handler):
+        def emit(self, record):
+            tried.append(record.getMessage())
+            raise RuntimeError("can't start new thread")
+
+    tried = []
+    monkeypatch.setattr(logging.getLogger("kbroker.net"), "handlers", [Failing()])
+
+    logs.get_logger("net").error("closed")
+
+    assert {"closed"} == set(tried)
+
+
 def test_json_lines_are_one_object_each():
     stream = lines_of("json")
 
