@@ -9,6 +9,7 @@ import random
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from io import FileIO
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from kbroker.storage.files import disk as disk_module
 from kbroker.storage.files import page_cache
 from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.files.failures import FoldersNotSynced
+from kbroker.storage.files.removed_file import RealRemovedFile
 from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.log_folder import LogFolder
 from kbroker.storage.segments import scan
@@ -49,6 +51,25 @@ def test_a_thread_that_hangs_in_opening_or_closing_a_file_holds_up_no_other_file
         finally:
             may_go_on.set()
         slow.result(30)
+
+
+def test_closing_a_removed_file_does_not_wait_for_the_sync_of_its_step(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "a").write_bytes(b"abc")
+    syncs, may_end = threading.Event(), threading.Event()
+    monkeypatch.setattr(os, "fsync", lambda _: (syncs.set(), may_end.wait(60)))
+    with FileIO(tmp_path / "a", "r+") as held, ThreadPoolExecutor() as threads:
+        file = RealRemovedFile(held)
+        step = threads.submit(file.shrink)
+        try:
+            assert syncs.wait(30)
+            threads.submit(file.close).result(30)
+            assert not held.closed
+        finally:
+            may_end.set()
+        step.result(30)
+        assert held.closed
 
 
 def test_two_threads_that_open_a_file_at_once_keep_one_descriptor(

@@ -46,19 +46,28 @@ class RealRemovedFile:
 
     def __init__(self, file: FileIO) -> None:
         self._file = file
-        self._mutex = threading.Lock()
+        self._in_use = threading.Lock()  # nothing waits for it, and the closer keeps it
+        self._must_close = False
         self.size = os.fstat(file.fileno()).st_size
 
     def shrink(self) -> None:
         """Free the last blocks. The sync has the file system discard them now, and not together with later ones."""
-        with self._mutex:
+        if not self._in_use.acquire(blocking=False):
+            return
+        try:
             if self.size:
                 self.size = (self.size - 1) // FREED_BYTES * FREED_BYTES
                 self._file.truncate(self.size)
                 os.fsync(self._file)
+        finally:
+            self._in_use.release()
+            if self._must_close:
+                self.close()
 
     def close(self) -> None:
-        """Free the rest."""
-        with self._mutex, suppress(OSError):
+        """Free the rest. During a `shrink` its thread does that, so that a stop does not wait for its sync."""
+        self._must_close = True
+        if self._in_use.acquire(blocking=False):
             self.size = 0
-            self._file.close()
+            with suppress(OSError):
+                self._file.close()
