@@ -6,5 +6,6 @@ metadata:
 provisioner: pd.csi.storage.gke.io
 parameters:
   type: hyperdisk-balanced
+  use-allowed-disk-topology: "true"  # keeps the pod on nodes that attach its disk; needs GKE 1.34.1-gke.2541000
 volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true

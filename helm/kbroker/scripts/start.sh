@@ -12,7 +12,7 @@ export KAFKA_NODE_ID="${POD_NAME##*-}"
 . $config/founding.sh
 if [ "$KAFKA_NODE_ID" != 0 ] && [ "$KAFKA_KBROKER_CLUSTER_FOUNDING_BROKERS" = 1 ]; then
     # It would get replicas and a vote, and nothing would take them back before the next upgrade removes its pod.
-    echo "kbroker cannot start: this release has one broker; scale the StatefulSet to 1, and grow it with helm upgrade --set replicaCount=3" >&2
+    echo "kbroker cannot start: this release has one broker; scale the StatefulSet to 1, and grow it with helm upgrade --set replicaCount=3 (Helm 4 also needs --force-conflicts)" >&2
     exit 1
 fi
 # Images before 0.7.1 lack kbroker.default.replication.factor.max.
