@@ -35,6 +35,8 @@ WATCHED_ERRORS = [
     for api in ("Produce", "Fetch")
     for code in (ErrorCode.UNKNOWN_SERVER_ERROR, ErrorCode.KAFKA_STORAGE_ERROR)
 ]
+# A sync that is older hangs. Clients give up after so long, and a disk that is only busy takes less.
+HANG_SECONDS = 30.0
 
 
 def process_metrics(health: Health, loop_delay: Durations, scheduler: Scheduler, disk: Disk) -> Parts:
@@ -121,6 +123,7 @@ def _authorization(sources: Sources) -> Parts:
 def _storage(sources: Sources) -> Parts:
     directory = sources.services.directory
     yield render(m.FSYNC_DURATION, sources.flushes.durations)
+    yield render(m.FSYNC_HANGING, directory.flusher.hangs(HANG_SECONDS))
     yield render(m.JOURNAL_SYNCS, directory.journal.syncs)
     yield render(m.JOURNAL_LIVE, directory.journal.live_bytes)
     yield render(m.TAIL_BYTES, directory.tails.size)

@@ -196,6 +196,10 @@ FSYNC_DURATION = _storage.add(
     Histogram, "kbroker_fsync_duration_seconds",
     help="Time to sync one partition's new records to the disk before they are acknowledged.",
 )
+FSYNC_HANGING = _storage.add(
+    Gauge, "kbroker_fsync_hanging",
+    help="1 while a sync of records has not returned for 30 s; otherwise 0.",
+)
 JOURNAL_SYNCS = _storage.add(
     Counter, "kbroker_journal_syncs_total",
     help="Syncs of the journal (the write-ahead log), each for the small writes of all partitions that waited.",

@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
@@ -227,6 +228,21 @@ def test_a_slow_disk_raises_an_alert(watched, monkeypatch):
         produce(client, "orders")
 
     assert "for the disk" in prometheus.fired("KbrokerFsyncSlow")
+
+
+def test_a_sync_that_does_not_return_raises_an_alert_until_it_does(watched, monkeypatch):
+    _, client, prometheus = watched()
+    responds = threading.Event()
+    monkeypatch.setattr("kbroker.admin.scrape.HANG_SECONDS", 0.5)
+    produce(client, "orders")
+    monkeypatch.setattr(os, "fdatasync", lambda fd: responds.wait(LIMIT_S))
+    try:
+        client.send(produce_request("orders", LARGE), 9)
+
+        assert "has waited for one sync" in prometheus.fired("KbrokerDiskHangs")
+    finally:
+        responds.set()
+    assert prometheus.wait_for("kbroker_fsync_hanging == 0")
 
 
 def test_a_broker_that_gets_no_cpu_has_a_delayed_event_loop(watched_process):

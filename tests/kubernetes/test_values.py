@@ -425,9 +425,12 @@ def test_a_closed_network_policy_admits_labelled_pods_and_the_charts_own():
 def test_monitoring_has_the_projects_rules_and_dashboard_and_scrapes_each_pod_once():
     objects = render(SHARED, MONITORING)
 
-    assert (
-        yaml.safe_load((CHART / "files/alerts.yaml").read_text()) == objects["PrometheusRule/kbroker"]["spec"]
+    up = 'up{job="kbroker", namespace="shop", service="kbroker-headless"}'
+    rules = (CHART / "files/alerts.yaml").read_text()
+    rules = rules.replace(
+        'absent(up{job="kbroker"})', f"count by (job, namespace, service) ({up}) < 3 or absent({up})"
     )
+    assert yaml.safe_load(rules) == objects["PrometheusRule/kbroker"]["spec"]
     dashboard = objects["ConfigMap/kbroker-dashboard"]["data"]["kbroker.json"]
     assert json.loads((CHART / "files/dashboard.json").read_text()) == json.loads(dashboard)
     monitor = objects["ServiceMonitor/kbroker"]["spec"]

@@ -122,3 +122,50 @@ def _running(targets: list[str], folder: Path) -> Iterator[int]:
             yield port
         finally:
             process.kill()
+
+
+def assert_firing(
+    rules: list[dict[str, Any]],
+    series: dict[str, str],
+    alert: str,
+    expected: dict[int, list[str]],
+    folder: Path,
+) -> None:
+    """Replay series with a value for each minute in promtool, where `for` counts too.
+
+    `expected` has for some minutes the descriptions of the firing alerts of this name.
+    """
+    [rule] = [rule for rule in rules if rule["alert"] == alert]
+    # promtool compares all labels and annotations, so the description becomes the only label that is left.
+    described = rule | {"labels": {"text": rule["annotations"]["description"]}}
+    firing = 'count by (text) (ALERTS{alertstate="firing"})'
+    checks = [
+        {
+            "expr": firing,
+            "eval_time": f"{minute}m",
+            "exp_samples": [{"labels": f"{{text={json.dumps(text)}}}", "value": 1} for text in texts],
+        }
+        for minute, texts in expected.items()
+    ]
+    inputs = [{"series": name, "values": values} for name, values in series.items()]
+    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": checks}
+    (folder / "rules.yaml").write_text(
+        yaml.safe_dump({"groups": [{"name": "kbroker", "rules": [described]}]})
+    )
+    (folder / "test.yaml").write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "tests": [test]}))
+    command = [clients.require("promtool", "apt-get install prometheus"), "test", "rules", "test.yaml"]
+    ended = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=LIMIT_S)
+    assert 0 == ended.returncode, ended.stdout + ended.stderr
+
+
+def broker_series(
+    id: int,
+    namespace: str = "shop",
+    *,
+    job: str = "kbroker",
+    service: str = "kbroker-headless",
+    **values: str,
+) -> dict[str, str]:
+    """Return a broker's series for `assert_firing`. The keywords are metrics."""
+    labels = f'job="{job}", namespace="{namespace}", service="{service}", instance="kbroker-{id}"'
+    return {f"{name}{{{labels}}}": text for name, text in values.items()}

@@ -4,27 +4,37 @@
 groups:
   - name: kbroker
     rules:
+      # A target that leaves the discovery has no `up`, so the second part compares the targets with the brokers that the
+      # others know. The chart replaces the last part by one that knows its release's number of brokers.
       - alert: KbrokerDown
-        expr: up{job="kbroker"} == 0 or absent(up{job="kbroker"})
+        expr: |-
+          up{job="kbroker"} == 0 or (
+            count by (job, namespace, service) (up{job="kbroker"}) < min by (job, namespace, service) (kbroker_brokers)
+            and on (job, namespace, service) (kbroker_fenced_brokers > 0 or kbroker_controller_id < 0)
+          ) or absent(up{job="kbroker"})
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: A broker does not answer scrapes
-          description: Prometheus cannot scrape {{ or $labels.instance "any broker" }}.
+          description: >-
+            {{ with $labels.instance }}Prometheus cannot scrape {{ . }}.{{ else }}A broker of
+            {{ or $labels.service $labels.job }}{{ with $labels.namespace }} in {{ . }}{{ end }} is missing from
+            Prometheus's targets.{{ end }}
           runbook: >-
-            Read the last line of the broker's log, which names cause and cure. If the broker runs, check that Prometheus
-            can reach `kbroker.admin.host`. See docs/broker-down.md.
+            Read the last line of the broker's log, which names cause and cure. For a missing target, look for a pod that
+            is Pending. If the broker runs, check that Prometheus can reach `kbroker.admin.host`. See docs/broker-down.md.
 
       - alert: KbrokerNotReady
-        expr: kbroker_ready == 0
+        # The second part bridges the gaps of a broker that ends again and again before it is ready.
+        expr: kbroker_ready == 0 or (up{job="kbroker"} == 0 and max_over_time(kbroker_ready[5m]) == 0)
         for: 10m
         labels:
           severity: critical
         annotations:
           summary: A broker is not ready
           description: >-
-            {{ $labels.instance }} runs but is not ready.
+            {{ $labels.instance }} has started but is not ready.
           runbook: >-
             `/readyz` gives the reason. Recovery after a crash logs its progress. A drain ends only with a restart. See
             docs/broker-down.md.
@@ -90,6 +100,19 @@ groups:
           runbook: >-
             The log says what ran out. Enlarge the volume or raise the limit, and the broker goes on by itself. Never
             remove segments by hand. See docs/bad-disk.md.
+
+      # KbrokerFsyncSlow sees only the syncs that end.
+      - alert: KbrokerDiskHangs
+        expr: kbroker_fsync_hanging == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: A sync does not return
+          description: >-
+            {{ $labels.instance }} has waited for one sync of its disk for more than 30 s.
+          runbook: >-
+            Check the volume's attachment and the kernel's log. The broker goes on by itself when the disk responds.
 
       - alert: KbrokerPartitionsOffline
         expr: kbroker_offline_partitions > 0

@@ -1,3 +1,20 @@
+{{- /*
+Takes (list ROOT JOB TARGETS): the alerts, for the scrape job JOB. TARGETS selects this release's series; empty: their labels
+are unknown. Only the chart can tell a pod that never starts from one that is not wanted, as in maintenance.
+*/}}
+{{- define "kbroker.alerts" -}}
+{{- $plan := include "kbroker.plan" (first .) | fromYaml }}
+{{- $general := ` or absent(up{job="kbroker"})` }}
+{{- $missing := $general }}
+{{- if $plan.maintenance }}
+  {{- $missing = "" }}
+{{- else if last . }}
+  {{- $up := printf "up{%s}" (last .) }}
+  {{- $missing = printf " or count by (job, namespace, service) (%s) < %d or absent(%s)" $up (int $plan.brokers) $up }}
+{{- end }}
+{{- (first .).Files.Get "files/alerts.yaml" | replace $general $missing | replace `job="kbroker"` (printf "job=%q" (index . 1)) }}
+{{- end }}
+
 {{- $metrics := .Values.metrics }}
 {{- if $metrics.serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
@@ -23,7 +40,8 @@ kind: PrometheusRule
 metadata:
   {{- include "kbroker.metadata" (list . "" $metrics.prometheusRule.labels) | nindent 2 }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | fromYaml | toYaml | nindent 2 }}
+  {{- $targets := printf `job="kbroker", namespace=%q, service="%s-headless"` .Release.Namespace (include "kbroker.fullname" .) }}
+  {{- include "kbroker.alerts" (list . "kbroker" ($metrics.serviceMonitor.enabled | ternary $targets "")) | fromYaml | toYaml | nindent 2 }}
 {{- end }}
 {{- with $metrics.podMonitoring }}
 {{- if .enabled }}
@@ -51,9 +69,9 @@ metadata:
   {{- include "kbroker.metadata" (list $ "") | nindent 2 }}
 spec:
   {{- /* Managed Prometheus names the job after the PodMonitoring, and allows no relabeling of it. */}}
-  {{- $job := printf `job="%s"` (include "kbroker.fullname" $) }}
+  {{- $job := include "kbroker.fullname" $ }}
   groups:
-    {{- range ($.Files.Get "files/alerts.yaml" | replace `job="kbroker"` $job | fromYaml).groups }}
+    {{- range (include "kbroker.alerts" (list $ $job (printf "job=%q" $job)) | fromYaml).groups }}
     {{- list (merge . (dict "interval" "30s")) | toYaml | nindent 4 }}
     {{- end }}
 {{- end }}
