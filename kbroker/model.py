@@ -21,6 +21,8 @@ NO_EPOCH = LeaderEpoch(-1)
 ZERO_UUID = UUID(int=0)  # "no topic id" on the wire
 # Kafka's log of the cluster's state. It is no topic here, and none of this name can be created.
 CLUSTER_METADATA_TOPIC = "__cluster_metadata"
+# A cluster's producer ids begin at a random place above this one. Lower ids come from a cluster that counts from 0.
+OWN_PRODUCER_IDS_FROM = 1 << 32
 
 
 class TopicPartition(NamedTuple):

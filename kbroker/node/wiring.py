@@ -150,7 +150,7 @@ def build_services(
         ),
         shares=shares,
         share_sessions=ShareSessions(settings.group_share_max_share_sessions, shares),
-        producer_ids=ProducerIds(node_id),
+        producer_ids=ProducerIds(node_id, random),
         quotas=quotas,
         metadata_cache=MetadataCache(),
         unsupported_clients=UnsupportedClients(clock),

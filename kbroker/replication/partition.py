@@ -14,9 +14,10 @@ from uuid import UUID
 
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config import TopicConfig
+from kbroker.config.topic_state import TopicState
 from kbroker.cooperative import Steps, Threads, in_thread
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import NO_BROKER, NO_EPOCH, BrokerId, TopicPartition
+from kbroker.model import NO_BROKER, NO_EPOCH, OWN_PRODUCER_IDS_FROM, BrokerId, TopicPartition
 from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker
@@ -450,6 +451,8 @@ class Partition(Observer, Settler):
             if original is not None:
                 # as Kafka: the timestamp of the first one, whether the producer's or the log's
                 time_ms = log.producers.timestamp_of(batch.producer_id, original)
+                if time_ms != batch.max_timestamp:
+                    self._refuse_shared_id(batch)
                 return Appended(self._history, original, original + batch.last_offset_delta + 1, time_ms)
             if (
                 self._unknown_producers is not None
@@ -472,6 +475,16 @@ class Partition(Observer, Settler):
         base = log.append(batch, self.leader_epoch)
         self.traffic.appended(batch.size, batch.count)
         return Appended(self._history, base, base + batch.last_offset_delta + 1, append_time_ms)
+
+    def _refuse_shared_id(self, batch: RecordBatch) -> None:
+        """Refuse a retry with another timestamp, if a producer from a mirror's source may have the same id."""
+        if (
+            batch.producer_id < OWN_PRODUCER_IDS_FROM
+            and self.config.state is TopicState.PROMOTED
+            and self.config.message_timestamp_type == "CreateTime"
+        ):
+            why = f"two producers write to {self.tp} with the id {batch.producer_id}: restart this one"
+            raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)
 
     def when(self, appended: Appended, durability: int, timeout_ms: int, waiter: Waiter) -> None:
         """Call `waiter(NONE)` when `appended` is WRITTEN or COMMITTED, or with the error that ended the wait."""

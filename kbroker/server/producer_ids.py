@@ -1,6 +1,10 @@
 """`ProducerIds`: gives out producer ids, from blocks that the cluster assigns to this broker.
 
 A block is kept in memory only. The ids that are left at a stop are never used, so that none is given out twice.
+
+A producer keeps its id when another cluster takes over the address, as after a migration. If that cluster gave out the
+same id, it would acknowledge one producer's batches as retries of the other's, and drop them. So a cluster skips a random
+number of ids before it gives out its first, or its first after an upgrade from a version that counted from 0.
 """
 
 from __future__ import annotations
@@ -11,10 +15,13 @@ from typing import Any
 from kbroker.cluster.commands import AllocateProducerIds
 from kbroker.cooperative import Awaited, Steps
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import BrokerId
+from kbroker.model import OWN_PRODUCER_IDS_FROM, BrokerId
+from kbroker.seams import Random
 
 # Ids in a block, as Kafka's: one command to the cluster for a thousand producers.
 BLOCK_SIZE = 1_000
+# Several brokers may skip at once. The ids stay below 2^53, so that every reader of JSON keeps all their digits.
+SKIPPED_MAX = 1 << 46
 
 
 Propose = Callable[[Any], Awaited[Any]]  # a command to the cluster's log; its result
@@ -23,10 +30,11 @@ Propose = Callable[[Any], Awaited[Any]]  # a command to the cluster's log; its r
 class ProducerIds:
     """Gives out producer ids that no other broker gives out."""
 
-    __slots__ = ("_broker", "_end", "_next", "_waiting")
+    __slots__ = ("_broker", "_end", "_next", "_random", "_waiting")
 
-    def __init__(self, broker: BrokerId) -> None:
+    def __init__(self, broker: BrokerId, random: Random) -> None:
         self._broker = broker
+        self._random = random
         self._next = self._end = 0  # _next <= _end: the ids left are [_next, _end)
         self._waiting: list[Awaited[None]] = []  # for the block that is asked for
 
@@ -59,13 +67,20 @@ class ProducerIds:
             return filled
         self._waiting.append(filled)
         if len(self._waiting) == 1:
-            block = propose(AllocateProducerIds(self._broker, BLOCK_SIZE))
-            block.then(lambda: self._filled(block))
+            self._allocate(propose, 0)
         return filled
 
-    def _filled(self, block: Awaited[int]) -> None:
+    def _allocate(self, propose: Propose, skipped: int) -> None:
+        block = propose(AllocateProducerIds(self._broker, skipped + BLOCK_SIZE))
+        block.then(lambda: self._allocated(propose, skipped, block))
+
+    def _allocated(self, propose: Propose, skipped: int, block: Awaited[int]) -> None:
         if block.error is None:
-            self._next, self._end = block.value, block.value + BLOCK_SIZE
+            first = block.value + skipped
+            if first < OWN_PRODUCER_IDS_FROM:
+                self._allocate(propose, self._random.randrange(OWN_PRODUCER_IDS_FROM, SKIPPED_MAX))
+                return
+            self._next, self._end = first, first + BLOCK_SIZE
         waiting, self._waiting = self._waiting, []
         for filled in waiting:
             filled.resume(None, block.error)

@@ -8,7 +8,7 @@ from kbroker.config.topic_state import ADOPTED, MIRROR_SOURCE, REPLACED, RESTORE
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.configs import AlterConfigsRequest, AlterConfigsResource
 from kbroker.protocol.messages.own import RestoreRecordsRequest
-from kbroker.protocol.records import split_batches
+from kbroker.protocol.records import build_batch, record, split_batches
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.inside import Broker
 from tests.support.points import batch_at, in_transaction
@@ -126,6 +126,20 @@ def test_only_a_closing_topic_ends_its_transactions_and_only_a_following_one_tak
     broker.produce("t", "new")
 
     assert [2] == offsets(broker, isolation="read_committed")
+
+
+def test_a_promoted_topic_tells_a_retry_from_the_batch_of_another_producer_with_the_same_low_id(broker):
+    def send(value, timestamp):
+        records = [record(value, timestamp=timestamp)]
+        batch = build_batch(records, producer_id=0, producer_epoch=0, base_sequence=0)
+        return ask(broker, produce_request("t", batch), 9).responses[0].partition_responses[0].error_code
+
+    advance(broker, PROMOTED)
+
+    answers = [send(b"first", 1), send(b"first", 1), send(b"other", 2)]
+
+    assert [ErrorCode.NONE, ErrorCode.NONE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] == answers
+    assert [b"first"] == [each.value for each in broker.records("t")]
 
 
 def test_tools_for_configs_neither_see_nor_remove_the_mark_of_a_promoted_topic(broker):

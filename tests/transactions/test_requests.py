@@ -447,7 +447,7 @@ def test_describe_producers_names_the_open_transaction(scene):
         ({}, ["billing-1", "idle"]),
         ({"state_filters": ["Ongoing", "Wrong"]}, ["billing-1"]),
         ({"state_filters": ["Wrong"]}, []),
-        ({"producer_id_filters": [0]}, ["idle"]),
+        ({"producer_id_filters": "of idle"}, ["idle"]),
         ({"duration_filter": 1000, "state_filters": ["Ongoing"]}, ["billing-1"]),
         ({"duration_filter": 9000, "state_filters": ["Ongoing"]}, []),
         ({"transactional_id_pattern": r"(billing|orders)-\d+"}, ["billing-1"]),
@@ -462,7 +462,9 @@ def test_describe_producers_names_the_open_transaction(scene):
     ids=lambda each: str(each)[:50],
 )
 def test_list_transactions_filters(scene, filters, expected):
-    scene.producer("idle")
+    idle = scene.producer("idle")
+    if "producer_id_filters" in filters:
+        filters = {"producer_id_filters": [idle.producer_id]}
     scene.wait(scene.producer("billing-1").send("t", 0, b"x"))
     scene.sim.run(2)
 

@@ -9,6 +9,7 @@ import pytest
 
 from kbroker.cluster.commands import AllocateProducerIds
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import OWN_PRODUCER_IDS_FROM
 from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.server.handlers.producers import handle_init_producer_id
 from tests.support.in_memory_broker import NODE, InMemoryBroker
@@ -32,14 +33,14 @@ async def test_each_producer_gets_an_id_of_its_own_with_epoch_zero(
     first = await init(house, version)
     second = await init(house, version)
 
-    assert [(0, 0, 0), (0, 1, 0)] == [first, second]
+    assert [(0, first[1], 0), (0, first[1] + 1, 0)] == [first, second]
 
 
 async def test_a_producer_that_brings_an_id_gets_a_new_one_all_the_same(house: InMemoryBroker) -> None:
     """Kafka does so: an id and epoch are looked at for transactional producers alone."""
-    await init(house)
+    _, first, _ = await init(house)
 
-    assert (0, 1, 0) == await init(house, producer_id=5000, producer_epoch=3)
+    assert (0, first + 1, 0) == await init(house, producer_id=5000, producer_epoch=3)
 
 
 @pytest.mark.parametrize(
@@ -64,8 +65,12 @@ async def test_an_empty_transactional_id_is_the_clients_mistake(house: InMemoryB
 async def test_a_thousand_ids_cost_one_command(house: InMemoryBroker) -> None:
     ids = [(await init(house))[1] for _ in range(2001)]
 
-    assert list(range(2001)) == ids
-    assert [AllocateProducerIds(NODE, 1000)] * 3 == house.proposed
+    assert list(range(ids[0], ids[0] + 2001)) == ids
+    assert [AllocateProducerIds(NODE, count) for count in (1000, ids[0], 1000, 1000)] == house.proposed
+
+
+async def test_the_first_id_is_above_those_of_a_cluster_that_counts_from_zero(house: InMemoryBroker) -> None:
+    assert OWN_PRODUCER_IDS_FROM <= (await init(house))[1] < 2**53
 
 
 async def test_many_producers_at_once_wait_for_one_block(house: InMemoryBroker) -> None:
@@ -81,8 +86,8 @@ async def test_many_producers_at_once_wait_for_one_block(house: InMemoryBroker) 
     gate.set()
     ids = [producer_id for _, producer_id, _ in await asyncio.gather(*waiting)]
 
-    assert list(range(20)) == sorted(ids)
-    assert 1 == len(house.proposed)
+    assert list(range(min(ids), min(ids) + 20)) == sorted(ids)
+    assert [1000, min(ids)] == [each.count for each in house.proposed], "the second one skips the low ids"
 
 
 @pytest.mark.parametrize(
