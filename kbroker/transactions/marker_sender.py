@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 from kbroker.cluster.state import ClusterState
+from kbroker.config.topic_state import state_of
 from kbroker.coordination.calls import Calls
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER, BrokerId, TopicPartition
@@ -107,12 +108,14 @@ class MarkerSender:
             return
         if delivery.backoff == BACKOFF_SECONDS_MAX and not delivery.logged:
             delivery.logged = True
+            is_copy = state_of(self._state.topic_config(tp.topic)).is_mirrored
+            cure = "promote the topic, a mirror's copy" if is_copy else "bring the partition's replicas back"
             logger.warning(
                 "marker of a transaction not written yet: read_committed consumers wait for it",
                 partition=str(tp),
                 producer_id=delivery.marker.producer_id,
                 error=error.name,
-                cure="bring the partition's replicas back; the marker is sent until it is taken",
+                cure=f"{cure}; the marker is sent until it is taken",
             )
         when = self._clock.monotonic() + delivery.backoff
         delivery.timer = self._clock.call_at(when, partial(self._retry, delivery))
