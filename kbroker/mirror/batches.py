@@ -7,9 +7,10 @@ from typing import NamedTuple
 
 from crc32c import crc32c
 
-from kbroker.errors import ProtocolError
+from kbroker.errors import KafkaError, ProtocolError
 from kbroker.protocol.messages.own import RESTORED_PRODUCER
-from kbroker.protocol.records import LOG_OVERHEAD, RecordBatch, split_batches
+from kbroker.protocol.record import Record
+from kbroker.protocol.records import LOG_OVERHEAD, RecordBatch, decode_records, split_batches
 
 
 class Diverged(Exception):
@@ -75,15 +76,36 @@ def following(batches: Sequence[RecordBatch], end: int, goal: int | None) -> tup
     return taken, end
 
 
-def check_nothing_missed(
+def may_have_missed(
     batches: Sequence[RecordBatch], offsets: int, *, behind_ms: int, retention_ms: int
-) -> None:
-    """Refuse batches that lack some of their `offsets`, if the source may have dropped a tombstone or a marker there.
+) -> bool:
+    """Tell whether batches lack some of their `offsets`, and the source may have dropped a tombstone or a marker there.
 
     The copy would keep a deleted key, or the producer's next marker would commit aborted records.
     """
-    if behind_ms > retention_ms and sum(each.count for each in batches) < offsets:
-        raise Diverged(
-            f"the copy was behind for longer than delete.retention.ms={retention_ms}, and the source has compacted "
-            "records that it lacks"
-        )
+    return behind_ms > retention_ms and sum(each.count for each in batches) < offsets
+
+
+def first_dropped(
+    ours: Sequence[RecordBatch], theirs: Sequence[RecordBatch], start: int, end: int
+) -> int | None:
+    """Return the first offset within the range at which the copy has a value, and the source has no record."""
+    by_base = {each.base_offset: each for each in theirs}
+    for batch in ours:
+        other = by_base.get(batch.base_offset)
+        if batch.is_control or batch.base_offset >= end:
+            continue
+        if other is not None and (other.count > other.last_offset_delta or other.records == batch.records):
+            continue
+        kept = set() if other is None else {each.offset for each in _records_of(other)}
+        for each in _records_of(batch):
+            if each.value is not None and start <= each.offset < end and each.offset not in kept:
+                return each.offset
+    return None
+
+
+def _records_of(batch: RecordBatch) -> list[Record]:
+    try:
+        return list(decode_records(batch))
+    except KafkaError as error:
+        raise Diverged(f"the records at offset {batch.base_offset} cannot be compared ({error})") from None

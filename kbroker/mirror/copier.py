@@ -1,7 +1,7 @@
 """`Copier`: schedules the fetches and writes of all partitions within limits of memory and rate.
 
-Each partition takes one step at a time and has its own pause, so one that fails holds up no other. Fetches never wait
-at the source: a wait for idle partitions would delay those whose write has ended meanwhile.
+Each partition takes one step at a time and has its own pause, so one that fails holds up no other. Fetches wait at the
+source only for tiered records: a wait for idle partitions would delay those whose write has ended meanwhile.
 """
 
 from __future__ import annotations
@@ -19,8 +19,11 @@ from kbroker.client.cluster import Cluster
 from kbroker.errors import ErrorCode
 from kbroker.mirror import marks, notes
 from kbroker.mirror.batches import Diverged
+from kbroker.mirror.comparison import Progress
 from kbroker.mirror.partition import PartitionCopy
-from kbroker.mirror.side import Fetched, Side, SideError
+from kbroker.mirror.reports import Extent
+from kbroker.mirror.rereading import READ_BYTES
+from kbroker.mirror.side import REMOTE_WAIT_MS, Fetched, Side, SideError
 from kbroker.mirror.topics import Topic
 from kbroker.seams import Clock
 
@@ -38,6 +41,8 @@ BUSY_SECONDS, IDLE_SECONDS = 0.1, 0.5
 RETRY_SECONDS, RETRY_SECONDS_MAX = 0.2, 3.0
 # An error that may pass is reported after this time, and a copy that is to end gives its topic up after the second.
 REPORT_SECONDS, GIVE_UP_SECONDS = 10.0, 60.0
+# An older fetch no longer tells a partition's lag.
+RECENT_MS = 5000
 
 
 @dataclass(slots=True, eq=False)
@@ -54,7 +59,14 @@ class _Job:
 
     @property
     def is_done(self) -> bool:
-        return self.goal is not None and self.partition.was_checked and self.partition.end >= self.goal
+        return self.goal is not None and self.has_arrived and not self.partition.is_in_doubt
+
+    @property
+    def has_arrived(self) -> bool:
+        partition = self.partition
+        return partition.was_checked and (
+            partition.lag == 0 if self.goal is None else partition.end >= self.goal
+        )
 
 
 class Copier:
@@ -107,32 +119,44 @@ class Copier:
                 jobs[place] = job
         self._jobs, self.stopped = jobs, {}
 
-    def ends(self) -> dict[Place, int]:
-        """Return the ends of the copies that have been compared with their source."""
-        return {place: job.partition.end for place, job in self._jobs.items() if job.partition.was_checked}
-
-    def lags(self) -> dict[str, int]:
-        """Return the offsets that each topic lacks. One with a partition that was not fetched yet is left out."""
-        lags: Counter[str] = Counter()
-        unknown = set()
-        for (name, _), job in self._jobs.items():
-            if (lag := job.partition.lag) is None:
-                unknown.add(name)
-            lags[name] += lag or 0
-        return {name: lag for name, lag in lags.items() if name not in unknown}
-
-    def problems(self) -> dict[str, str]:
-        """Return an error of each topic that has a lasting one."""
+    def extents(self) -> dict[Place, Extent]:
+        """Return the offsets of the partitions whose last fetch was recent, and has passed the checks."""
+        since_ms = self._clock.wall_ms() - RECENT_MS
         return {
-            name: str(job.error)
-            for (name, _), job in self._jobs.items()
-            if self._has_failed(job, REPORT_SECONDS)
+            place: extent
+            for place, job in self._jobs.items()
+            if job.error is None
+            and job.partition.was_checked
+            and job.partition.fetched_ms >= since_ms
+            and (extent := job.partition.extent) is not None
         }
 
-    async def save_notes(self) -> None:
-        """Store the notes that are outdated."""
-        partitions = (job.partition for job in self._jobs.values() if job.error is None)
-        due = {each: note for each in partitions if (note := each.unsaved_note()) is not None}
+    def lag(self) -> int | None:
+        """Return the offsets that all copies lack; None while a partition fails, or was not fetched yet."""
+        lags = [None if job.error else job.partition.lag for job in self._jobs.values()]
+        return None if None in lags else sum(filter(None, lags))
+
+    def progress(self) -> Progress:
+        """Return the present notes, and an error of each topic that has a lasting one."""
+        jobs = self._jobs.items()
+        return Progress(
+            {place: job.partition.note for place, job in jobs},
+            {name: str(job.error) for (name, _), job in jobs if self._has_failed(job, REPORT_SECONDS)},
+        )
+
+    def confirm(self, source_ends: Mapping[Place, int], asked_ms: int) -> None:
+        """Take ends of the source that were read without a fetch."""
+        for place in source_ends.keys() & self._jobs.keys():
+            self._jobs[place].partition.confirm(source_ends[place], asked_ms)
+
+    async def save_notes(self, *, is_last: bool = False) -> None:
+        """Store the notes that are outdated. A source that fails may be lost, so its last fetch is noted at once."""
+        due = {
+            job.partition: note
+            for job in self._jobs.values()
+            if job.is_located
+            and (note := job.partition.unsaved_note(is_last=is_last or job.error is not None)) is not None
+        }
         await notes.save(self._target, {each.place: note for each, note in due.items()})
         for each, note in due.items():
             each.note_saved(note)
@@ -182,6 +206,9 @@ class Copier:
                 continue
             if not job.is_located:
                 self._start_step(job, LOCATE_BYTES, partial(self._locate, job))
+            elif job.partition.is_in_doubt and job.has_arrived:
+                if now >= self._paused_until:
+                    self._start_step(job, 2 * READ_BYTES, partial(self._reread, job))
             elif (leader := self._source.leader_of(place).id) < 0:
                 self._fail(job, self._source.error_at(place, ErrorCode.LEADER_NOT_AVAILABLE))
             elif leader not in self._fetching and now >= self._paused_until:
@@ -203,7 +230,9 @@ class Copier:
                 each.place: each.position(connection, source.leader_of(each.place).epoch)
                 for each in partitions
             }
-            answers = await source.fetch(connection, positions, math.ceil(min(FETCH_BYTES_MAX, share)))
+            wait_ms = REMOTE_WAIT_MS if any(job.partition.may_be_remote for job in jobs) else 0
+            max_bytes = math.ceil(min(FETCH_BYTES_MAX, share))
+            answers = await source.fetch(connection, positions, max_bytes, wait_ms=wait_ms)
         except SideError as error:
             for job in jobs:
                 self._fail(job, error)
@@ -214,13 +243,13 @@ class Copier:
             self._fetching.remove(leader)
             self._changed.set()
         size = sum(len(each.records) for each in answers.values())
-        self._paused_until = max(self._paused_until, began - BUSY_SECONDS) + size / self._rate
+        self._charge(size, began)
         for job in jobs:
             fetched = answers.get(job.partition.place)
             if fetched is None:
                 job.due = self._next(BUSY_SECONDS)
                 continue
-            if size and job.partition.skip_if_crowded_out(fetched):
+            if size and job.partition.skip_if_crowded_out(fetched, asked_ms):
                 continue  # it keeps its turn
             if self._has_goals and job.goal is None and not fetched.error_code:
                 job.goal = fetched.high_watermark
@@ -228,6 +257,9 @@ class Copier:
                 self._start_step(job, len(fetched.records), partial(self._take, job, fetched, asked_ms))
             else:
                 job.error, job.due = None, self._next(IDLE_SECONDS)
+
+    def _charge(self, size: int, began: float) -> None:
+        self._paused_until = max(self._paused_until, began - BUSY_SECONDS) + size / self._rate
 
     def _start_step(self, job: _Job, size: int, step: Callable[[], Awaitable[None]]) -> None:
         leader = self._target.leader_of(job.partition.place).id
@@ -261,6 +293,14 @@ class Copier:
         if size or partition.lag == 0 or job.is_done:
             is_hurried = partition.lag or size >= FETCH_BYTES_MAX // 4
             job.error, job.due = None, self._clock.monotonic() if is_hurried else self._next(BUSY_SECONDS)
+
+    async def _reread(self, job: _Job) -> None:
+        partition, began = job.partition, self._clock.monotonic()
+        try:
+            self._charge(await partition.reread(), began)
+        except Diverged as reason:
+            await self._stop(partition.copy, f"partition {partition.place[1]}: {reason}")
+        job.error = None
 
     async def _stop(self, copy: Topic, reason: str) -> None:
         await marks.stop(self._target, copy, reason)

@@ -1,4 +1,4 @@
-"""`Mirror`: keeps topics, records and groups up to date, for ever or once, and logs what changes."""
+"""`Mirror`: keeps topics, records and groups up to date, for ever or once. Owns the last report, and logs its changes."""
 
 from __future__ import annotations
 
@@ -11,12 +11,15 @@ from kbroker.client.admin import Place
 from kbroker.client.errors import ClientError
 from kbroker.client.tasks import until_one_ends
 from kbroker.config.topic_state import TopicState
+from kbroker.mirror import notes, written_offsets
+from kbroker.mirror.comparison import Comparison, scope_of
 from kbroker.mirror.copier import Copier
-from kbroker.mirror.group_sync import GroupReport, GroupSync
+from kbroker.mirror.group_sync import GroupSync
+from kbroker.mirror.offsets import Scope
+from kbroker.mirror.reports import BEHIND, UNKNOWN, GroupReport, Report, TopicReport
 from kbroker.mirror.side import SideError
-from kbroker.mirror.status import Report, TopicReport
-from kbroker.mirror.topic_sync import Survey, TopicSync, is_unsettled
-from kbroker.mirror.topics import Action, Verdict
+from kbroker.mirror.topic_sync import Survey, TopicSync, check_patterns, is_unsettled
+from kbroker.mirror.topics import Action, Verdict, stop_reason
 from kbroker.observe import logs
 from kbroker.seams import Clock
 
@@ -24,53 +27,80 @@ logger = logs.get_logger("mirror")
 
 # Between two rounds over topics, groups or notes. A long round is followed by a pause of PAUSE_TIMES its length.
 ROUND_SECONDS, ROUND_SECONDS_MAX, PAUSE_TIMES = 2.0, 10.0, 5
+# A request to a lost source may hang. After this time without a comparison, the lags count as unknown.
+OUTDATED_SECONDS = 20.0
 # Rounds in which a command that ends must get its topics ready. An adopted topic that lacks partitions needs two.
 SETTLE_ROUNDS, SETTLE_SECONDS = 4, 0.3
 
 
 class Mirror:
-    """The parts of one command that copies."""
+    """The parts of one command that has both clusters."""
 
     def __init__(self, topics: TopicSync, copier: Copier, *, clock: Clock) -> None:
         self.topics = topics
         self.copier = copier
-        self.groups = GroupSync(topics.source, topics.target, clock=clock)
+        self.groups = GroupSync(topics.source, topics.target, topics.selection, clock=clock)
         self.clock = clock
         self.failing_rounds: dict[str, str] = {}  # the last error, by subject
+        self._comparison = Comparison(topics.source, topics.target, clock=clock)
         self._survey = Survey({}, {}, {})
+        self._topic_reports: list[TopicReport] = []
+        self._compared_at = clock.monotonic()
         self._group_reports: list[GroupReport] = []
+        self._promoted: set[str] = set()  # the topics whose notes this mirror has deleted
         self._logged: dict[str, dict[str, tuple[str, bool]]] = {"topic": {}, "group": {}}
 
     def report(self) -> Report:
-        """Return what the last rounds and fetches have found."""
-        lags, problems = self.copier.lags(), self.copier.problems()
-        topics = [
-            TopicReport(name, each.state, lags.get(name), each.reason or problems.get(name, ""))
-            for name, each in self._survey.verdicts.items()
-        ]
-        return Report(topics, self._group_reports)
+        """Return the last comparison of `follow`, without the figures that may have changed unseen."""
+        topics, groups = self._topic_reports, self._group_reports
+        seconds = self.clock.monotonic() - self._compared_at
+        if is_outdated := "topics" in self.failing_rounds or seconds > OUTDATED_SECONDS:
+            topics = [
+                each._replace(
+                    lag=None,
+                    age_seconds=None if each.age_seconds is None else each.age_seconds + int(seconds),
+                )
+                for each in topics
+            ]
+        if is_outdated or "groups" in self.failing_rounds:
+            groups = [each if each.reason else each._replace(state=UNKNOWN) for each in groups]
+        return Report(topics, groups)
+
+    async def status(self) -> Report:
+        """Compare the clusters, and change nothing."""
+        await self._check_patterns()
+        survey = await self.topics.survey()
+        extents = await self._comparison.extents(survey, {})
+        topics = await self._comparison.topics(survey, extents, None)
+        return Report(topics, await self.groups.compare(scope_of(survey, extents)))
 
     async def follow(self) -> None:
         """Copy until cancelled. Only the first round raises the errors of a cluster."""
+        await self._check_patterns()
         await self._sync_topics()
         for pattern in self.topics.selection.unmatched(self._survey.verdicts):
             logger.warning("the source has no such topic yet, or hides it from this user", pattern=pattern)
-        rounds = {"topics": self._sync_topics, "groups": self._sync_groups, "notes": self.copier.save_notes}
+        rounds = {"topics": self._sync_topics, "groups": self._sync_groups, "notes": self._save_notes}
         work = [self.copier.run(), *(self._repeat(*each) for each in rounds.items())]
         for ended in await until_one_ends([asyncio.create_task(each) for each in work]):
             ended.result()
 
-    async def once(self) -> Survey:
-        """Copy up to the source's present ends, and then the groups. Return the topics as they were at the start."""
-        survey = await self.settle()
+    async def once(self) -> tuple[Survey, Report]:
+        """Copy up to the source's present ends, and then the groups. Return the topics as at the start, and the result."""
+        survey, source = await self.settle(), self.topics.source
         places = [place for original, _ in survey.followed for place in original.places]
-        await self.copy_to(await self.topics.source.call(admin.known_offsets, places, admin.LATEST))
-        await self.copier.save_notes()
-        await self._sync_groups()
-        return survey
+        await self.copy_to(await source.call(admin.known_offsets, places, admin.LATEST))
+        topics, scope = await self.compare_topics(survey)
+        groups = await self.groups.sync(scope, is_last=True)
+        # A copy whose source has not grown is no older than the groups' offsets.
+        asked_ms = self.clock.wall_ms()
+        self.copier.confirm(await source.call(admin.known_offsets, places, admin.LATEST), asked_ms)
+        await self._save_notes(is_last=True)
+        return survey, Report(topics, groups)
 
     async def settle(self) -> Survey:
         """Get the topics ready for `copy_to`. Refuse a pattern that matches none."""
+        await self._check_patterns()
         for _ in range(SETTLE_ROUNDS):
             survey = self._survey = await self.topics.sync()
             if not (unsettled := [name for name in survey.verdicts if is_unsettled(survey, name)]):
@@ -88,17 +118,27 @@ class Mirror:
         return survey
 
     async def copy_to(self, ends: Mapping[Place, int]) -> None:
-        """Copy the settled topics up to these ends. The report then has a reason for each that has not got there."""
+        """Copy the settled topics up to these ends. A comparison then has a reason for each that has not got there."""
         await self.copier.run(ends)
         verdicts = self._survey.verdicts
         for name, reason in self.copier.stopped.items():
-            verdicts[name] = Verdict(Action.NONE, TopicState.STOPPED.value, reason)
+            verdicts[name] = Verdict(Action.NONE, TopicState.STOPPED.value, stop_reason(reason))
+
+    async def compare_topics(self, survey: Survey) -> tuple[list[TopicReport], Scope]:
+        """Judge the settled topics by offsets that are read anew. Return also the scope for their groups."""
+        extents = await self._comparison.extents(survey, {})
+        return await self._comparison.topics(survey, extents, self.copier.progress()), scope_of(
+            survey, extents
+        )
 
     async def sleep(self, seconds: float) -> None:
         """Wait on the mirror's clock."""
         over = asyncio.Event()
         self.clock.call_at(self.clock.monotonic() + seconds, over.set)
         await over.wait()
+
+    async def _check_patterns(self) -> None:
+        await check_patterns(self.topics.selection, self.topics.source, self.topics.target)
 
     async def _repeat(self, subject: str, work: Callable[[], Awaitable[None]]) -> None:
         took = 0.0
@@ -115,21 +155,43 @@ class Mirror:
                 took = self.clock.monotonic() - began
                 if self.failing_rounds.pop(subject, None):
                     logger.info(f"{subject} are kept up to date again")
-            report = self.report()
-            self._log_changes("topic", ((each.topic, each.state, each.reason) for each in report.topics))
-            self._log_changes("group", report.groups)
+            self._log_changes(
+                "topic", ((each.topic, each.state, each.reason) for each in self._topic_reports)
+            )
+            self._log_changes("group", (each[:3] for each in self._group_reports))
 
     async def _sync_topics(self) -> None:
-        self._survey = await self.topics.sync()
-        self.copier.assign(self._survey.followed)
+        survey = self._survey = await self.topics.sync()
+        self.copier.assign(survey.followed)
+        extents = await self._comparison.extents(survey, self.copier.extents())
+        self._topic_reports = await self._comparison.topics(survey, extents, self.copier.progress())
+        self._compared_at = self.clock.monotonic()
 
     async def _sync_groups(self) -> None:
-        self._group_reports = await self.groups.sync(self.copier.ends())
+        survey = self._survey
+        scope = scope_of(survey, await self._comparison.extents(survey, self.copier.extents()))
+        self._group_reports = await self.groups.sync(scope)
+        # This mirror may have written its notes again after the promotion had deleted them.
+        if promoted := set(scope.promoted) - self._promoted:
+            await written_offsets.delete_all(self.topics.target, promoted)
+        self._promoted = set(scope.promoted)
+
+    async def _save_notes(self, *, is_last: bool = False) -> None:
+        await self.copier.save_notes(is_last=is_last)
+        survey = self._survey
+        problems = {
+            name: each.reason
+            for name, each in survey.verdicts.items()
+            if each.reason and each.state == TopicState.FOLLOWING.value and name not in survey.originals
+        }
+        await notes.save_problems(self.topics.target, survey.copies, problems)
 
     def _log_changes(self, kind: str, rows: Iterable[tuple[str, str, str]]) -> None:
         before, now = self._logged[kind], {}
         for name, state, reason in rows:
             now[name] = state, bool(reason)  # a reason may have offsets that change in each round
+            if now[name] == (BEHIND, False) and name in before:  # a busy group is behind in every other round
+                now[name] = before[name]
             fields: dict[str, Any] = {kind: name, "state": state}
             if now[name] == before.get(name):
                 continue

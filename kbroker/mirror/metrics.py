@@ -15,6 +15,7 @@ from starlette.routing import Route
 
 from kbroker.config.topic_state import TopicState
 from kbroker.mirror.following import Mirror
+from kbroker.mirror.reports import AHEAD, BEHIND, COPIED, FAILING, IN_USE, SKIPPING, UNKNOWN
 from kbroker.web.server import WebServer
 
 # Only scrapers connect. Others beyond these limits get an error status.
@@ -28,14 +29,22 @@ class _Collector:
     def collect(self) -> Iterator[Metric]:
         mirror, report = self._mirror, self._mirror.report()
         lag = GaugeMetricFamily(
-            "kbroker_mirror_lag", "Offsets that a copy lacked at its last fetch.", labels=["topic"]
+            "kbroker_mirror_lag", "Offsets that a copy lacks. Absent while that is unknown.", labels=["topic"]
+        )
+        age = GaugeMetricFamily(
+            "kbroker_mirror_age_seconds", "Time since a copy last had all of its source.", labels=["topic"]
         )
         stopped = GaugeMetricFamily("kbroker_mirror_stopped", "1 if a topic is stopped.", labels=["topic"])
         for each in report.topics:
             stopped.add_metric([each.topic], each.state == TopicState.STOPPED.value)
             if each.lag is not None:
                 lag.add_metric([each.topic], each.lag)
-        yield from (lag, stopped)
+            if each.age_seconds is not None:
+                age.add_metric([each.topic], each.age_seconds)
+        groups = GaugeMetricFamily("kbroker_mirror_groups", "Groups in each state.", labels=["state"])
+        for state in COPIED, BEHIND, AHEAD, IN_USE, SKIPPING, FAILING, UNKNOWN:
+            groups.add_metric([state], sum(each.state == state for each in report.groups))
+        yield from (lag, age, stopped, groups)
         problems = len(report.problems()) + len(mirror.failing_rounds)
         yield GaugeMetricFamily("kbroker_mirror_problems", "Lasting errors, which the log names.", problems)
         yield CounterMetricFamily(

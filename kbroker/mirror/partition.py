@@ -7,15 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from msgspec.structs import replace
+
 from kbroker.client import admin
-from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Connection
-from kbroker.client.errors import ClientError
+from kbroker.client.isolation import READ_COMMITTED
 from kbroker.errors import ErrorCode
-from kbroker.mirror import batches, marks, notes
+from kbroker.mirror import batches, marks, notes, reports, rereading
 from kbroker.mirror.batches import Diverged, Fingerprint
 from kbroker.mirror.notes import Note
-from kbroker.mirror.side import Fetched, Position, Side, SideError
+from kbroker.mirror.reports import Extent
+from kbroker.mirror.side import Fetched, Position, Side
 from kbroker.mirror.topics import Topic
 from kbroker.observe import logs
 from kbroker.protocol.records import RecordBatch
@@ -23,7 +25,7 @@ from kbroker.protocol.records import RecordBatch
 logger = logs.get_logger("mirror")
 
 # An idle partition's note is renewed after this time, or after a tenth of delete.retention.ms.
-NOTE_AGE_MS_MAX = 60_000
+NOTE_AGE_MS_MAX = 10_000
 
 
 class PartitionCopy:
@@ -44,7 +46,9 @@ class PartitionCopy:
         self.copy = copy
         self.end = 0
         self.was_checked = False  # a response has passed the checks
-        self._seen_end: int | None = None  # of the source
+        self.may_be_remote = False  # the source has given no records below its end, as from tiered storage
+        self.fetched_ms = 0
+        self._seen: tuple[int, int] | None = None  # the source's start and end then
         self._source = source
         self._target = target
         self._original = original
@@ -59,12 +63,37 @@ class PartitionCopy:
         self._caught_up_ms = 0
         self._pursued = 0, 0  # an end of the source, and when it was seen
         self._epoch = -1
+        self._doubt_end = 0  # the records from `_reread_to` up to here await a second reading
+        self._reread_to = 0
         self._saved: Note | None = None
 
     @property
     def lag(self) -> int | None:
         """The offsets that the copy lacked at the last fetch."""
-        return None if self._seen_end is None else max(0, self._seen_end - self.end)
+        return None if self._seen is None else max(0, self._seen[1] - self.end)
+
+    @property
+    def extent(self) -> Extent | None:
+        """The offsets in both clusters after the last fetch."""
+        return None if self._seen is None else Extent(*self._seen, self._start, self.end)
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether the copy may have missed a tombstone, which `reread` finds out."""
+        return self._doubt_end > 0
+
+    @property
+    def note(self) -> Note:
+        """The note that describes the copy now."""
+        return Note(
+            self.copy.id,
+            self.end,
+            self._caught_up_ms,
+            self._epoch,
+            self.fetched_ms,
+            self._doubt_end,
+            self._source.address,
+        )
 
     def configure(self, original: Topic) -> None:
         """Take the source's present configs."""
@@ -75,7 +104,7 @@ class PartitionCopy:
         target, place, before = self._target, self.place, (self.end, self._caught_up_ms, self._epoch)
         end = (await target.call(self._writer.send_once, place[1])).end_offset
         start, last = await self._last_batch(end) if end else (0, None)
-        note = await notes.load(target, place, self.copy.id) if start < end else None
+        note = (await notes.load(target, [self.copy], place[1])).get(place) if start < end else None
         if end < self.end:  # the target has lost records
             self._caught_up_ms = 0
         self._saved = note
@@ -83,7 +112,9 @@ class PartitionCopy:
             self._epoch = max(self._epoch, note.epoch)
             if note.end <= end:
                 self._caught_up_ms = max(self._caught_up_ms, note.caught_up_ms)
-        self._start, self.end, self._last, self._leader = start, end, last, None
+            if note.doubt_end > self._doubt_end:
+                self._doubt_end, self._reread_to = note.doubt_end, 0
+        self._start, self.end, self._last, self._leader, self._seen = start, end, last, None, None
         if not end and self._since_ms is not None and not self._is_compacted:
             latest = await self._source_offset(admin.LATEST)
             first = await self._source_offset(self._since_ms)
@@ -96,7 +127,7 @@ class PartitionCopy:
             self._leader, self._is_verified = (connection, epoch), False
         return Position(self._original.id, self._fetch_offset, epoch)
 
-    def skip_if_crowded_out(self, fetched: Fetched) -> bool:
+    def skip_if_crowded_out(self, fetched: Fetched, asked_ms: int) -> bool:
         """Tell whether a response with records of other partitions had no room for a batch of this one."""
         if (
             fetched.error_code
@@ -104,7 +135,7 @@ class PartitionCopy:
             or batches.has_batch(fetched.records)
         ):
             return False
-        self._seen_end = fetched.high_watermark
+        self._note_fetch(fetched, asked_ms)
         return True
 
     def take_if_idle(self, fetched: Fetched, asked_ms: int) -> bool:
@@ -126,8 +157,8 @@ class PartitionCopy:
             return 0
         found = batches.batches_in(fetched.records)
         if not found and self._fetch_offset < fetched.high_watermark:
-            why = f"{self.place[0]}-{self.place[1]} gives no records at offset {self._fetch_offset}, before its end"
-            raise SideError(self._source.name, ClientError(why))
+            self.may_be_remote = True
+            raise self._source.no_records_at(self.place, self._fetch_offset)
         if self._fetch_offset < self.end:
             await self._verify(found)
         self._is_verified = True
@@ -135,28 +166,41 @@ class PartitionCopy:
         if not found:
             end = fetched.high_watermark
         start = min(max(fetched.start, self._skip_to, self._start), end)
-        if start < self.end:
-            behind_ms = self._wall_ms() - self._caught_up_ms
-            batches.check_nothing_missed(
-                taken, end - self.end, behind_ms=behind_ms, retention_ms=self._retention_ms
-            )
+        behind_ms = self._wall_ms() - self._caught_up_ms
+        if start < self.end and batches.may_have_missed(
+            taken, end - self.end, behind_ms=behind_ms, retention_ms=self._retention_ms
+        ):
+            await self._doubt()
         if (start, end) != (self._start, self.end):
             await self._write(taken, start, end, asked_ms)
         self._note_progress(fetched, asked_ms)
         return sum(each.size for each in taken)
 
-    def unsaved_note(self) -> Note | None:
-        """Return the note, if the stored one is outdated."""
-        saved, age_ms_max = self._saved, min(NOTE_AGE_MS_MAX, self._retention_ms // 10)
-        if self._start == self.end or not self._is_verified:
-            return None
-        if (
+    async def reread(self) -> int:
+        """Take one step of the second reading, and return the bytes fetched. Raises Diverged or SideError."""
+        start, end, size = max(self._reread_to, self._start), min(self._doubt_end, self.end), 0
+        if start < end:
+            start, size = await self._check_again(start, end)
+        self._reread_to = start
+        if start >= end:
+            self._doubt_end = 0
+        return size
+
+    def confirm(self, source_end: int, asked_ms: int) -> None:
+        """Take an end of the source that was read without a fetch."""
+        if self.was_checked and source_end == self.end:
+            self._caught_up_ms = self.fetched_ms = asked_ms
+
+    def unsaved_note(self, *, is_last: bool) -> Note | None:
+        """Return the note, if the stored one is outdated. `is_last`: no fetch may follow, so its times are to be exact."""
+        saved, age_ms_max = self._saved, 0 if is_last else min(NOTE_AGE_MS_MAX, self._retention_ms // 10)
+        if self._seen is None or (
             saved is not None
-            and saved.end == self.end
-            and self._caught_up_ms - saved.caught_up_ms <= age_ms_max
+            and (saved.end, saved.doubt_end, saved.problem) == (self.end, self._doubt_end, "")
+            and self.fetched_ms - saved.fetched_ms <= age_ms_max
         ):
             return None
-        return Note(self.copy.id, self.end, self._caught_up_ms, self._epoch)
+        return self.note
 
     def note_saved(self, note: Note) -> None:
         """Remember that the target has this note."""
@@ -176,8 +220,14 @@ class PartitionCopy:
     def _retention_ms(self) -> int:
         return int(self._original.config("delete.retention.ms"))
 
+    def _note_fetch(self, fetched: Fetched, asked_ms: int) -> None:
+        self._seen = self._start if fetched.start < 0 else fetched.start, fetched.high_watermark
+        self.fetched_ms = asked_ms
+
     def _note_progress(self, fetched: Fetched, asked_ms: int) -> None:
-        self._seen_end, self.was_checked = fetched.high_watermark, True
+        self._note_fetch(fetched, asked_ms)
+        self.was_checked = True
+        self.may_be_remote &= self.end < fetched.high_watermark
         if self.end >= self._pursued[0]:  # a copy that always lags is only as old as its lag
             reached_ms = asked_ms if self.end >= fetched.high_watermark else self._pursued[1]
             self._caught_up_ms = max(self._caught_up_ms, reached_ms)
@@ -189,15 +239,9 @@ class PartitionCopy:
 
     async def _last_batch(self, end: int) -> tuple[int, Fingerprint | None]:
         """Return the copy's start, and the fingerprint of its last batch."""
-        target, place = self._target, self.place
-        leader = await target.call(Cluster.leader, *place)
-        fetched = (await target.fetch(leader, {place: Position(self.copy.id, end - 1)}, 1)).get(place)
-        if fetched is None:
-            raise target.error_at(place, ErrorCode.THROTTLING_QUOTA_EXCEEDED)
-        if fetched.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+        fetched = await self._target.read(self.copy, self.place[1], end - 1)
+        if fetched.error_code:
             return end, None
-        if fetched.error_code or not fetched.records:
-            raise target.error_at(place, fetched.error_code or ErrorCode.OFFSET_NOT_AVAILABLE)
         return fetched.start, batches.fingerprint_at(end - 1, batches.batches_in(fetched.records))
 
     async def _find_range(self) -> None:
@@ -215,9 +259,7 @@ class PartitionCopy:
             self._skip_to = first
         # A new leader's watermark may lag in a Fetch, but ListOffsets waits for it (KIP-207).
         elif (latest := await self._source_offset(admin.LATEST)) < self.end:
-            raise Diverged(
-                f"the source has lost records: it ends at offset {latest}, and the copy at {self.end}"
-            )
+            raise Diverged(reports.lost_records(latest, self.end))
         else:
             raise self._source.error_at(self.place, ErrorCode.OFFSET_NOT_AVAILABLE)
 
@@ -240,6 +282,28 @@ class PartitionCopy:
                 "confirm the copy's"
             )
 
+    async def _doubt(self) -> None:
+        """Have the copy's records read again. An open transaction cannot wait: the next marker may be another one's."""
+        target, place = self._target, self.place
+        answer = await target.call(self._writer.send_once, place[1])
+        if answer.end_offset != self.end:  # another mirror has gone on, and may have been in time
+            raise target.error_at(place, ErrorCode.OFFSET_OUT_OF_RANGE)
+        if answer.open_producer_ids:
+            offset = (await target.offsets([place], admin.LATEST, isolation=READ_COMMITTED))[place]
+            while offset < self.end:
+                offset, _ = await self._check_again(max(offset, self._start), self.end)
+        self._doubt_end, self._reread_to = self.end, 0
+        await self._save(self.note)
+
+    async def _check_again(self, start: int, end: int) -> tuple[int, int]:
+        return await rereading.check_some(
+            self._source, self._original, self._target, self.copy, self.place[1], start=start, end=end
+        )
+
+    async def _save(self, note: Note) -> None:
+        await notes.save(self._target, {self.place: note})
+        self._saved = note
+
     async def _write(self, taken: Sequence[RecordBatch], start: int, end: int, asked_ms: int) -> None:
         begins_anew = start >= self.end  # no earlier record stays
         caught_up_ms = asked_ms if begins_anew else self._caught_up_ms
@@ -248,9 +312,7 @@ class PartitionCopy:
             saved = self._saved
             # The note comes first: after a kill, a missing or outdated one would stop a sound copy.
             if saved is None or begins_anew or self._epoch > saved.epoch:
-                note = Note(self.copy.id, self.end, caught_up_ms, self._epoch)
-                await notes.save(self._target, {self.place: note})
-                self._saved = note
+                await self._save(replace(self.note, caught_up_ms=caught_up_ms, fetched_ms=asked_ms))
         await self._target.call(
             self._writer.send_once,
             self.place[1],

@@ -1,4 +1,9 @@
-"""Opens copies for writing: at a cut-over, by force, or after a one-time copy. Each way can be repeated after a kill."""
+"""Opens copies for writing: at a cut-over, by force, or after a one-time copy. Each way can be repeated after a kill.
+
+A cut-over copies the rest, and waits to see that the source stands still. It then compares all selected topics and
+groups, also those that an earlier attempt has opened or left closing, and opens nothing unless all equal the source.
+The source cannot be locked, so a last comparison after the opening reports what has slipped in.
+"""
 
 from __future__ import annotations
 
@@ -13,19 +18,25 @@ from kbroker.client.isolation import READ_COMMITTED
 from kbroker.client.open_transactions import producers_of
 from kbroker.client.tasks import all_of
 from kbroker.config.topic_state import TopicState, mirror_mark
-from kbroker.mirror import marks, notes
+from kbroker.mirror import marks, target_only, written_offsets
 from kbroker.mirror.following import Mirror
-from kbroker.mirror.group_sync import GroupReport
+from kbroker.mirror.group_sync import Use
+from kbroker.mirror.reports import GroupReport, Report, TopicReport, about_group
+from kbroker.mirror.selection import Selection
 from kbroker.mirror.side import Side
-from kbroker.mirror.status import Report
-from kbroker.mirror.topic_sync import Survey, is_unsettled
-from kbroker.mirror.topics import ONE_TIME, Selection, Topic
+from kbroker.mirror.topic_sync import Survey, check_patterns, is_unsettled
+from kbroker.mirror.topics import ONE_TIME, Topic
+from kbroker.observe import logs
 from kbroker.protocol.messages.own import RESTORED_PRODUCER
+from kbroker.seams import Clock
 
-# The source's ends must stand still for so long before a cut-over.
+logger = logs.get_logger("mirror")
+
+# The source's ends and its groups' offsets must stand still for so long before a cut-over.
 QUIET_SECONDS = 5.0
 # Partitions whose requests are under way together.
 PARTITIONS_AT_ONCE = 64
+_CLOSED = (TopicState.CLOSING.value, TopicState.PROMOTED.value)
 
 
 class Refused(Exception):
@@ -50,35 +61,35 @@ class Promotion(NamedTuple):
 
     promoted: list[str]
     torn: list[Torn]
+    topics: Sequence[TopicReport] = ()
     groups: Sequence[GroupReport] = ()
     problems: Sequence[str] = ()
 
 
 async def cut_over(mirror: Mirror) -> Promotion:
-    """Copy the rest and the groups' offsets, and open the topics. Raises Refused while the source is in use."""
-    source, target = mirror.topics.source, mirror.topics.target
-    survey = await mirror.settle()
-    _refuse(mirror.report().problems())
-    groups: list[GroupReport] = []
-    if places := [place for original, _ in survey.followed for place in original.places]:
-        ends = await source.offsets(places, admin.LATEST)
-        quiet_at = mirror.clock.monotonic() + QUIET_SECONDS
-        _refuse(await _uses_of_source(mirror, ends))
-        await mirror.copy_to(ends)
-        _refuse(mirror.report().problems())
-        await mirror.sleep(quiet_at - mirror.clock.monotonic())
-        _refuse(_changes(survey, await mirror.topics.survey()))
-        groups = await mirror.groups.sync(ends, is_final=True)
-        _refuse(Report([], groups).problems() + await _uses_of_source(mirror, ends))
-        _refuse(
-            [f"the copy of {each.topic} has an open transaction" for each in await _open_in(target, places)]
-        )
-    copies = [copy for _, copy in survey.followed] + _closing(survey)
-    return (await _open(target, copies))._replace(groups=groups)
+    """Copy the rest and the groups' offsets, and open the topics. Raises Refused unless all equal a source at rest."""
+    target, survey = mirror.topics.target, await mirror.settle()
+    _refuse(Report((await mirror.compare_topics(survey))[0], []).obstacles())
+    if copies := [copy for _, copy in survey.followed] + _closing(survey):
+        await _catch_up(mirror, survey, [at for each in copies for at in survey.originals[each.name].places])
+    report = await _compared(mirror, survey)
+    _refuse(report.differences())
+    unended = await _open_in(target, [place for each in copies for place in each.places])
+    _refuse([f"the copy of {each.topic} has an open transaction" for each in unended])
+    opened = await _open(target, copies)
+    if copies:
+        report = await _compared(mirror, await mirror.topics.survey())
+    for each in report.topics:
+        if each.lag is None and not each.reason:
+            logger.warning("a promoted topic is not compared: the source lacks or hides it", topic=each.topic)
+    return opened._replace(topics=report.topics, groups=report.groups, problems=report.differences())
 
 
-async def force(target: Side, selection: Selection, confirm: Callable[[Promotion], None]) -> Promotion:
+async def force(
+    target: Side, selection: Selection, confirm: Callable[[Promotion], None], *, clock: Clock
+) -> Promotion:
     """Open copies as they are, without their source. `confirm` gets the prospect, and may raise."""
+    await check_patterns(selection, target)
     found = (await target.topics(selection)).values()
     marked = [each for each in found if mirror_mark(each.configs)]
     _refuse(
@@ -90,27 +101,50 @@ async def force(target: Side, selection: Selection, confirm: Callable[[Promotion
     )
     if unmatched := selection.unmatched([each.name for each in marked]):
         raise ClientError(f"the target has no mirrored topic that matches {unmatched[0]!r}")
-    if copies := [each for each in marked if each.mark.state.is_mirrored]:
-        places = [place for each in copies for place in each.places]
-        confirm(Promotion(sorted(each.name for each in copies), await _open_in(target, places)))
-    return await _open(target, copies)
+    copies = [each for each in marked if each.is_copy]
+    cost = await target_only.report(target, copies, selection, clock.wall_ms())
+    if copies:
+        torn = await _open_in(target, [place for each in copies for place in each.places])
+        confirm(Promotion(sorted(each.name for each in copies), torn, cost.topics, cost.groups))
+    return (await _open(target, copies))._replace(topics=cost.topics, groups=cost.groups)
 
 
 async def copy_and_open(mirror: Mirror) -> Promotion:
     """Copy once, and open the copies that this command has made, although their source lives on."""
-    survey = await mirror.once()
-    report = mirror.report()
+    survey, report = await mirror.once()
+    # These take no more records, so they are not expected to equal the source.
+    closed = {each.topic for each in report.topics if each.state in _CLOSED}
+    report = report._replace(topics=[each for each in report.topics if each.topic not in closed])
     failed = {each.topic for each in report.topics if each.reason}
     copies = [copy for _, copy in survey.followed if copy.name not in failed]
     copies += [each for each in _closing(survey) if each.mark.detail == ONE_TIME]
-    settled = failed | {each.name for each in copies}
     earlier = [
         f"the topic {name} is an earlier copy: delete it to copy it anew"
-        for name in survey.verdicts
-        if name not in settled
+        for name in sorted(closed - {each.name for each in copies})
     ]
     opened = await _open(mirror.topics.target, copies)
-    return opened._replace(groups=report.groups, problems=report.problems() + earlier)
+    return opened._replace(topics=report.topics, groups=report.groups, problems=report.problems() + earlier)
+
+
+async def _catch_up(mirror: Mirror, survey: Survey, places: Sequence[Place]) -> None:
+    """Copy the rest of these partitions and their groups, and refuse a source that does not stand still meanwhile."""
+    source = mirror.topics.source
+    ends = await source.offsets(places, admin.LATEST)
+    before = await mirror.groups.uses(ends)
+    quiet_at = mirror.clock.monotonic() + QUIET_SECONDS
+    _refuse(_groups_in_use(before, before) + await _topics_in_use(source, ends))
+    await mirror.copy_to(ends)
+    topics, scope = await mirror.compare_topics(survey)
+    _refuse(Report(topics, []).obstacles())
+    _refuse(Report([], await mirror.groups.sync(scope)).obstacles())
+    await mirror.sleep(quiet_at - mirror.clock.monotonic())
+    _refuse(_changes(survey, await mirror.topics.survey()))
+    _refuse(_groups_in_use(before, await mirror.groups.uses(ends)) + await _topics_in_use(source, ends))
+
+
+async def _compared(mirror: Mirror, survey: Survey) -> Report:
+    topics, scope = await mirror.compare_topics(survey)
+    return Report(topics, await mirror.groups.compare(scope, is_final=True))
 
 
 def _refuse(obstacles: Sequence[str]) -> None:
@@ -142,18 +176,30 @@ def _changes(before: Survey, now: Survey) -> list[str]:
     ]
 
 
-async def _uses_of_source(mirror: Mirror, ends: Mapping[Place, int]) -> list[str]:
-    source, active = mirror.topics.source, await mirror.groups.active(ends)
-    uses = [
-        f"the group {each} has members at the source: stop them, and let their sessions end"
-        for each in active
-    ]
-    stable = await source.offsets(list(ends), admin.LATEST, isolation=READ_COMMITTED)
-    for place, end in (await source.offsets(list(ends), admin.LATEST)).items():
-        if end != ends[place]:
-            uses.append(f"the topic {place[0]} is still written at the source: stop its producers")
-        elif stable[place] < end:
-            uses.append(f"the topic {place[0]} has an open transaction at the source: wait for its end")
+def _groups_in_use(before: Mapping[str, Use], now: Mapping[str, Use]) -> list[str]:
+    uses = []
+    for name, each in now.items():
+        if each.error:
+            uses.append(about_group(name, f": {each.error}"))
+        elif each.has_members:
+            uses.append(
+                about_group(name, " has members at the source: stop them, and let their sessions end")
+            )
+        elif name not in before or each.offsets != before[name].offsets:
+            uses.append(about_group(name, " still commits offsets at the source: stop its consumers"))
+    return uses
+
+
+async def _topics_in_use(source: Side, ends: Mapping[Place, int]) -> list[str]:
+    uses, stable = [], await source.offsets(list(ends), admin.LATEST, isolation=READ_COMMITTED)
+    for (name, index), end in (await source.offsets(list(ends), admin.LATEST)).items():
+        if end != ends[name, index]:
+            uses.append(f"the topic {name} is still written at the source: stop its producers")
+        elif (first := stable[name, index]) < end:
+            uses.append(
+                f"the topic {name} has an open transaction at the source: wait for its end. If it hangs, run there: "
+                f"kbroker transaction abort --topic {name} --partition {index} --start-offset {first}"
+            )
     return uses
 
 
@@ -196,9 +242,10 @@ async def _open(target: Side, copies: Sequence[Topic]) -> Promotion:
     ends = await ask_all(is_last=False)  # each leader now refuses mirrors
     torn = await _open_in(target, places)
     await ask_all(is_last=True)
-    # By the sum of a topic's ends, `status` finds late writers at the source.
+    # By the sum of a topic's ends, a comparison finds late writers at the source.
     await marks.set_marks(
         target, {name: mark.advanced(TopicState.PROMOTED, str(ends[name])) for name, mark in closing.items()}
     )
-    await notes.delete(target, places)
+    if copies:
+        await written_offsets.delete_all(target, closing)
     return Promotion(sorted(closing), torn)

@@ -25,9 +25,11 @@ from kbroker.client.errors import (
     raise_error,
 )
 from kbroker.client.isolation import READ_UNCOMMITTED
+from kbroker.client.tasks import all_of
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.mirror.topics import Selection, Topic, is_pinned
+from kbroker.mirror.selection import Selection
+from kbroker.mirror.topics import Topic, as_in_kafka, is_pinned
 from kbroker.protocol.messages.configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -44,14 +46,19 @@ from kbroker.security.acls import Operation
 
 P = ParamSpec("P")
 T = TypeVar("T")
+U = TypeVar("U")
 
 SOURCE, TARGET = "source", "target"
 # Topics in one request about configs.
 TOPICS_PER_REQUEST = 200
+# Groups or partitions whose requests are under way together.
+AT_ONCE = 32
+# Before 3.8, Kafka gives a read from tiered storage only the Fetch's own wait (KIP-1018). Records end the wait.
+REMOTE_WAIT_MS = 5000
 # The marker of a committed transaction can lie beyond the last stable offset. If the copy lacked it, a forced promotion
 # would abort records that consumers have read.
 ISOLATION = READ_UNCOMMITTED
-_BY_NAME, _BY_ID = 12, 13  # versions of Fetch
+_OLDEST, _BY_NAME, _BY_ID = 4, 12, 13  # versions of Fetch
 _ON_TOPICS = {
     SOURCE: (Operation.READ, Operation.DESCRIBE_CONFIGS),
     TARGET: (Operation.READ, Operation.WRITE, Operation.ALTER_CONFIGS),
@@ -63,7 +70,7 @@ _RIGHTS = {
         TARGET,
         ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     ): "CREATE, READ, WRITE, ALTER and ALTER_CONFIGS on the topics",
-    (TARGET, ErrorCode.GROUP_AUTHORIZATION_FAILED): "READ on the groups, also on kbroker-mirror",
+    (TARGET, ErrorCode.GROUP_AUTHORIZATION_FAILED): "READ and DELETE on the groups, also on kbroker-mirror",
     (TARGET, ErrorCode.CLUSTER_AUTHORIZATION_FAILED): "ALTER on the cluster",
 }
 
@@ -105,7 +112,7 @@ class Fetched(NamedTuple):
     """A partition's part of a Fetch response."""
 
     error_code: int
-    start: int
+    start: int  # -1 before version 5
     high_watermark: int
     records: bytes  # a view would keep the whole response in memory while one partition waits
 
@@ -119,18 +126,32 @@ def errors_of(side: str) -> Iterator[None]:
         raise SideError(side, error) from None
 
 
+async def in_portions(work: Callable[[U], Awaitable[T]], items: Sequence[U]) -> list[T]:
+    """Return the result of the work on each item."""
+    results: list[T] = []
+    for at in range(0, len(items), AT_ONCE):
+        results += await all_of(map(work, items[at : at + AT_ONCE]))
+    return results
+
+
 class Side:
     """One of the two clusters."""
 
     def __init__(self, name: str, cluster: Cluster) -> None:
         self.name = name
         self.cluster = cluster
+        self.topic_ids: dict[str, UUID] = {}  # of all topics at the last `refresh`
         self._leaders: dict[Place, Leader] = {}
 
     @property
     def cluster_id(self) -> str:
         """The cluster's id as a mark has it."""
         return quote(self.cluster.cluster_id or "-", safe="")
+
+    @property
+    def address(self) -> str:
+        """The first address that the command was given for the cluster."""
+        return str(min(self.cluster.bootstrap))
 
     async def call(
         self, ask: Callable[Concatenate[Cluster, P], Awaitable[T]], *args: P.args, **options: P.kwargs
@@ -143,6 +164,11 @@ class Side:
         """Return the error for a partition's error code."""
         return SideError(self.name, error_about(f"{place[0]}-{place[1]}", code))
 
+    def no_records_at(self, place: Place, offset: int) -> SideError:
+        """Return the error for an empty response below a partition's end."""
+        why = f"{place[0]}-{place[1]} gives no records at offset {offset}, before its end"
+        return SideError(self.name, ClientError(why))
+
     def leader_of(self, place: Place) -> Leader:
         """Return a partition's last known leader."""
         return self._leaders.get(place) or Leader()
@@ -151,6 +177,7 @@ class Side:
         """Learn the leaders anew, and return all topics."""
         listed = (await self.call(Cluster.retry, lambda: self.cluster.metadata(None, operations=True))).topics
         self.cluster.forget_silence()
+        self.topic_ids = {each.name or "": UUID(bytes=each.topic_id) for each in listed}
         self._leaders = {
             (topic.name or "", each.partition_index): Leader(each.leader_id, each.leader_epoch)
             for topic in listed
@@ -174,10 +201,24 @@ class Side:
         found = await self.call(admin.offsets_at, dict.fromkeys(places, when), isolation=isolation)
         return {place: each.offset for place, each in found.items()}
 
+    async def read(self, topic: Topic, index: int, offset: int, max_bytes: int = 1) -> Fetched:
+        """Fetch at least one batch from an offset below a partition's end. An offset out of range gives none."""
+        place, position = (topic.name, index), Position(topic.id, offset)
+        leader = await self.call(Cluster.leader, *place)
+        wait_ms = REMOTE_WAIT_MS if self.name == SOURCE else 0
+        fetched = (await self.fetch(leader, {place: position}, max_bytes, wait_ms=wait_ms)).get(place)
+        if fetched is None:
+            raise self.error_at(place, ErrorCode.THROTTLING_QUOTA_EXCEEDED)
+        if fetched.error_code not in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
+            raise self.error_at(place, fetched.error_code)
+        if not (fetched.error_code or fetched.records):
+            raise self.no_records_at(place, offset)
+        return fetched
+
     async def fetch(
-        self, connection: Connection, positions: Mapping[Place, Position], max_bytes: int
+        self, connection: Connection, positions: Mapping[Place, Position], max_bytes: int, *, wait_ms: int = 0
     ) -> dict[Place, Fetched]:
-        """Fetch without waiting for new records. A broker that throttles may leave partitions out."""
+        """Fetch, and wait at most `wait_ms` for any record. A broker that throttles may leave partitions out."""
         topics: dict[tuple[str, bytes], list[FetchPartition]] = defaultdict(list)
         for (name, index), at in positions.items():
             topics[name, at.topic_id.bytes].append(
@@ -189,6 +230,8 @@ class Side:
                 )
             )
         request = FetchRequest(
+            max_wait_ms=wait_ms,
+            min_bytes=min(wait_ms, 1),
             max_bytes=max_bytes,
             isolation_level=ISOLATION,
             topics=[FetchTopic(topic=name, topic_id=id, partitions=of) for (name, id), of in topics.items()],
@@ -196,7 +239,7 @@ class Side:
         names = {id: name for name, id in topics}
         with errors_of(self.name):
             answer = await connection.ask(
-                request, oldest=9, newest=_BY_NAME if bytes(16) in names else _BY_ID
+                request, oldest=_OLDEST, newest=_BY_NAME if bytes(16) in names else _BY_ID
             )
             raise_error(answer)
         return {
@@ -244,7 +287,7 @@ class Side:
         for each in described.configs:
             is_own = each.config_source == OF_THE_TOPIC
             if each.value is not None and (is_own or is_pinned(each.name)):
-                (own if is_own else inherited)[each.name] = each.value
+                (own if is_own else inherited)[each.name] = as_in_kafka(each.name, each.value)
         rights, problem = listed.topic_authorized_operations, ""
         if lacking := [each.name for each in _ON_TOPICS[self.name] if rights > 0 and not rights >> each & 1]:
             problem = f"the {self.name}: the mirror's user lacks {' and '.join(lacking)} on the topic"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from kbroker.client import admin
+from kbroker.client import admin, groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.config.topic_state import (
@@ -17,9 +17,10 @@ from kbroker.config.topic_state import (
     state_of,
 )
 from kbroker.errors import ErrorCode
-from kbroker.mirror import marks, topics
+from kbroker.mirror import marks, notes, topics
+from kbroker.mirror.selection import Selection, WrongPattern
 from kbroker.mirror.side import Side, SideError, errors_of
-from kbroker.mirror.topics import Action, Selection, Topic, Verdict
+from kbroker.mirror.topics import Action, Topic, Verdict
 from kbroker.model import uuid_text
 from kbroker.observe import logs
 from kbroker.protocol.messages.own import RestoreRecordsRequest
@@ -52,15 +53,26 @@ async def check_target(target: Side) -> None:
 
 
 async def check_source(source: Side, target: Side) -> None:
-    """Connect to the source, and refuse one that is the target."""
+    """Connect to the source, and refuse one that is the target. Cluster ids do not tell: containers share theirs."""
     await source.call(Cluster.metadata, [])
-    # A kbroker that has replaced a Kafka in a Compose file has that one's id.
-    if source.cluster_id == target.cluster_id and (await source.call(Cluster.any)).offers(
-        RestoreRecordsRequest
-    ):
+    if shared := set(source.cluster.brokers.values()) & set(target.cluster.brokers.values()):
         raise ClientError(
-            f"the source and the target are the same cluster, {source.cluster_id}: check both addresses"
+            f"the source and the target are the same cluster, or both advertise {min(shared)}: check both addresses, "
+            "and advertised.listeners"
         )
+
+
+async def check_patterns(selection: Selection, *sides: Side) -> None:
+    """Warn of doubtful patterns, and refuse regular expressions."""
+    has_topic_patterns = selection.included or selection.excluded
+    topics = {each.name or "" for side in sides if has_topic_patterns for each in await side.refresh()}
+    listed = [await side.call(groups.list_groups) for side in sides if selection.excluded_groups]
+    try:
+        warnings = selection.warnings(topics, {each.group_id for found in listed for each in found})
+    except WrongPattern as error:
+        raise ClientError(str(error)) from None
+    for each in warnings:
+        logger.warning("check a pattern", why=each)
 
 
 class TopicSync:
@@ -86,6 +98,7 @@ class TopicSync:
         # The target comes first: a copy that is newer than the view of its source would look like another topic's.
         copies = await self.target.topics(self.selection)
         originals = await self.source.topics(self.selection)
+        await self._check_two_clusters()
         verdicts = {}
         for name in sorted({*originals, *copies}):
             verdict = topics.judge(
@@ -97,7 +110,7 @@ class TopicSync:
         places = [place for each in candidates if state_of(each.configs).is_readable for place in each.places]
         ends = await self.target.call(admin.known_offsets, places, admin.LATEST)
         verdicts |= {name: topics.HAS_RECORDS for (name, _), end in ends.items() if end}
-        return Survey(originals, copies, verdicts)
+        return Survey(originals, copies, verdicts | await self._of_other_sources(copies, verdicts))
 
     async def sync(self) -> Survey:
         """Take each topic's next step, and return the result. The error of a step becomes its topic's reason."""
@@ -120,6 +133,33 @@ class TopicSync:
                 survey.verdicts[name] = survey.verdicts[name]._replace(reason=errors[name])
         return survey
 
+    async def _check_two_clusters(self) -> None:
+        """Refuse two listeners of one cluster. A kbroker that has taken over a Kafka's directory has its topic ids too."""
+        ours = self.target.topic_ids
+        shared = [name for name, id in self.source.topic_ids.items() if id.int and ours.get(name) == id]
+        if (
+            shared
+            and self.source.cluster_id == self.target.cluster_id
+            and (await self.source.call(Cluster.any)).offers(RestoreRecordsRequest)
+        ):
+            raise ClientError(
+                f"the source and the target are the same cluster, {self.source.cluster_id}: check both addresses"
+            )
+
+    async def _of_other_sources(
+        self, copies: Mapping[str, Topic], verdicts: Mapping[str, Verdict]
+    ) -> dict[str, Verdict]:
+        """Spare the copies that came from another address. That may be another cluster with the same id."""
+        stopping = [copies[name] for name, each in verdicts.items() if each.action is Action.STOP]
+        return {
+            name: verdicts[name]._replace(
+                action=Action.NONE,
+                reason=topics.stop_reason(f"{topics.RECREATED}, or it is not the cluster at {note.address}"),
+            )
+            for (name, _), note in (await notes.load_if_allowed(self.target, stopping)).items()
+            if note.address not in ("", self.source.address)
+        }
+
     async def _step(self, survey: Survey, name: str) -> bool:
         if not is_unsettled(survey, name):
             return False
@@ -137,7 +177,7 @@ class TopicSync:
                 configs=configs | marked,
             )
         elif verdict.action is Action.STOP:
-            await marks.stop(self.target, copy, verdict.reason)
+            await marks.stop(self.target, copy, topics.RECREATED)
         elif verdict.action is Action.ADOPT:
             await self._adopt(copy, topics.config_changes(original, copy) | marked)
         else:
@@ -148,6 +188,8 @@ class TopicSync:
             logger.warning(
                 "configs that kbroker does not take are left out", topic=name, configs=" ".join(refused)
             )
+        if verdict.state == topics.NEW and "retention.ms" not in configs:
+            logger.warning("the source does not tell its retention, so the copy has the target's", topic=name)
         return True
 
     async def _adopt(self, copy: Topic, changes: Mapping[str, str | None]) -> None:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from fnmatch import fnmatchcase
 from typing import NamedTuple
 from uuid import UUID
 
@@ -17,6 +16,9 @@ from kbroker.model import uuid_text
 ONE_TIME = "once"
 # The states of topics without a mark of this source.
 NEW, LEFT_OUT = "new", "left-out"
+COPY_ANEW = "delete the copy to copy it anew, or leave it out with --exclude"
+# Redpanda's delete.retention.ms=-1 keeps tombstones for ever. Kafka has no such value, and adds this one to a timestamp.
+FOR_EVER_MS = 100 * 365 * 86_400_000
 
 # These are set on the copy even if the source inherits them: other defaults would delete or refuse records.
 _PINNED = frozenset({*RETENTION_CONFIGS, "message.timestamp.type", "max.message.bytes"})
@@ -30,24 +32,6 @@ _LOCAL = (
     "local.",
     "kbroker.",
 )
-
-
-class Selection(NamedTuple):
-    """The topics that a command means, as shell patterns. No pattern in `included` means all."""
-
-    included: Sequence[str] = ()
-    excluded: Sequence[str] = ()
-
-    def has(self, name: str) -> bool:
-        """Tell whether a topic is meant."""
-        is_included = any(fnmatchcase(name, each) for each in self.included or ("*",))
-        return is_included and not any(fnmatchcase(name, each) for each in self.excluded)
-
-    def unmatched(self, names: Collection[str]) -> list[str]:
-        """Return the patterns that match none of these names."""
-        return [
-            each for each in self.included or ("*",) if not any(fnmatchcase(name, each) for name in names)
-        ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +57,11 @@ class Topic:
         assert mark is not None, f"{self.name} is no copy"
         return mark
 
+    @property
+    def is_copy(self) -> bool:
+        """Whether a mirror has marked the topic, and it is not promoted yet."""
+        return state_of(self.configs).is_mirrored
+
     def config(self, name: str) -> str:
         """Return a pinned config. A source that hides it is taken to have Kafka's default."""
         return self.configs.get(name, self.inherited.get(name, TOPIC_OPTIONS[name].default_text or ""))
@@ -96,6 +85,8 @@ class Verdict(NamedTuple):
     reason: str = ""
 
 
+RECREATED = "the source has deleted it, and created it again"
+_GONE = "the source has deleted it, or hides it from this user: delete or exclude the copy"
 HAS_RECORDS = Verdict(
     Action.NONE, LEFT_OUT, "the target's topic has records of its own: delete or exclude it"
 )
@@ -116,21 +107,29 @@ def judge(original: Topic | None, copy: Topic | None, cluster_id: str, *, detail
 def _judge_copy(original: Topic | None, copy: Topic, detail: str) -> Verdict:
     mark = copy.mark
     state = mark.state.value
-    if mark.state is not TopicState.FOLLOWING:
-        return Verdict(Action.NONE, state, mark.detail if mark.state is TopicState.STOPPED else "")
-    if mark.detail != detail:
+    if mark.state is TopicState.STOPPED:
+        return Verdict(Action.NONE, state, stop_reason(mark.detail))
+    if mark.state is TopicState.PROMOTED:
+        return Verdict(Action.NONE, state, "" if original is None else original.problem or copy.problem)
+    if mark.state is TopicState.FOLLOWING and mark.detail != detail:
         return Verdict(
             Action.NONE, state, f"it belongs to `kbroker mirror {'copy' if mark.detail else 'follow'}`"
         )
     if original is None:
-        return Verdict(Action.NONE, state, "the source has deleted it, or hides it from this user")
+        return Verdict(Action.NONE, state, _GONE)
     if why := original.problem or copy.problem:
         return Verdict(Action.NONE, state, why)
-    if uuid_text(original.id) != mark.topic_id:
-        return Verdict(
-            Action.STOP, TopicState.STOPPED.value, "the source has deleted it, and created it again"
-        )
+    is_same_topic = uuid_text(original.id) == mark.topic_id
+    if mark.state is TopicState.CLOSING:
+        return Verdict(Action.NONE, state, "" if is_same_topic else stop_reason(RECREATED))
+    if not is_same_topic:
+        return Verdict(Action.STOP, TopicState.STOPPED.value, stop_reason(RECREATED))
     return Verdict(Action.FOLLOW, state)
+
+
+def stop_reason(detail: str) -> str:
+    """Return the reason of a stopped copy, with its cure."""
+    return f"{detail}; {COPY_ANEW}"
 
 
 def _obstacle_to_adoption(original: Topic, copy: Topic) -> str:
@@ -146,6 +145,11 @@ def _obstacle_to_adoption(original: Topic, copy: Topic) -> str:
 def is_pinned(config: str) -> bool:
     """Tell whether a copy gets a config also if its source only inherits it."""
     return config in _PINNED
+
+
+def as_in_kafka(config: str, value: str) -> str:
+    """Return the value that has the same meaning in Kafka as a source's value has there."""
+    return str(FOR_EVER_MS) if config == "delete.retention.ms" and not value.strip().isdecimal() else value
 
 
 def configs_for_copy(original: Topic) -> tuple[dict[str, str], list[str]]:

@@ -134,7 +134,11 @@ def tables_of_a_mirror(name):
     """Return the output for a stopped copy and a torn transaction, which would need a second cluster."""
     session = SimpleNamespace(json=False)
     topic = SimpleNamespace(
-        topic=name, state="stopped", lag=1 << 40, reason="the source has other records " * 4
+        topic=name,
+        state="stopped",
+        lag=1 << 40,
+        reason="the source has other records " * 4,
+        age_seconds=86_400,
     )
     with CliRunner().isolation() as streams:
         printing.report(session, SimpleNamespace(topics=[topic], groups=[]))

@@ -193,7 +193,7 @@ def mirror(operator):
     operator.running.callback(follower.kill)
     follower.until("the group is copied", lambda: "group=billing state=copied" in follower.log_tail(), True)
 
-    assert operator.run(promoting).endswith("group\tbilling\tcopied\t-\t-\nopen for writing: orders\n")
+    assert operator.run(promoting).endswith("group\tbilling\tcopied\t-\t-\t-\nopen for writing: orders\n")
     follower.end()
 
     old, new = (

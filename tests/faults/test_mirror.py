@@ -2,29 +2,46 @@
 
 A seed fixes the events and their order; the timing is real. Each topic must end equal to its source for a
 read_committed reader, or be stopped for a reason that the run has given it.
+
+Promotions are given up, interrupted and repeated, and groups go back or are deleted. Whenever an unforced promotion ends
+with 0, the topic's records and all groups' offsets must equal the source's.
 """
 
 import itertools
+import json
 import shutil
 import time
 from dataclasses import dataclass, field
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
+from kbroker.client.errors import ClientError
 from kbroker.errors import KafkaError
+from kbroker.mirror import offsets, promotion, reports
 from tests.support.long import long_except
-from tests.support.mirrors import COMPACTED, QUICK_CLEANER, Mirrors, begin, committed, run, transactional
+from tests.support.mirrors import (
+    COMPACTED,
+    QUICK_CLEANER,
+    Mirrors,
+    begin,
+    commit,
+    committed,
+    run,
+    transactional,
+)
 from tests.support.waiting import LIMIT_S, eventually
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(600)]
 
 KINDS = {"log": {}, "table": COMPACTED, "brief": COMPACTED | {"delete.retention.ms": 1000}}
+GROUPS = ("billing", "audit", "search")
 # Code that takes one safeguard out of the mirrors, by the event that must show it.
 DEFECTS = {
     "force_behind_open_transaction": "from kbroker.mirror import side; side.ISOLATION = 1",
     "lose_tail": "from kbroker.mirror import batches; batches.is_same = lambda *_: True",
-    "stay_away": "from kbroker.mirror import batches; batches.check_nothing_missed = lambda *_, **__: 0",
+    "stay_away": "from kbroker.mirror import batches; batches.may_have_missed = lambda *_, **__: 0",
 }
 
 
@@ -54,6 +71,10 @@ class Run:
             self.force_behind_open_transaction,
             self.force_at_once,
             self.delete_head,
+            self.give_up_promotion,
+            self.interrupt_promotion,
+            self.take_groups_back,
+            self.consume_at_target,
         ]
         events = rare + [self.kill_mirror, self.kill_source, self.kill_target] * 2
         self.random.shuffle(events)
@@ -101,7 +122,14 @@ class Run:
                     self.producers[index],
                     *(self.record("committed" if commits else "aborted") for _ in range(4)),
                 )
+        self.move_group(self.random.choice(GROUPS))
         time.sleep(self.random.uniform(0, 0.1))
+
+    def move_group(self, group):
+        """Commit any offset in the log, so that the group goes back about as often as forward."""
+        name = self.topics["log"].name
+        [last] = self.old.produce(name, "read", partition=0)
+        commit(self.old, group, self.random.randrange(last.offset + 2), name)
 
     def end_transactions(self, *indexes):
         for index in indexes or list(self.open):
@@ -125,6 +153,9 @@ class Run:
         def outcome():
             self.start_mirrors()
             row = self.mirrors.status()[topic.name]
+            if row["state"] == "stopped":  # `status` may know it first, but a mirror must stop the copy
+                alone = run(self.new, "mirror", "status", "--topic", topic.name, "-o", "json")
+                [row] = json.loads(alone.stdout)["topics"]
             is_equal = row["lag"] == 0 and self.contents(self.old, topic) == self.contents(self.new, topic)
             return row if is_equal or row["state"] == "stopped" else time.sleep(0.2)
 
@@ -208,6 +239,90 @@ class Run:
         eventually(keys, such_that=lambda found: b"marked" not in found)
         self.wait_for(topic)
 
+    def offsets(self, cluster):
+        name = self.topics["log"].name
+        return {group: cluster.committed_offsets(group).get((name, 0)) for group in GROUPS}
+
+    def wait_for_groups(self):
+        def have_followed():
+            self.start_mirrors()
+            return self.offsets(self.old) == self.offsets(self.new)
+
+        eventually(have_followed, "the source's offsets at the target", pause_s=0.2, despite=KafkaError)
+
+    def promote(self):
+        """Try an unforced promotion of the log, check it if it ends with 0, and return its output."""
+        name = self.topics["log"].name
+        result = self.mirrors("promote", "--topic", name, code=None)
+        if result.exit_code == 0:
+            assert self.old.records(name) == self.new.records(name), "a promotion with other records"
+            assert committed(self.old, name) == committed(self.new, name), "a promotion with other records"
+            assert self.offsets(self.old) == self.offsets(self.new), "a promotion with other offsets"
+        return "succeeded" if result.exit_code == 0 else result.stderr
+
+    def cut_over(self):
+        self.end_transactions()
+        eventually(self.promote, equals="succeeded", pause_s=0.2)
+
+    def go_back_and_try_again(self):
+        """Use the source again, with a promotion after each step. Then follow the advice of their refusals."""
+        name, random = self.topics["log"].name, self.random
+        steps = [
+            lambda group: commit(self.old, group, random.randrange(3), name),
+            lambda group: run(self.old, "group", "delete", group, code=None),
+            lambda _: self.old.produce(name, "back at the source", partition=random.randrange(2)),
+        ]
+        for step in random.sample(steps, len(steps)):
+            step(random.choice(GROUPS))
+            self.promote()
+        self.new.delete_topic(name)
+        self.cut_over()
+        self.replace("log")
+
+    def give_up_promotion(self):
+        self.cut_over()
+        self.go_back_and_try_again()
+
+    def interrupt_promotion(self):
+        async def close_and_fail(*arguments, set_marks=promotion.marks.set_marks):
+            await set_marks(*arguments)
+            raise ClientError("interrupted")
+
+        self.end_transactions()
+        with patch.object(promotion.marks, "set_marks", close_and_fail):
+            eventually(self.promote, such_that=lambda said: "interrupted" in said, pause_s=0.2)
+        self.go_back_and_try_again()
+
+    def take_groups_back(self):
+        """Rewind one group and delete another, while some mirrors or all are away."""
+        topic = self.caught_up("log")
+        rewound, deleted = self.random.sample(GROUPS, 2)
+        [last] = self.old.produce(topic.name, "read", partition=0)
+        for group in rewound, deleted:
+            commit(self.old, group, last.offset + 1, topic.name)
+        self.wait_for_groups()
+        self.kill_mirror()
+        commit(self.old, rewound, self.random.randrange(last.offset + 1), topic.name)
+        run(self.old, "group", "delete", deleted)
+        if self.random.random() < 0.5:
+            self.wait_for_groups()
+        self.cut_over()
+        self.replace("log")
+
+    def consume_at_target(self):
+        """Let a consumer at the target overtake its group, which no mirror and no promotion may undo."""
+        self.end_transactions()
+        topic, group = self.caught_up("log"), self.random.choice(GROUPS)
+        commit(self.old, group, 0, topic.name)
+        self.wait_for_groups()
+        run(self.new, "consume", topic.name, "--group", group, "--from", "beginning", "--stop-at-end")
+        reached = self.offsets(self.new)[group]
+        eventually(self.promote, such_that=lambda said: f"--exclude-group {group}" in said, pause_s=0.2)
+        assert 0 < reached == self.offsets(self.new)[group]
+        run(self.new, "group", "delete", group)
+        self.cut_over()
+        self.replace("log")
+
     def force_behind_open_transaction(self):
         self.end_transactions()
         topic = self.topics["log"]
@@ -236,7 +351,10 @@ class Run:
 def play(new_cluster, folder, seed, brokers, defect=""):
     options = QUICK_CLEANER | {"transaction.state.log.num.partitions": 2}
     old, new = (new_cluster(brokers, options).start() for _ in range(2))
-    with Mirrors(old.bootstrap_servers, new, folder, defect) as mirrors:
+    with (
+        Mirrors(old.bootstrap_servers, new, folder, defect) as mirrors,
+        patch.object(promotion, "QUIET_SECONDS", 0.2),
+    ):
         Run(seed, old, new, mirrors, folder).play()
 
 
@@ -256,3 +374,18 @@ def test_the_run_finds_a_mirror_that_lacks_a_safeguard(new_cluster, tmp_path, ev
         play(new_cluster, tmp_path, 0, 1, DEFECTS[event])
 
     assert event in [each.name for each in failure.traceback]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("module", "verdict", "found"),
+    [(reports, (0, ""), "other records"), (offsets, ("copied", ""), "other offsets")],
+    ids=["records", "offsets"],
+)
+def test_the_run_finds_a_promotion_that_does_not_compare(
+    new_cluster, tmp_path, monkeypatch, module, verdict, found
+):
+    monkeypatch.setattr(module, "_after_promotion", lambda *_: verdict)
+
+    with pytest.raises(AssertionError, match=f"a promotion with {found}"):
+        play(new_cluster, tmp_path, 0, 1)

@@ -2,91 +2,40 @@
 
 import asyncio
 import json
+import re
 import shutil
 import signal
 import time
-from contextlib import closing
 from types import SimpleNamespace
-from urllib.request import urlopen
 
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import TopicPartition
 
-from kbroker.client import share_offsets
-from kbroker.client.cluster import Cluster
-from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
 from kbroker.mirror import copier, following, marks, promotion
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.inside import Broker
-from tests.support.mirrors import COMPACTED, QUICK_CLEANER, Mirrors, begin, committed, run, transactional
+from tests.support.mirrors import (
+    COMPACTED,
+    begin,
+    commit,
+    compact_away,
+    consumer,
+    join,
+    metrics,
+    run,
+    start_share_group,
+    states,
+    transactional,
+    values,
+)
 from tests.support.peers import free_ports
-from tests.support.raw_client import address_of
 from tests.support.waiting import LIMIT_S, eventually
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture
-def old():
-    with Broker(QUICK_CLEANER | {"log.retention.ms": -1}) as broker:
-        yield broker
-
-
-@pytest.fixture
-def new():
-    with Broker() as broker:
-        yield broker
-
-
-@pytest.fixture
-def mirror(old, new, tmp_path, monkeypatch):
-    monkeypatch.setattr(promotion, "QUIET_SECONDS", 0)
-    monkeypatch.setattr(following, "SETTLE_SECONDS", 0)
-    with Mirrors(old.bootstrap_servers, new, tmp_path) as mirrors:
-        yield mirrors
-
-
-def values(broker, topic="t"):
-    return [each.value and each.value.decode() for each in committed(broker, topic)]
-
-
-def states(mirror, kind="topic"):
-    return {name: each["state"] for name, each in mirror.status(kind).items()}
-
-
-def consumer(broker, group):
-    return closing(
-        Consumer(
-            {"bootstrap.servers": broker.bootstrap_servers, "group.id": group, "enable.auto.commit": False}
-        )
-    )
-
-
-def commit(broker, group, offset, **more):
-    with consumer(broker, group) as client:
-        client.committed([TopicPartition("t", 0)], LIMIT_S)
-        client.commit(offsets=[TopicPartition("t", 0, offset, **more)], asynchronous=False)
-
-
-def join(member):
-    member.subscribe(["t"])
-    eventually(lambda: (member.poll(0.05), member.assignment())[1])
-
-
-def compact_away(broker, key):
-    def keys():
-        broker.produce("t", "filler", key="filler")
-        return {each.key for each in broker.records("t")}
-
-    eventually(keys, such_that=lambda found: key not in found)
-
-
 def test_a_cut_over_brings_records_transactions_configs_and_groups_at_their_offsets(old, new, mirror):
-    async def start_share_group():
-        async with Cluster([Address(*address_of(old.bootstrap_servers))]) as cluster:
-            await share_offsets.set_start_offsets(cluster, "workers", {("t", 0): 2})
-
     old.create_topic("t", 2, {"message.timestamp.type": "LogAppendTime"})
     new.create_topic("t", 1)
     old.produce("t", "a", "b", "c", headers={"h": "1"})
@@ -97,8 +46,8 @@ def test_a_cut_over_brings_records_transactions_configs_and_groups_at_their_offs
         end(LIMIT_S)
     eventually(lambda: values(old), equals=["b", "c", "yes"])
     commit(old, "billing", 2, metadata="note", leader_epoch=7)
-    asyncio.run(start_share_group())
-    assert {"topic": "t", "state": "new", "lag": 6, "reason": ""} == mirror.status()["t"]
+    start_share_group(old, "workers", 2)
+    assert {"topic": "t", "state": "new", "lag": 6, "reason": "", "age_seconds": None} == mirror.status()["t"]
 
     assert "open for writing: t\n" == mirror("promote").stdout
 
@@ -109,16 +58,13 @@ def test_a_cut_over_brings_records_transactions_configs_and_groups_at_their_offs
     assert ({("t", 0): 2}, {}) == (new.committed_offsets("workers"), new.committed_offsets("kbroker-mirror"))
     assert "retention.ms=-1" in run(new, "topic", "describe", "t").stdout
     assert 3 == new.produce("t", "new")[0].offset
-    old.produce("t", "late")
     assert "no topic was left to open\n" == mirror("promote").stdout
+    old.produce("t", "late")
+    assert "the source has 1 offset beyond the promotion" in mirror("promote", code=1).stderr
     assert "the source has 1 offset beyond the promotion" in mirror.status()["t"]["reason"]
 
 
 def test_a_running_mirror_follows_all_changes_and_has_metrics(old, new, mirror):
-    def metrics():
-        with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=LIMIT_S) as page:
-            return set(page.read().decode().splitlines())
-
     [port] = free_ports(1)
     for topic in "t", "again", "unwanted":
         old.produce(old.create_topic(topic), "a", "b")
@@ -140,7 +86,7 @@ def test_a_running_mirror_follows_all_changes_and_has_metrics(old, new, mirror):
         'kbroker_mirror_stopped{topic="again"} 1.0',
         "kbroker_mirror_problems 1.0",
     }
-    eventually(metrics, such_that=expected.issubset)
+    eventually(lambda: metrics(port), such_that=expected.issubset)
     eventually(lambda: "retention.bytes=123456" in run(new, "topic", "describe", "t").stdout)
     assert "t follows the cluster" in run(new, "topic", "describe", "t").stderr
     assert "created it again" in run(new, "topic", "describe", "again").stderr
@@ -162,6 +108,7 @@ def test_a_cut_over_names_all_that_still_uses_the_source_and_opens_nothing(old, 
         refusal = mirror("promote", code=1).stderr
     assert "the group billing has members at the source" in refusal
     assert "the topic open has an open transaction" in refusal
+    assert "kbroker transaction abort --topic open --partition 0 --start-offset 0" in refusal
 
     async def write_meanwhile(self, seconds):
         await asyncio.to_thread(old.produce, "written", "a")
@@ -172,7 +119,7 @@ def test_a_cut_over_names_all_that_still_uses_the_source_and_opens_nothing(old, 
     assert {"following"} == set(states(mirror).values())
 
 
-def test_a_group_that_runs_or_is_ahead_at_the_target_keeps_its_offsets_and_is_named(old, new, mirror):
+def test_a_group_that_runs_or_is_ahead_at_the_target_keeps_its_offsets_and_must_be_excluded(old, new, mirror):
     old.produce(old.create_topic("t"), "a", "b", "c")
     mirror("follow", "--once")
     for group in "rehearsed", "early", "waiting":
@@ -182,8 +129,12 @@ def test_a_group_that_runs_or_is_ahead_at_the_target_keeps_its_offsets_and_is_na
     with consumer(new, "early") as member:
         join(member)
         assert {"early": "in-use", "rehearsed": "ahead", "waiting": "behind"} == states(mirror, "group")
-        said = mirror("promote").stderr
+        said = mirror("promote", code=1).stderr
+        assert {"t": "following"} == states(mirror)
+        old.produce("t", "d")
+        mirror("promote", *" ".join(re.findall(r"--exclude-group \w+", said)).split())
 
+    assert ["a", "b", "c", "d"] == values(new)
     assert "the group rehearsed: in t-0 it is at 3, and at 2 at the source" in said
     assert "the group early: it has members at the target" in said
     assert [3, None, 2] == [
@@ -301,7 +252,14 @@ def test_a_copy_that_has_missed_a_tombstone_is_stopped(old, new, mirror):
     old.produce("t", None, key="k")
     compact_away(old, b"k")
 
-    assert "longer than delete.retention.ms=100" in mirror("follow", "--once", code=1).stderr
+    said = mirror("follow", "--once", code=1).stderr
+
+    assert "longer than delete.retention.ms=100" in said
+    assert "raise that config at the source" in said
+    run(old, "topic", "alter", "t", "--config", "delete.retention.ms=86400000")
+    new.delete_topic("t")
+    mirror("promote")
+    assert {b"filler"} == {each.key for each in new.records("t")}
 
 
 @pytest.mark.parametrize(("has_note", "state"), [(True, "following"), (False, "stopped")])
@@ -388,9 +346,11 @@ def test_the_manuals_rights_suffice_and_each_missing_one_is_named_with_its_side(
             assert refusal in promote()
             allow(broker, *right)
 
-        promote(code=0)
+        said = promote(code=0)
 
         assert (["a"], {("t", 0): 1}) == (values(new), new.committed_offsets("g"))
+        assert "group cannot follow resets at the source" in said
+        assert "the mirror's groups stay until they expire" in said
 
 
 def test_wrong_options_are_usage_errors(mirror):

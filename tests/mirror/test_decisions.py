@@ -1,18 +1,24 @@
-"""The mirror's decisions on topics, batches and offsets."""
+"""The mirror's decisions on patterns, topics, batches and offsets."""
 
+import shlex
 from uuid import UUID
 
 import pytest
 
 from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE
-from kbroker.mirror import batches, offsets, topics
+from kbroker.mirror import batches, offsets, reports, selection, topics
 from kbroker.mirror.batches import Diverged, batches_in
-from kbroker.mirror.offsets import Offset
+from kbroker.mirror.offsets import GroupFacts, Offset, Scope
+from kbroker.mirror.reports import Extent, Freshness, TopicFacts
+from kbroker.mirror.selection import Selection, WrongPattern
+from kbroker.mirror.target_only import Copied, group_report
 from kbroker.mirror.topics import Action, Topic
+from kbroker.mirror.written_offsets import Written
 from kbroker.model import uuid_text
+from kbroker.protocol.markers import COMMIT
 from kbroker.protocol.messages.own import RESTORED_PRODUCER
 from kbroker.protocol.records import build_batch, record
-from tests.support.points import batch_at, in_transaction
+from tests.support.points import batch_at, in_transaction, marker_at
 
 ORIGINAL = Topic("t", UUID(int=1), 2)
 ID = uuid_text(ORIGINAL.id)
@@ -92,21 +98,174 @@ def test_a_cut_batch_is_none_and_an_old_format_stops_the_topic():
         batches_in(whole[:16] + b"\1" + whole[17:])
 
 
-def test_holes_stop_a_copy_only_after_the_retention_of_tombstones():
+def test_holes_are_doubtful_only_after_the_retention_of_tombstones():
     found = batches_in(batch_at(3, 2))
 
-    batches.check_nothing_missed(found, 3, behind_ms=10, retention_ms=10)
-    batches.check_nothing_missed(found, 2, behind_ms=11, retention_ms=10)
-    with pytest.raises(Diverged, match="behind for longer"):
-        batches.check_nothing_missed(found, 3, behind_ms=11, retention_ms=10)
+    assert not batches.may_have_missed(found, 3, behind_ms=10, retention_ms=10)
+    assert not batches.may_have_missed(found, 2, behind_ms=11, retention_ms=10)
+    assert batches.may_have_missed(found, 3, behind_ms=11, retention_ms=10)
 
 
-def test_an_offset_stays_within_its_copy_and_falls_only_if_the_mirror_wrote_it():
-    wanted = offsets.capped({"a": Offset(9, "note"), "b": Offset(1), "c": Offset(1)}, {"a": 5, "b": 5})
+def thinned(*kept):
+    """Return a batch of the offsets 0 to 2 with these records, each as its offset and value."""
+    return build_batch(
+        [record(value, key=b"k")._replace(offset=at) for at, value in kept], last_offset_delta=2
+    )
 
-    assert {"a": Offset(5, "note"), "b": Offset(1)} == wanted
-    assert {"b"} == offsets.ahead(wanted, {"a": Offset(2), "b": Offset(3)}, {"b": Offset(2)})
-    assert set() == offsets.ahead(wanted, {"b": Offset(3)}, {"b": Offset(3)})
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "dropped"),
+    [
+        (thinned((1, b"a")), batch_at(0, 3), None),
+        (thinned((1, b"a"), (2, b"b")), thinned((0, b"c"), (2, b"b")), 1),
+        (thinned((1, None), (2, b"b")), thinned((2, b"b")), None),
+        (batch_at(0, 3), batch_at(3), 0),
+        (marker_at(0, 7, COMMIT) + batch_at(4), batch_at(3), None),
+    ],
+    ids=["thinned here", "as many others", "a tombstone", "a whole batch", "a marker, and beyond the range"],
+)
+def test_a_second_reading_finds_the_values_that_only_the_copy_has(ours, theirs, dropped):
+    assert dropped == batches.first_dropped(batches_in(ours), batches_in(theirs), 0, 4)
+
+
+AT = ("t", 0)
+UNTOUCHED = "untouched"
+
+
+def facts_of(source, target, written=(), **more):
+    offsets_of = [{} if each is None else {AT: Offset(each)} for each in (source, target)]
+    return GroupFacts(*offsets_of, {AT: written}, **more)
+
+
+@pytest.mark.parametrize(
+    ("facts", "extent", "change", "state"),
+    [
+        (facts_of(5, 5), (0, 9, 0, 9), UNTOUCHED, "copied"),
+        (facts_of(5, 2), (0, 9, 0, 9), Offset(5), "behind"),
+        (facts_of(5, 2, has_members=True), (0, 9, 0, 9), Offset(5), "in-use"),
+        (facts_of(8, None), (0, 9, 0, 6), Offset(6), "behind"),
+        (facts_of(8, 6), (0, 9, 0, 6), UNTOUCHED, "behind"),
+        (facts_of(8, 8, [8]), (0, 6, 0, 6), UNTOUCHED, "copied"),
+        (facts_of(20, 9), (0, 9, 0, 9), UNTOUCHED, "copied"),
+        (facts_of(2, 5, [5]), (0, 9, 0, 9), Offset(2), "behind"),
+        (facts_of(None, 5, [5]), (0, 9, 0, 9), None, "behind"),
+        (facts_of(2, 5, [4]), (0, 9, 0, 9), UNTOUCHED, "ahead"),
+        (facts_of(None, 5, [4]), (0, 9, 0, 9), UNTOUCHED, "ahead"),
+        (facts_of(2, 5, [5], with_epoch=[AT]), (0, 9, 0, 9), UNTOUCHED, "ahead"),
+        (facts_of(2, None), (0, 9, 4, 9), Offset(4), "behind"),
+        (facts_of(2, 4), (0, 9, 4, 9), UNTOUCHED, "skipping"),
+        (facts_of(2, 2), (4, 9, 4, 9), UNTOUCHED, "copied"),
+    ],
+)
+def test_an_offset_stays_within_its_copy_and_falls_only_if_the_mirror_wrote_it(facts, extent, change, state):
+    scope = Scope({AT: Extent(*extent)}, {})
+
+    assert change == offsets.changes(facts, scope).get(AT, UNTOUCHED)
+    assert state == offsets.judge("g", facts, scope).state
+
+
+@pytest.mark.parametrize(
+    ("facts", "produced_to", "state"),
+    [
+        (facts_of(5, 5), [], "copied"),
+        (facts_of(7, 5, had_members=True), ["t"], "behind"),
+        (facts_of(2, 5), [], "ahead"),
+        (facts_of(None, 5), [], "ahead"),
+        (facts_of(2, 5, had_members=True), [], "copied"),
+        (facts_of(2, 5), ["t"], "copied"),
+    ],
+)
+def test_an_offset_in_a_promoted_topic_is_never_changed_and_may_go_on_at_the_target(
+    facts, produced_to, state
+):
+    scope = Scope({AT: Extent(0, 9, 0, 9)}, {}, ["t"], produced_to)
+
+    report = offsets.judge("g", facts, scope)
+
+    assert ({}, state, state != "copied") == (
+        offsets.changes(facts, scope),
+        report.state,
+        bool(report.reason),
+    )
+
+
+@pytest.mark.parametrize(
+    ("mark", "extent", "state", "lag", "reason"),
+    [
+        (f"following old {ID}", (0, 9, 0, 9), "following", 0, ""),
+        (f"following old {ID}", (0, 9, 0, 7), "following", 4, "no mirror has fetched it for 999 s"),
+        (f"following old {ID}", (0, 7, 0, 9), "stopped", None, "partition 0: the source has lost records"),
+        (f"following old {ID}", None, "following", None, "a partition has no leader"),
+        (f"closing old {ID}", (0, 9, 0, 9), "closing", 0, "its promotion has not ended"),
+        (f"closing old {ID}", (0, 9, 0, 7), "closing", 4, "the source has 4 offsets beyond its interrupted"),
+        (
+            "closing old earlier",
+            (0, 9, 0, 9),
+            "closing",
+            None,
+            "the source has deleted it, and created it again",
+        ),
+        (f"promoted old {ID} 18", (0, 9, 0, 50), "promoted", 0, ""),
+        (
+            f"promoted old {ID} 10",
+            (0, 9, 0, 50),
+            "promoted",
+            8,
+            "the source has 8 offsets beyond the promotion",
+        ),
+        (f"promoted old {ID} 20", (0, 9, 0, 50), "promoted", None, "the source has other records"),
+        ("promoted old earlier 18", (0, 9, 0, 9), "promoted", 18, "the source has created it again"),
+    ],
+)
+def test_a_copy_is_compared_with_its_source_in_every_state(mark, extent, state, lag, reason):
+    there = copy({MIRROR_SOURCE: mark})
+    extents = dict.fromkeys(ORIGINAL.places, Extent(*extent)) if extent else {}
+    facts = TopicFacts(topics.judge(ORIGINAL, there, "old"), ORIGINAL, there, extents, Freshness(1000, 1000))
+
+    report = reports.topic_report("t", facts, 1_000_000)
+
+    assert (state, lag, reason) == (report.state, report.lag, report.reason[: len(reason) or None])
+
+
+def test_a_groups_offsets_are_compared_with_the_times_of_the_copies_that_may_hold_its_results():
+    copies = {
+        "t": Copied(caught_up_ms=10, was_lagging=True, transaction_ms=None),
+        "idle": Copied(caught_up_ms=10, was_lagging=False, transaction_ms=None),
+        "lagging": Copied(caught_up_ms=10, was_lagging=True, transaction_ms=None),
+        "older": Copied(caught_up_ms=10, was_lagging=False, transaction_ms=5),
+        "fitting": Copied(caught_up_ms=40, was_lagging=False, transaction_ms=25),
+        "newer": Copied(caught_up_ms=40, was_lagging=False, transaction_ms=35),
+    }
+
+    report = group_report("g", {AT: Written(5, 5, changed_ms=20, read_ms=30, is_capped=False)}, copies, 7030)
+
+    assert (7, ["lagging", "older"], ["newer"]) == (report.age_seconds, report.ahead_of, report.behind)
+
+
+@pytest.mark.parametrize("pattern", [r".*\.customers", ".*internal", "a|b", "^a$", "[^a]*", "a b", "a.+"])
+def test_a_regular_expression_is_no_pattern_for_topics(pattern):
+    with pytest.raises(WrongPattern, match="write a shell pattern"):
+        selection.topic_patterns([f"orders,{pattern}"])
+
+
+def test_a_list_is_split_at_its_commas_outside_brackets():
+    assert ["a", "b*", "[c,d]", ""] == selection.topic_patterns(["a, b*,", "[c,d]", ""])
+
+
+def test_an_exclusion_that_would_match_more_as_a_regular_expression_is_named_or_refused():
+    [warning] = Selection(excluded=["app.*"]).warnings(["app.a", "apple"], [])
+
+    assert "--exclude 'app.*' does not match apple" in warning
+    with pytest.raises(WrongPattern, match="does not match console-1"):
+        Selection(excluded_groups=["console-.*"]).warnings([], ["console-1"])
+
+
+@pytest.mark.parametrize("group", ["a b", "a,b", "a*", "[a]", "it's"])
+def test_the_option_that_a_refusal_names_excludes_that_group_alone(group):
+    _, value = shlex.split(selection.option_to_exclude(group))
+    chosen = Selection(excluded_groups=selection.split([value]))
+
+    assert [group] == [each for each in (group, "a", "b", "ab") if not chosen.has_group(each)]
 
 
 def test_a_share_group_without_lag_starts_at_the_end():

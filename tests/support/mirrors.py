@@ -1,16 +1,23 @@
 """`kbroker mirror` between two clusters, in this process or in its own, and the clients that tests of it need."""
 
+import asyncio
 import json
 import subprocess
 import sys
+from contextlib import closing
 from unittest.mock import patch
+from urllib.request import urlopen
 
 from click.testing import CliRunner
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 from kbroker.cli import main
+from kbroker.client import share_offsets
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Address
 from kbroker.observe import logs
-from tests.support.waiting import LIMIT_S
+from tests.support.raw_client import address_of
+from tests.support.waiting import LIMIT_S, eventually
 
 QUICK_CLEANER = {"log.cleaner.backoff.ms": 100, "log.initial.task.delay.ms": 100}
 COMPACTED = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0, "internal.segment.bytes": 300}
@@ -50,6 +57,54 @@ def committed(cluster, topic):
     return cluster.records(topic, isolation="read_committed")
 
 
+def values(broker, topic="t"):
+    return [each.value and each.value.decode() for each in committed(broker, topic)]
+
+
+def states(mirror, kind="topic"):
+    return {name: each["state"] for name, each in mirror.status(kind).items()}
+
+
+def consumer(broker, group):
+    return closing(
+        Consumer(
+            {"bootstrap.servers": broker.bootstrap_servers, "group.id": group, "enable.auto.commit": False}
+        )
+    )
+
+
+def commit(broker, group, offset, topic="t", **more):
+    with consumer(broker, group) as client:
+        client.committed([TopicPartition(topic, 0)], LIMIT_S)
+        client.commit(offsets=[TopicPartition(topic, 0, offset, **more)], asynchronous=False)
+
+
+def join(member):
+    member.subscribe(["t"])
+    eventually(lambda: (member.poll(0.05), member.assignment())[1])
+
+
+def start_share_group(broker, group, offset):
+    async def start():
+        async with Cluster([Address(*address_of(broker.bootstrap_servers))]) as cluster:
+            await share_offsets.set_start_offsets(cluster, group, {("t", 0): offset})
+
+    asyncio.run(start())
+
+
+def compact_away(broker, key):
+    def keys():
+        broker.produce("t", "filler", key="filler")
+        return {each.key for each in broker.records("t")}
+
+    eventually(keys, such_that=lambda found: key not in found)
+
+
+def metrics(port):
+    with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=LIMIT_S) as page:
+        return set(page.read().decode().splitlines())
+
+
 class Mirrors:
     """The mirrors from `origin`, a value of --from. Their processes first run the code `prelude`."""
 
@@ -57,7 +112,7 @@ class Mirrors:
         self.origin, self.target, self.running = str(origin), target, []
         self._log = folder / "mirrors.log"
         self._log.touch()
-        self._code = f"{prelude}\nfrom kbroker.cli import main\nmain()"
+        self.prelude = prelude
 
     def __call__(self, verb, *words, code=0):
         return run(self.target, "mirror", verb, "--from", self.origin, *words, code=code)
@@ -84,9 +139,10 @@ class Mirrors:
             self.target.bootstrap_servers,
             *map(str, words),
         ]
+        code = f"{self.prelude}\nfrom kbroker.cli import main\nmain()"
         with self._log.open("ab") as log:
             self.running.append(
-                subprocess.Popen([sys.executable, "-P", "-c", self._code, *words], stdout=log, stderr=log)
+                subprocess.Popen([sys.executable, "-P", "-c", code, *words], stdout=log, stderr=log)
             )
 
     def kill(self, *processes):

@@ -6,12 +6,17 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from kbroker.cli.common import F, Session, remote
+from kbroker.cli.output import printable
 from kbroker.times import parse_time
+
+if TYPE_CHECKING:
+    from kbroker.mirror.reports import Report
+    from kbroker.mirror.selection import Selection
 
 
 def _time_ms(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
@@ -27,6 +32,22 @@ def _a_number(ctx: click.Context, param: click.Parameter, value: float | None) -
     return value
 
 
+def _topic_patterns(ctx: click.Context, param: click.Parameter, texts: tuple[str, ...]) -> list[str]:
+    from kbroker.mirror.selection import WrongPattern, topic_patterns
+
+    try:
+        return topic_patterns(texts)
+    except WrongPattern as error:
+        raise click.BadParameter(printable(str(error))) from None
+
+
+def _selection(options: dict[str, Any]) -> Selection:
+    """Take the patterns out of a command's options."""
+    from kbroker.mirror.selection import Selection, split
+
+    return Selection(options.pop("included"), options.pop("excluded"), split(options.pop("excluded_groups")))
+
+
 def _selecting(*, needs_source: bool = True) -> Callable[[F], F]:
     source = click.option(
         "--from",
@@ -40,13 +61,27 @@ def _selecting(*, needs_source: bool = True) -> Callable[[F], F]:
         "--topic",
         "included",
         multiple=True,
+        callback=_topic_patterns,
         metavar="PATTERN",
-        help="Only these topics, such as 'app.*', where * is any text; may be repeated [default: all but internal ones].",
+        help="Only these topics, such as 'app-*,audit', where * is any text; may be repeated "
+        "[default: all but internal ones].",
     )
     excluded = click.option(
-        "--exclude", "excluded", multiple=True, metavar="PATTERN", help="Not these topics; may be repeated."
+        "--exclude",
+        "excluded",
+        multiple=True,
+        callback=_topic_patterns,
+        metavar="PATTERN",
+        help="Not these topics; may be repeated.",
     )
-    return lambda command: source(included(excluded(command)))
+    excluded_groups = click.option(
+        "--exclude-group",
+        "excluded_groups",
+        multiple=True,
+        metavar="PATTERN",
+        help="Neither copy nor compare these groups; may be repeated.",
+    )
+    return lambda command: source(included(excluded(excluded_groups(command))))
 
 
 def _copying(command: F) -> F:
@@ -101,7 +136,11 @@ async def follow(
     """Keep read-only copies up to date, until SIGTERM or Ctrl-C."""
     from kbroker.cli.mirror import connecting, printing
 
-    async with connecting.mirror_of(session, **options) as running, AsyncExitStack() as stack:
+    selection = _selection(options)
+    async with (
+        connecting.mirror_of(session, selection=selection, **options) as running,
+        AsyncExitStack() as stack,
+    ):
         if metrics_port is not None:
             from kbroker.mirror.metrics import serving
             from kbroker.web.listening import listen
@@ -110,21 +149,49 @@ async def follow(
                 serving(running, listen(metrics_host, metrics_port, "the metrics"))
             )
         async with printing.progress_of(running, has_bar=once):
-            await (running.once() if once else running.follow())
-    printing.report(session, running.report())
-    printing.fail_on("not all is copied:", running.report().problems())
+            if not once:
+                return await running.follow()
+            _, report = await running.once()
+    printing.report(session, report)
+    printing.fail_on("not all is copied:", report.problems())
 
 
 @mirror.command()
-@_selecting()
+@_selecting(needs_source=False)
+@click.option("--check", is_flag=True, help="End with 1 if a topic or a group does not follow its source.")
 @remote
-async def status(session: Session, **options: Any) -> None:
-    """Show the state and lag of each topic and group."""
-    from kbroker.cli.mirror import connecting, printing
-    from kbroker.mirror.status import status
+async def status(session: Session, origin: str | None, check: bool, **options: Any) -> None:
+    """Show the state and lag of each topic and group.
 
-    async with connecting.mirror_of(session, **options) as idle:
-        printing.report(session, await status(idle.topics, idle.groups))
+    Without --from, or if the source does not answer, show what the target knows: how old each copy is.
+    """
+    from kbroker.cli.mirror import connecting, printing
+    from kbroker.mirror import target_only
+    from kbroker.mirror.side import SOURCE, SideError
+
+    async def of_target() -> Report:
+        async with connecting.target_of(session) as target:
+            return await target_only.status(target, selection, clock=connecting.loop_clock())
+
+    selection = _selection(options)
+    if origin is None:
+        report = await of_target()
+    else:
+        try:
+            async with connecting.mirror_of(session, origin, selection) as idle:
+                report = await idle.status()
+        except SideError as error:
+            if error.side == SOURCE and not error.is_refusal:
+                printing.report(session, await of_target())
+            raise
+    printing.report(session, report)
+    unmatched = [
+        f"no topic matches '{each}'" for each in selection.unmatched([each.topic for each in report.topics])
+    ]
+    if check:
+        printing.fail_on("not all follows the source:", unmatched + report.faults())
+    for each in unmatched:
+        click.echo(f"warning: {each}", err=True)
 
 
 @mirror.command()
@@ -134,39 +201,33 @@ async def status(session: Session, **options: Any) -> None:
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask on a terminal.")
 @remote
-async def promote(
-    session: Session,
-    origin: str | None,
-    included: tuple[str, ...],
-    excluded: tuple[str, ...],
-    force: bool,
-    yes: bool,
-) -> None:
+async def promote(session: Session, origin: str | None, force: bool, yes: bool, **options: Any) -> None:
     """Copy the rest, and open the copies for writing.
 
-    Refuses while producers or groups use the topics at the source.
+    Refuses while producers or groups use the topics at the source, and unless all topics and groups equal the source's.
     """
     from kbroker.cli.mirror import connecting, printing
     from kbroker.mirror import promotion
-    from kbroker.mirror.topics import Selection
 
     if force == (origin is not None):
         raise click.UsageError("give either --from for a cut-over, or --force, which does not ask the source")
+    selection = _selection(options)
     try:
         if origin is None:
             async with connecting.target_of(session) as target:
                 confirm = (lambda prospect: None) if yes else printing.confirm
-                result = await promotion.force(target, Selection(included, excluded), confirm)
+                result = await promotion.force(target, selection, confirm, clock=connecting.loop_clock())
         else:
             async with (
-                connecting.mirror_of(session, origin, included, excluded) as running,
+                connecting.mirror_of(session, origin, selection) as running,
                 printing.progress_of(running),
             ):
                 result = await promotion.cut_over(running)
     except promotion.Refused as refusal:
         printing.fail_on("no topic is promoted:", refusal.obstacles)
     else:
-        printing.promotion(session, result)
+        printing.promotion(session, result, is_forced=force)
+        printing.fail_on("the topics are open, but no longer equal the source:", result.problems)
 
 
 @mirror.command()
@@ -179,8 +240,9 @@ async def copy(session: Session, **options: Any) -> None:
     from kbroker.mirror.promotion import copy_and_open
     from kbroker.mirror.topics import ONE_TIME
 
+    selection = _selection(options)
     async with (
-        connecting.mirror_of(session, detail=ONE_TIME, **options) as running,
+        connecting.mirror_of(session, selection=selection, detail=ONE_TIME, **options) as running,
         printing.progress_of(running),
     ):
         result = await copy_and_open(running)

@@ -6,12 +6,12 @@ import asyncio
 import math
 import os
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 
 from kbroker.bootstrap import parse_servers
-from kbroker.cli.client_settings import BOOTSTRAP, load_properties, reach
+from kbroker.cli.client_settings import BOOTSTRAP, LIBRDKAFKA_BOOTSTRAP, load_properties, reach
 from kbroker.cli.common import Failure, Session
 from kbroker.cli.output import printable
 from kbroker.client import admin
@@ -19,9 +19,9 @@ from kbroker.client.errors import Cause, ClientError
 from kbroker.client.settings import ClientSettings
 from kbroker.mirror.copier import Copier
 from kbroker.mirror.following import Mirror
+from kbroker.mirror.selection import Selection
 from kbroker.mirror.side import SOURCE, TARGET, Side, SideError, errors_of
 from kbroker.mirror.topic_sync import TopicSync, check_source, check_target
-from kbroker.mirror.topics import Selection
 from kbroker.net.loop import LoopClock
 from kbroker.observe import logs
 
@@ -55,7 +55,8 @@ _PROPERTIES = {
 
 @asynccontextmanager
 async def target_of(session: Session) -> AsyncIterator[Side]:
-    """Give the connected target."""
+    """Give the connected target, and log to stderr."""
+    logs.to_stderr()
     with errors_of(TARGET):
         target = Side(TARGET, session.cluster())
     async with aclosing(target.cluster):
@@ -67,17 +68,15 @@ async def target_of(session: Session) -> AsyncIterator[Side]:
 async def mirror_of(
     session: Session,
     origin: str,
-    included: Sequence[str],
-    excluded: Sequence[str],
+    selection: Selection,
     *,
     since_ms: int | None = None,
     replicas: int | None = None,
     megabytes_per_second: float | None = None,
     detail: str = "",
 ) -> AsyncIterator[Mirror]:
-    """Give a mirror that is connected to both clusters, and logs to stderr."""
-    clock, rate = LoopClock(asyncio.get_running_loop()), (megabytes_per_second or math.inf) * 1e6
-    logs.to_stderr()
+    """Give a mirror that is connected to both clusters."""
+    clock, rate = loop_clock(), (megabytes_per_second or math.inf) * 1e6
     try:
         with errors_of(SOURCE):
             source = Side(SOURCE, Session(_settings_of(origin), "text").cluster())
@@ -86,7 +85,7 @@ async def mirror_of(
             topics = TopicSync(
                 source,
                 target,
-                Selection(included, excluded),
+                selection,
                 replicas=replicas or admin.DEFAULTS,
                 detail=detail,
             )
@@ -104,11 +103,16 @@ async def mirror_of(
         ) from None
 
 
+def loop_clock() -> LoopClock:
+    """Return the clock of the running event loop."""
+    return LoopClock(asyncio.get_running_loop())
+
+
 def _settings_of(origin: str) -> ClientSettings:
     file = Path(origin) if os.path.exists(origin) else None
     if file is not None:
         properties = load_properties(file, "--from")
-        if not properties.get(BOOTSTRAP, "").strip():
+        if not properties.get(BOOTSTRAP, properties.get(LIBRDKAFKA_BOOTSTRAP, "")).strip():
             raise ClientError(f"{file} names no cluster: write {BOOTSTRAP}=HOST:PORT into it")
     elif re.search(r".:[0-9]+$", origin):
         properties = {BOOTSTRAP: origin}

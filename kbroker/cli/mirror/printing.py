@@ -15,9 +15,8 @@ from kbroker.cli.common import Failure, Session, ask
 from kbroker.cli.output import printable, table
 from kbroker.cli.progress import Progress
 from kbroker.mirror.following import Mirror
-from kbroker.mirror.group_sync import AHEAD, IN_USE
 from kbroker.mirror.promotion import Promotion, Torn
-from kbroker.mirror.status import Report
+from kbroker.mirror.reports import FAILING, Report
 from kbroker.observe import logs
 from kbroker.sizes import counted, size_text
 
@@ -33,12 +32,16 @@ async def progress_of(mirror: Mirror, *, has_bar: bool = True) -> AsyncIterator[
         while True:
             before, began = mirror.copier.copied_bytes, time.monotonic()
             await asyncio.sleep(BAR_SECONDS if has_bar else LINE_SECONDS)
-            size, lag = mirror.copier.copied_bytes, sum(mirror.copier.lags().values())
+            size, lag = mirror.copier.copied_bytes, mirror.copier.lag()
             rate = round((size - before) / 1e6 / (time.monotonic() - began), 1)
-            bar.tell(f"{size_text(size)}, {rate:,} MB/s, {counted(lag, 'offset')} behind")
+            behind = "lag unknown" if lag is None else f"{counted(lag, 'offset')} behind"
+            bar.tell(f"{size_text(size)}, {rate:,} MB/s, {behind}")
             if size > before and not has_bar:
                 logs.get_logger("mirror").info(
-                    "progress", copied=size_text(size), mb_per_second=rate, lag=lag
+                    "progress",
+                    copied=size_text(size),
+                    mb_per_second=rate,
+                    lag="unknown" if lag is None else lag,
                 )
 
     with Progress("copying", wanted=has_bar) as bar:
@@ -54,23 +57,34 @@ def report(session: Session, found: Report) -> None:
     if session.json:
         session.document({name: [each._asdict() for each in rows] for name, rows in found._asdict().items()})
         return
-    rows = [("topic", each.topic, each.state, each.lag, each.reason or None) for each in found.topics]
-    rows += [("group", each.group, each.state, None, each.reason or None) for each in found.groups]
-    table(["kind", "name", "state", ">lag", "reason"], rows, folding=("reason",))
+    rows = [
+        ("topic", each.topic, each.state, each.lag, each.reason or None, each.age_seconds)
+        for each in found.topics
+    ]
+    rows += [
+        ("group", each.group, each.state, None, each.reason or None, each.age_seconds)
+        for each in found.groups
+    ]
+    table(["kind", "name", "state", ">lag", "reason", ">age s"], rows, folding=("reason",))
 
 
-def promotion(session: Session, result: Promotion) -> None:
-    """Print the opened topics, the groups that need a look, and the aborted transactions."""
+def promotion(session: Session, result: Promotion, *, is_forced: bool = False) -> None:
+    """Print the opened topics, the groups that need a look, and the aborted transactions. By force, also the ages."""
     if session.json:
-        torn, groups = [each._asdict() for each in result.torn], [each._asdict() for each in result.groups]
-        session.document({"promoted": result.promoted, "torn": torn, "groups": groups})
+        listed = {
+            name: [each._asdict() for each in getattr(result, name)] for name in ("torn", "groups", "topics")
+        }
+        session.document({"promoted": result.promoted, **listed})
         return
     click.echo(
         f"open for writing: {', '.join(result.promoted)}" if result.promoted else "no topic was left to open"
     )
-    for each in result.groups:
-        if each.state in (AHEAD, IN_USE):
-            click.echo(printable(f"the group {each.group}: {each.reason}"), err=True)
+    if is_forced:
+        _cost(result)
+    else:
+        for each in result.groups:
+            if each.reason and each.state != FAILING:
+                click.echo(printable(f"the group {each.group}: {each.reason}"), err=True)
     _torn(result.torn, "are")
 
 
@@ -78,6 +92,7 @@ def confirm(prospect: Promotion) -> None:
     """Ask on a terminal before a forced promotion."""
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         return
+    _cost(prospect)
     _torn(prospect.torn, "will be")
     of_the_loop = signal.signal(
         signal.SIGINT, signal.default_int_handler
@@ -92,6 +107,16 @@ def fail_on(heading: str, problems: Sequence[str]) -> None:
     """End with status 1 if there are problems."""
     if problems:
         raise Failure("\n  ".join([heading, *map(printable, problems)]))
+
+
+def _cost(forced: Promotion) -> None:
+    """Print the age of each copy and of each group's offsets, with what else is known against them."""
+    for kind, name, age, reason in (
+        *(("copy of", each.topic, each.age_seconds, each.reason) for each in forced.topics),
+        *(("group", each.group, each.age_seconds, each.reason) for each in forced.groups),
+    ):
+        old = "is of unknown age" if age is None else f"is {age:,} s old"
+        click.echo(printable(f"the {kind} {name} {old}{'; ' * bool(reason)}{reason}"), err=True)
 
 
 def _torn(torn: Sequence[Torn], verb: str) -> None:

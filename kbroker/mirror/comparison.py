@@ -1,0 +1,186 @@
+"""`Comparison`: reads what the source and the target hold, for the verdicts of `reports` and `offsets`. Changes nothing.
+
+`status`, the metrics and `promote` all judge by it, so they cannot disagree. It reads the target before the source,
+because a copy that is newer than the view of its source would look too long.
+
+Equal ends do not prove equal records: the source may have lost a tail and written another. So the last batches are
+compared too. A copier in the same process does that for the topics that it follows, and its `Progress` stands in for
+those requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+from uuid import UUID
+
+from kbroker.client import admin
+from kbroker.client.admin import Place
+from kbroker.config.topic_state import TopicState
+from kbroker.mirror import batches, notes, reports
+from kbroker.mirror.batches import Diverged
+from kbroker.mirror.notes import Note
+from kbroker.mirror.offsets import Scope
+from kbroker.mirror.reports import Extent, Freshness, TopicFacts, TopicReport
+from kbroker.mirror.side import Side, SideError, in_portions
+from kbroker.mirror.topic_sync import Survey
+from kbroker.mirror.topics import NEW, Action, Topic
+from kbroker.model import uuid_text
+from kbroker.seams import Clock
+
+_Tail = tuple[UUID, int, int]  # a copy's id, a partition, and the end of the offsets that both clusters have
+
+
+class Progress(NamedTuple):
+    """A copier's knowledge of the topics that it follows."""
+
+    notes: Mapping[Place, Note]
+    problems: Mapping[str, str]
+
+
+class Comparison:
+    """The two clusters of one command."""
+
+    def __init__(self, source: Side, target: Side, *, clock: Clock) -> None:
+        self._source = source
+        self._target = target
+        self._clock = clock
+        self._equal_tails: set[_Tail] = (
+            set()
+        )  # of the last call; a promoted topic's is not read in every round
+
+    async def extents(self, survey: Survey, known: Mapping[Place, Extent]) -> dict[Place, Extent]:
+        """Return the offsets of all topics without a reason, but for partitions that do not answer. Reads the unknown."""
+        names = [
+            name for name, each in survey.verdicts.items() if not each.reason and name in survey.originals
+        ]
+        places = [place for name in names for place in survey.originals[name].places]
+        unread = [place for place in places if place not in known]
+        copied = [
+            (name, index)
+            for name, index in unread
+            if survey.verdicts[name].state != NEW and index < survey.copies[name].partitions
+        ]
+        ours = dict.fromkeys(set(unread).difference(copied), (0, 0)) | await _ranges(self._target, copied)
+        theirs = await _ranges(self._source, [place for place in unread if place in ours])
+        read = {place: Extent(*each, *ours[place]) for place, each in theirs.items()}
+        return {place: known[place] for place in places if place in known} | read
+
+    async def topics(
+        self, survey: Survey, extents: Mapping[Place, Extent], progress: Progress | None
+    ) -> list[TopicReport]:
+        """Judge all topics."""
+        names = [name for name in _copies_in(survey) if progress is None or not _is_followed(survey, name)]
+        differences, errors = await self._compare_tails(survey, extents, names)
+        if progress is None:
+            progress = Progress(await self._stored_notes(survey), {})
+        errors |= progress.problems
+        found = []
+        for name, verdict in survey.verdicts.items():
+            copy = survey.copies.get(name)
+            facts = TopicFacts(
+                verdict,
+                survey.originals.get(name),
+                copy,
+                extents,
+                Freshness() if copy is None else notes.freshness(copy, progress.notes),
+                differences.get(name, ""),
+                errors.get(name, ""),
+            )
+            found.append(reports.topic_report(name, facts, self._clock.wall_ms()))
+        return found
+
+    async def _stored_notes(self, survey: Survey) -> dict[Place, Note]:
+        copies = (survey.copies.get(name) for name in survey.verdicts)
+        return await notes.load_if_allowed(self._target, [each for each in copies if each and each.is_copy])
+
+    async def _compare_tails(
+        self, survey: Survey, extents: Mapping[Place, Extent], names: list[str]
+    ) -> tuple[dict[str, str], dict[str, str]]:
+        """Return a difference and an error for each topic that has one."""
+        differences: dict[str, str] = {}
+        errors: dict[str, str] = {}
+        earlier, self._equal_tails = self._equal_tails, set()
+
+        async def compare(place: Place) -> None:
+            (name, index), extent = place, extents[place]
+            original, copy = survey.originals[name], survey.copies[name]
+            tail = copy.id, index, min(extent.source_end, extent.copy_end)
+            try:
+                if tail not in earlier:
+                    await self._check_tail(original, copy, index, extent)
+                self._equal_tails.add(tail)
+            except Diverged as reason:
+                differences[name] = f"partition {index}: {reason}"
+            except SideError as error:
+                errors[name] = str(error)
+
+        # A promoted topic whose source has gone on differs anyway.
+        settled = (
+            name
+            for name in names
+            if survey.copies[name].is_copy
+            or reports.promoted_end(survey.copies[name]) == _sum_of(survey.originals[name], extents)[0]
+        )
+        await in_portions(
+            compare, [at for name in settled for at in survey.copies[name].places if at in extents]
+        )
+        return differences, errors
+
+    async def _check_tail(self, original: Topic, copy: Topic, index: int, extent: Extent) -> None:
+        """Compare the last batch that both have. Without one, find out whether a mirror could read the source."""
+        offset = min(extent.source_end, extent.copy_end) - 1
+        if offset >= max(extent.source_start, extent.copy_start):
+            found = [
+                batches.fingerprint_at(
+                    offset, batches.batches_in((await side.read(topic, index, offset)).records)
+                )
+                for side, topic in ((self._target, copy), (self._source, original))
+            ]
+            if batches.is_same(*found) is False:
+                raise Diverged(f"the source has other records at offset {offset}")
+        elif extent.lag:
+            await self._source.read(original, index, extent.source_end - extent.lag)
+
+
+def scope_of(survey: Survey, extents: Mapping[Place, Extent]) -> Scope:
+    """Return the partitions whose groups can be compared: those of the copies of the source's present topics."""
+    names = _copies_in(survey)
+    promoted = {name for name in names if survey.verdicts[name].state == TopicState.PROMOTED.value}
+    return Scope(
+        {place: extents[place] for name in names for place in survey.copies[name].places if place in extents},
+        {name: survey.originals[name].id for name in names},
+        promoted,
+        {
+            name
+            for name in promoted
+            if _sum_of(survey.copies[name], extents)[1] > reports.promoted_end(survey.copies[name])
+        },
+    )
+
+
+def _copies_in(survey: Survey) -> list[str]:
+    return [
+        name
+        for name, each in survey.verdicts.items()
+        if not each.reason
+        and each.state != NEW
+        and name in survey.originals
+        and survey.copies[name].mark.topic_id == uuid_text(survey.originals[name].id)
+    ]
+
+
+def _is_followed(survey: Survey, name: str) -> bool:
+    return survey.verdicts[name].action is Action.FOLLOW
+
+
+def _sum_of(topic: Topic, extents: Mapping[Place, Extent]) -> tuple[int, int]:
+    """Return the sums of a topic's ends at the source and at the target."""
+    found = [extents[place] for place in topic.places if place in extents]
+    return sum(each.source_end for each in found), sum(each.copy_end for each in found)
+
+
+async def _ranges(side: Side, places: list[Place]) -> dict[Place, tuple[int, int]]:
+    starts = await side.call(admin.known_offsets, places, admin.EARLIEST)
+    ends = await side.call(admin.known_offsets, starts, admin.LATEST)
+    return {place: (starts[place], end) for place, end in ends.items()}

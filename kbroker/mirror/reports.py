@@ -1,0 +1,200 @@
+"""The verdicts that users see, and the one on each topic. Pure.
+
+A topic without a reason is healthy: it is new, follows its source, or was promoted with all that the source has now.
+A lag or an age that is not known is None, never 0.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from kbroker.config.topic_state import TopicState
+from kbroker.mirror.selection import option_to_exclude
+from kbroker.mirror.topics import COPY_ANEW, NEW, Action, Topic, Verdict
+from kbroker.model import uuid_text
+from kbroker.sizes import counted
+
+Place = tuple[str, int]
+
+# The states of groups.
+COPIED, BEHIND, AHEAD, IN_USE, SKIPPING = "copied", "behind", "ahead", "in-use", "skipping"
+FAILING, UNKNOWN = "failing", "unknown"
+
+# The reason of a closing copy that equals its source.
+UNFINISHED = "its promotion has not ended: repeat it"
+# A running mirror notes its fetches far more often. After this time, a copy that may lack records counts as abandoned.
+ABANDONED_MS = 120_000
+_PROMOTED_ANEW = "leave it out with --exclude, or delete the target's topic and all that was written to it, to copy it anew"
+
+
+class Extent(NamedTuple):
+    """The offsets of a partition in both clusters."""
+
+    source_start: int
+    source_end: int
+    copy_start: int
+    copy_end: int
+
+    @property
+    def lag(self) -> int:
+        """The source's offsets behind the copy's end."""
+        return max(0, self.source_end - max(self.source_start, self.copy_end))
+
+
+class Freshness(NamedTuple):
+    """The times of a copy's notes. 0: unknown."""
+
+    caught_up_ms: int = 0  # the copy has all that its source had then
+    fetched_ms: int = 0  # a mirror last fetched one of its partitions
+
+    def age_seconds(self, now_ms: int) -> int | None:
+        """Return the time for which the copy may lack the source's records."""
+        return max(0, now_ms - self.caught_up_ms) // 1000 if self.caught_up_ms else None
+
+    def abandonment(self, now_ms: int) -> str:
+        """Return the reason of a copy that no mirror works on."""
+        if not self.fetched_ms or now_ms - self.fetched_ms < ABANDONED_MS:
+            return ""
+        seconds = (now_ms - self.fetched_ms) // 1000
+        return f"no mirror has fetched it for {seconds:,} s: start `kbroker mirror follow`, or read its log"
+
+
+class TopicFacts(NamedTuple):
+    """All that the clusters hold about one name."""
+
+    verdict: Verdict
+    original: Topic | None
+    copy: Topic | None
+    extents: Mapping[Place, Extent]  # may have other topics' too
+    freshness: Freshness = Freshness()
+    difference: str = ""  # between the last batches of a partition
+    error: str = ""  # of reading or copying its records
+
+
+class TopicReport(NamedTuple):
+    """A topic as users see it."""
+
+    topic: str
+    state: str
+    lag: int | None  # offsets that the copy lacks
+    reason: str
+    age_seconds: int | None = None  # since it last had all of its source
+
+
+class GroupReport(NamedTuple):
+    """A group's offsets at the target, compared with those at the source."""
+
+    group: str
+    state: str
+    reason: str = ""
+    # These are told only without the source.
+    age_seconds: int | None = None
+    ahead_of: Sequence[str] = ()  # copies that may lack the results of records before its offsets
+    behind: Sequence[str] = ()  # copies that may have the results of records behind its offsets
+
+
+class Report(NamedTuple):
+    """The topics and groups of a move."""
+
+    topics: list[TopicReport]
+    groups: list[GroupReport]
+
+    def problems(self) -> list[str]:
+        """Return a line for each topic that is not copied, and for each group whose offsets cannot be."""
+        return _topic_lines(self.topics) + _group_lines(each for each in self.groups if each.state == FAILING)
+
+    def faults(self) -> list[str]:
+        """Return the problems, and a line for each other group that does not follow its source."""
+        stuck = (each for each in self.groups if each.reason and each.state != UNKNOWN)
+        return _topic_lines(self.topics) + _group_lines(stuck)
+
+    def obstacles(self) -> list[str]:
+        """Return the faults that a promotion does not cure, each group's with the option that excludes it."""
+        return _topic_lines(each for each in self.topics if each.reason != UNFINISHED) + [
+            about_group(each.group, f": {each.reason}") for each in self.groups if each.reason
+        ]
+
+    def differences(self) -> list[str]:
+        """Return the obstacles, or else a line for each topic and group that has not reached its source."""
+        return self.obstacles() or [
+            f"the topic {each.topic} has not reached its source: run the command again"
+            for each in self.topics
+            if each.lag != 0 and each.state != TopicState.PROMOTED.value
+        ] + [
+            about_group(each.group, " has other offsets at the source: run the command again")
+            for each in self.groups
+            if each.state != COPIED
+        ]
+
+
+def about_group(group: str, words: str) -> str:
+    """Return a line that refuses a promotion because of a group."""
+    return f"the group {group}{words}; or leave it out with {option_to_exclude(group)}"
+
+
+def topic_report(name: str, facts: TopicFacts, now_ms: int) -> TopicReport:
+    """Judge a topic in any state."""
+    (action, state, reason), original = facts.verdict, facts.original
+    age = facts.freshness.age_seconds(now_ms)
+    if reason or original is None:
+        return TopicReport(name, state, None, reason, age)
+    if not all(place in facts.extents for place in original.places):
+        return TopicReport(name, state, None, facts.error or "a partition has no leader that answers", age)
+    extents = [facts.extents[place] for place in original.places]
+    lag = sum(each.lag for each in extents)
+    if state == NEW:
+        return TopicReport(name, state, lag, "")
+    if state == TopicState.PROMOTED.value:
+        return TopicReport(name, state, *_after_promotion(facts, extents))
+    if difference := _lost(extents) or facts.difference:
+        state = TopicState.STOPPED.value if action is Action.FOLLOW else state
+        return TopicReport(name, state, None, f"{difference}; {COPY_ANEW}", age)
+    if action is Action.FOLLOW:
+        reason = facts.freshness.abandonment(now_ms) if lag else ""
+    elif lag:
+        reason = f"the source has {counted(lag, 'offset')} beyond its interrupted promotion; {COPY_ANEW}"
+    else:
+        reason = UNFINISHED
+    return TopicReport(name, state, lag, facts.error or reason, age if lag else 0)
+
+
+def promoted_end(copy: Topic) -> int:
+    """Return the sum of a promoted topic's ends when it was opened."""
+    return int(copy.mark.detail) if copy.mark.detail.isdecimal() else 0
+
+
+def _after_promotion(facts: TopicFacts, extents: Sequence[Extent]) -> tuple[int | None, str]:
+    """Return the lag and the reason of a promoted topic, whose own records may have followed the copied ones."""
+    assert facts.original is not None
+    assert facts.copy is not None
+    end = sum(each.source_end for each in extents)
+    if facts.copy.mark.topic_id != uuid_text(facts.original.id):
+        return end, f"the source has created it again, and written to it; {_PROMOTED_ANEW}" if end else ""
+    lag = end - promoted_end(facts.copy)
+    if lag > 0:
+        beyond = f"the source has {counted(lag, 'offset')} beyond the promotion"
+        return lag, f"{beyond}: stop its producers there, and {_PROMOTED_ANEW}"
+    if lag < 0 or facts.difference or any(each.lag for each in extents):
+        return None, f"the source has other records than were promoted; {_PROMOTED_ANEW}"
+    return 0, facts.error
+
+
+def _lost(extents: Sequence[Extent]) -> str:
+    for index, each in enumerate(extents):
+        if each.source_end < each.copy_end:
+            return f"partition {index}: {lost_records(each.source_end, each.copy_end)}"
+    return ""
+
+
+def lost_records(source_end: int, copy_end: int) -> str:
+    """Return the reason of a copy that is longer than its source."""
+    return f"the source has lost records: it ends at offset {source_end}, and the copy at {copy_end}"
+
+
+def _topic_lines(topics: Iterable[TopicReport]) -> list[str]:
+    return [f"the topic {each.topic} ({each.state}): {each.reason}" for each in topics if each.reason]
+
+
+def _group_lines(groups: Iterable[GroupReport]) -> list[str]:
+    return [f"the group {each.group}: {each.reason}" for each in groups]

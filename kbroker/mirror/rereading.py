@@ -1,0 +1,49 @@
+"""The second reading of a compacted source, which shows that a copy has missed no tombstone and no marker.
+
+The source drops a tombstone or a transaction's marker after delete.retention.ms. A copy that is behind for longer cannot
+tell what a gap in the source's offsets once held. With a short retention that is true of every first copy.
+
+But compaction drops a tombstone only after the older values of its key, and a marker only after its transaction's
+records. So a gap is harmless if the source, read again afterwards, still has every value that the copy holds below it.
+"""
+
+from __future__ import annotations
+
+from kbroker.client import admin
+from kbroker.mirror import batches
+from kbroker.mirror.batches import Diverged
+from kbroker.mirror.side import Side
+from kbroker.mirror.topics import Topic
+from kbroker.protocol.records import RecordBatch
+
+# One Fetch response of either cluster. A larger batch still comes whole.
+READ_BYTES = 1 << 20
+
+
+async def check_some(
+    source: Side, original: Topic, target: Side, copy: Topic, index: int, *, start: int, end: int
+) -> tuple[int, int]:
+    """Check the copy's records from `start` on, by one Fetch of the source. Return the next offset and the bytes read."""
+    theirs, reached = await _read(source, original, index, start)
+    offset, end = start, min(end, reached)
+    while theirs and offset < end:
+        ours, following = await _read(target, copy, index, offset)
+        if (dropped := batches.first_dropped(ours, theirs, offset, end)) is not None:
+            retention = original.config("delete.retention.ms")
+            raise Diverged(
+                f"the copy was behind for longer than delete.retention.ms={retention}, and may have missed why the source "
+                f"has dropped offset {dropped}. First raise that config at the source, above the time that a copy takes"
+            )
+        offset = following
+    return end, sum(each.size for each in theirs)
+
+
+async def _read(side: Side, topic: Topic, index: int, offset: int) -> tuple[list[RecordBatch], int]:
+    """Return some batches from an offset on, and the offset behind them. There are none below the log's start."""
+    place = topic.name, index
+    fetched = await side.read(topic, index, offset, READ_BYTES)
+    if found := batches.batches_in(fetched.records):
+        return found, found[-1].next_offset
+    if (start := (await side.offsets([place], admin.EARLIEST))[place]) <= offset:
+        raise side.no_records_at(place, offset)
+    return [], start

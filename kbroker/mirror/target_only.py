@@ -1,0 +1,148 @@
+"""The state of the copies by the target alone, for `status` without a source and for a forced promotion.
+
+No lag is known then. The notes tell when each copy last had all of its source, and the written offsets tell when each
+group was read there. Those times differ, so a group may not fit the results that its application wrote. If its offsets
+are newer than a copy, results are lost. If a copied transaction is newer than its offsets, results are written twice.
+
+Kafka does not tell which group has written to which topic, so each group is compared with every copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from kbroker.client import groups
+from kbroker.client.admin import Place
+from kbroker.client.open_transactions import producers_of
+from kbroker.config.topic_state import TopicState, mirror_mark
+from kbroker.mirror import notes, written_offsets
+from kbroker.mirror.notes import Note
+from kbroker.mirror.reports import UNFINISHED, UNKNOWN, GroupReport, Report, TopicReport
+from kbroker.mirror.selection import Selection
+from kbroker.mirror.side import Side, SideError, in_portions
+from kbroker.mirror.topic_sync import check_patterns
+from kbroker.mirror.topics import Topic, stop_reason
+from kbroker.mirror.written_offsets import PREFIX, Written
+from kbroker.seams import Clock
+
+# Topics that a reason names. JSON has all.
+NAMES_MAX = 5
+
+
+class Copied(NamedTuple):
+    """The times of one copy that groups are compared with."""
+
+    caught_up_ms: int  # 0: unknown
+    was_lagging: bool  # at the mirror's last fetch
+    transaction_ms: int | None  # of its newest transactional batch, by the source's clocks
+
+
+async def status(target: Side, selection: Selection, *, clock: Clock) -> Report:
+    """Describe the selected topics that are or were mirrored."""
+    await check_patterns(selection, target)
+    marked = [each for each in (await target.topics(selection)).values() if mirror_mark(each.configs)]
+    return await report(target, marked, selection, clock.wall_ms())
+
+
+async def report(target: Side, topics: Sequence[Topic], selection: Selection, now_ms: int) -> Report:
+    """Describe these topics with a mirror's mark, and the groups in those that are not promoted yet."""
+    copies = [each for each in topics if each.is_copy and not each.problem]
+    stored = await notes.load_if_allowed(target, copies)
+    producers = await target.call(producers_of, [place for each in copies for place in each.places])
+    times = {}
+    for copy in copies:
+        found = [stored.get(place) for place in copy.places]
+        transactions = [
+            each.last_timestamp
+            for place in copy.places
+            for each in producers[place]
+            if each.coordinator_epoch >= 0 or each.current_txn_start_offset >= 0
+        ]
+        times[copy.name] = Copied(
+            notes.freshness(copy, stored).caught_up_ms,
+            any(each is None or each.fetched_ms > each.caught_up_ms for each in found),
+            max(transactions, default=None),
+        )
+    return Report(
+        [_topic_report(each, stored, now_ms) for each in sorted(topics, key=lambda each: each.name)],
+        await _group_reports(target, selection, times, now_ms) if copies else [],
+    )
+
+
+def group_report(
+    group: str, entries: Mapping[Place, Written], copies: Mapping[str, Copied], now_ms: int
+) -> GroupReport:
+    """Compare the times of a group's offsets with those of the copies."""
+    if not entries:
+        return GroupReport(group, UNKNOWN, "no mirror has noted when it copied these offsets")
+    changed_ms = max(each.changed_ms for each in entries.values())
+    read_ms = min(each.read_ms for each in entries.values())
+    is_capped, inputs = any(each.is_capped for each in entries.values()), {topic for topic, _ in entries}
+    ahead_of = sorted(
+        name
+        for name, each in copies.items()
+        if each.caught_up_ms < changed_ms
+        and (each.transaction_ms is not None or (each.was_lagging and name not in inputs))
+    )
+    behind = sorted(
+        name
+        for name, each in copies.items()
+        if each.transaction_ms is not None and (is_capped or each.transaction_ms > read_ms)
+    )
+    costs = []
+    if ahead_of:
+        costs.append(
+            f"its offsets are ahead of the copy of {_some(ahead_of)}: results that it wrote there may be lost"
+        )
+    if behind:
+        costs.append(
+            f"its offsets are behind the transactions in {_some(behind)}: it may write results there twice"
+        )
+    return GroupReport(group, UNKNOWN, "; ".join(costs), max(0, now_ms - read_ms) // 1000, ahead_of, behind)
+
+
+def _topic_report(topic: Topic, stored: Mapping[Place, Note], now_ms: int) -> TopicReport:
+    state, freshness = topic.mark.state, notes.freshness(topic, stored)
+    found = [stored[place] for place in topic.places if place in stored]
+    if state is TopicState.FOLLOWING:
+        is_in_doubt = any(each.doubt_end for each in found)
+        reason = (
+            topic.problem
+            or next((each.problem for each in found if each.problem), "")
+            or (
+                "it may have keys that the source has deleted: a mirror has yet to check"
+                if is_in_doubt
+                else ""
+            )
+            or freshness.abandonment(now_ms)
+        )
+    else:
+        reason = {TopicState.STOPPED: stop_reason(topic.mark.detail), TopicState.CLOSING: UNFINISHED}.get(
+            state, ""
+        )
+    return TopicReport(topic.name, state.value, None, reason, freshness.age_seconds(now_ms))
+
+
+async def _group_reports(
+    target: Side, selection: Selection, copies: Mapping[str, Copied], now_ms: int
+) -> list[GroupReport]:
+    listed = {each.group_id: each for each in await target.call(groups.list_groups)}
+
+    async def describe(name: str) -> GroupReport | None:
+        try:
+            places = [place for place in await target.call(groups.committed, name) if place[0] in copies]
+            entries = await written_offsets.load(target, name) if places and PREFIX + name in listed else {}
+        except SideError as error:
+            return GroupReport(name, UNKNOWN, str(error))
+        entries = {place: entries[place] for place in places if place in entries}
+        is_copied = entries or (places and not listed[name].protocol_type)
+        return group_report(name, entries, copies, now_ms) if is_copied else None
+
+    names = [name for name in listed if selection.has_group(name) and not written_offsets.is_reserved(name)]
+    return [each for each in await in_portions(describe, names) if each is not None]
+
+
+def _some(names: Collection[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(list(names)[:NAMES_MAX]) + more
