@@ -17,6 +17,8 @@ from kbroker.client.connection import Connection
 from kbroker.client.errors import ClientError
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, deny
+from tests.support.mirrors import run
+from tests.support.other_source import OtherSource
 
 pytestmark = pytest.mark.slow
 
@@ -221,6 +223,31 @@ def test_an_export_names_inherited_configs_and_leaves_out_throttles_and_internal
 
     assert [{"name": "orders", "partitions": 1, "replication_factor": 1}] == done.json["topics"]
     assert "retention.ms=-1" in done.err
+
+
+def test_an_export_judges_an_inherited_config_by_its_value_and_not_by_its_label(cli, broker):
+    def relabel(request, response):
+        for each in (config for result in response.results for config in result.configs):
+            if each.name == "retention.ms":
+                each.value = "2592000000"  # Kafka shows log.retention.hours=720 so, as a default
+            if each.name == "cleanup.policy":
+                each.config_source = 4  # the broker's file has the default value
+
+    cli("topic", "create", "orders")
+    with OtherSource(broker, DescribeConfigsRequest=relabel) as source:
+        said = run(source, "export").stderr
+
+    assert "retention.ms=2592000000 from their brokers" in said
+    assert "cleanup.policy" not in said
+
+
+def test_an_import_names_the_acls_that_its_file_lacks():
+    kept, revoked = deny("READ", "GROUP", "kept"), deny("READ", "GROUP", "revoked")
+    choices = Choices(alter_existing=False, allow_low_min_isr=False, replication_factor=None, skip_config=())
+
+    plan = plan_import(Definitions(acls=[kept]), Definitions(acls=[kept, revoked]), choices, brokers=1)
+
+    assert [True] == [revoked.in_a_line() in each for each in plan.warnings]
 
 
 @pytest.mark.parametrize("broker", [OPTIONS | {"super.users": "User:admin"}], indirect=True)

@@ -68,6 +68,10 @@ def plan_import(wanted: Definitions, present: Definitions, choices: Choices, *, 
     for acl in wanted.acls:
         if acl not in acls:
             _add_acl(plan, acl)
+    plan.warnings.extend(
+        f"the file lacks the {acl.in_a_line()}, which stays: if it was revoked, run `kbroker acl remove`"
+        for acl in _revoked(wanted.acls, present.acls)
+    )
     groups = {group.name: group.configs for group in present.groups}
     for group in wanted.groups:
         _alter_group(plan, group, groups.get(group.name, {}), choices)
@@ -87,6 +91,12 @@ def plan_import(wanted: Definitions, present: Definitions, choices: Choices, *, 
 def pairs(values: Mapping[str, object]) -> str:
     """Write values as NAME=VALUE."""
     return " ".join(f"{name}={value}" for name, value in values.items())
+
+
+def _revoked(wanted: Sequence[Acl], present: Sequence[Acl]) -> list[Acl]:
+    """Return the cluster's ACLs that a file with ACLs lacks. An earlier export may have had them."""
+    listed = set(wanted)
+    return [each for each in present if each not in listed] if listed else []
 
 
 def _add_acl(plan: Plan, acl: Acl) -> None:

@@ -11,7 +11,9 @@ from kbroker.cli.moving.definitions import Definitions, Group, Quota, Topic
 from kbroker.client import acls, admin, groups, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
+from kbroker.config.options import BadValue
 from kbroker.config.topic_state import MARKS
+from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
@@ -47,7 +49,9 @@ class Reading:
     """A cluster's definitions, and what a file does not hold."""
 
     definitions: Definitions = field(default_factory=Definitions)
-    inherited: dict[str, str] = field(default_factory=dict)  # topic configs that were set on the brokers
+    inherited: dict[str, str] = field(
+        default_factory=dict
+    )  # from the brokers, and other than kbroker's defaults
     lacks_authorizer: bool = False
     missing_groups: str | None = None  # why the configs of some groups may be missing
 
@@ -98,9 +102,19 @@ async def _topics(cluster: Cluster, names: Collection[str] | None, inherited: di
             continue
         if config.config_source == _SET_ON_TOPIC:
             topics[name].configs[config.name] = config.value
-        elif config.config_source in _SET_ON_BROKER:
+        elif _is_no_default(config.name, config.value, is_set=config.config_source in _SET_ON_BROKER):
             inherited[config.name] = config.value
     return [topics[name] for name in sorted(topics)]
+
+
+def _is_no_default(name: str, value: str, *, is_set: bool) -> bool:
+    """Compare an inherited value with kbroker's default. Kafka labels that of log.retention.hours a default too."""
+    if (option := TOPIC_OPTIONS.get(name)) is None:
+        return is_set
+    try:
+        return bool(option.parse(value) != option.default)
+    except BadValue:
+        return True
 
 
 async def _configs(cluster: Cluster, kind: int, names: Sequence[str]) -> AsyncIterator[tuple[str, Any]]:
