@@ -18,6 +18,9 @@ schemaRegistry:
 console:
   resources: *smallest
 
+mirror:
+  resources: *smallest
+
 # Autopilot wants 500m of CPU for anti-affinity. The chart's spread over zones has no such minimum.
 podAntiAffinityPreset: ""
 zoneSpreadPreset: hard

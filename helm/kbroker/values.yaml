@@ -181,7 +181,7 @@ brokerRackAwareness:
   topologyKey: topology.kubernetes.io/zone
 
 # The placement of brokers. The other pods take nodeSelector, tolerations and affinity.nodeAffinity from here, unless they have
-# their own under schemaRegistry, console, externalAccess.router or provisioning. There {} or [] means none.
+# their own under schemaRegistry, console, mirror, externalAccess.router or provisioning. There {} or [] means none.
 podAntiAffinityPreset: soft  # brokers on different nodes: soft, hard, or "" for no rule
 affinity: {}  # a podAntiAffinity here replaces the preset
 zoneSpreadPreset: soft  # brokers evenly over the zones: soft, or hard, which insists on three zones for the first three
@@ -284,12 +284,29 @@ schemaRegistry:
   affinity: {}
   topologySpreadConstraints: []
 
+# The mirror of docs/mirror.md, as the deployment FULLNAME-mirror. It copies another cluster into this one.
+mirror:
+  enabled: false
+  sourceSecret: ""  # a secret with the key source.properties, and with the certificates that it names
+  topics: []  # shell patterns; default: all but internal ones
+  excludeTopics: []
+  excludeGroups: []
+  since: ""  # begin new copies at this time, such as 7d for a week ago
+  maxRate: null  # megabytes a second
+  replicationFactor: null  # default: the brokers'
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 512Mi}
+  nodeSelector: null
+  tolerations: null
+  affinity: {}
+
 # Additions to the broker's container and pod.
 extraEnvVars: []
 extraVolumes: []
 extraVolumeMounts: []
 sidecars: []
-# Anything else in a pod's template, by its kind: broker, maintenance, registry, console, router, preflight, balance, provisioning, test.
+# Anything else in a pod's template, by its kind: broker, maintenance, registry, console, mirror, router, preflight, balance, provisioning, test.
 # Maps are merged, and null removes a field. Lists are merged by `name`, volumeMounts by `mountPath`; others are replaced. For example:
 #   broker: {spec: {dnsConfig: {options: [{name: ndots, value: "2"}]}, containers: [{name: kbroker, stdin: true}]}}
 podPatches: {}

@@ -47,9 +47,11 @@ def broken_rules(objects):
 
 def test_every_pod_keeps_the_rules_of_autopilot():
     parts = "provisioning.topics[0].name=orders,schemaRegistry.enabled=true,console.enabled=true"
-    objects = render(AUTOPILOT, GKE / "public.yaml", SHARED, parts)
+    objects = render(
+        AUTOPILOT, GKE / "public.yaml", SHARED, parts, "mirror.enabled=true,mirror.sourceSecret=old"
+    )
 
-    assert (8, set()) == (len(pod_specs(objects)), broken_rules(objects))
+    assert (9, set()) == (len(pod_specs(objects)), broken_rules(objects))
 
 
 @pytest.mark.parametrize(

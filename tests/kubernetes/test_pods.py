@@ -9,11 +9,14 @@ import pytest
 from tests.kubernetes.chart import CERT_MANAGER, GKE, MONITORING, SASL, SHARED, containers, pod_specs, render
 from tests.kubernetes.cluster import CommandFailed
 
-EVERY_POD = f"{SHARED},schemaRegistry.enabled=true,console.enabled=true,provisioning.topics[0].name=a"
+MIRROR = "mirror.enabled=true,mirror.sourceSecret=old"
+EVERY_POD = (
+    f"{SHARED},{MIRROR},schemaRegistry.enabled=true,console.enabled=true,provisioning.topics[0].name=a"
+)
 BROKERS = "StatefulSet/kbroker"
 KINDS = {
     "broker": BROKERS,
-    **{each: f"Deployment/kbroker-{each}" for each in ("registry", "console", "router")},
+    **{each: f"Deployment/kbroker-{each}" for each in ("registry", "console", "mirror", "router")},
     **{each: f"Job/kbroker-{each}" for each in ("preflight", "balance", "provisioning")},
     "test": "Pod/kbroker-test",
 }
@@ -57,6 +60,7 @@ def test_each_kind_of_pod_may_have_other_nodes_or_any():
         "schemaRegistry": on_pool("registry"),
         "externalAccess": {"router": on_pool("router")},
         "provisioning": on_pool("jobs"),
+        "mirror": on_pool("mirror"),
         "console": {"nodeSelector": {}, "tolerations": [], "affinity": {"nodeAffinity": {}}},
     }
 
@@ -68,7 +72,12 @@ def test_each_kind_of_pod_may_have_other_nodes_or_any():
         console.get("tolerations"),
         console["affinity"]["nodeAffinity"],
     )
-    pools = {BROKERS: "kafka", KINDS["registry"]: "registry", KINDS["router"]: "router"}
+    pools = {
+        BROKERS: "kafka",
+        KINDS["registry"]: "registry",
+        KINDS["router"]: "router",
+        KINDS["mirror"]: "mirror",
+    }
     assert {name: on_pool(pools.get(name, "jobs")) for name in pods} == {
         name: nodes_of(pod) for name, pod in pods.items()
     }

@@ -49,7 +49,7 @@ def attempt(
     `login` has the options for another listener than the client listener.
     """
     options_end = arguments.index("--") if "--" in arguments else len(arguments)
-    words = [*arguments[:options_end], *(login or _client_login()), *arguments[options_end:]]
+    words = [*arguments[:options_end], *(login or client_login()), *arguments[options_end:]]
     # Some commands write bytes.
     stdout, stderr = io.TextIOWrapper(io.BytesIO(), "utf-8"), io.StringIO()
     with (
@@ -125,7 +125,7 @@ def described(absent: dict[int, str]) -> str:
 
 
 @functools.cache
-def _client_login() -> list[str]:
+def client_login() -> list[str]:
     return login_options(wanted()["bootstrap"], (CHART / "client.properties").read_text(), CHART / "password")
 
 

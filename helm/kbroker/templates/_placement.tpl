@@ -11,7 +11,7 @@ components take only the brokers' choice of nodes: the brokers' rules about pods
 {{- $nodes := $values.podAntiAffinityPreset }}
 {{- $zones := toString $values.zoneSpreadPreset }}
 {{- if not (has $component (list "broker" "maintenance")) }}
-  {{- $sections := dict "registry" $values.schemaRegistry "console" $values.console "router" $values.externalAccess.router "client" $values.provisioning }}
+  {{- $sections := dict "registry" $values.schemaRegistry "console" $values.console "mirror" $values.mirror "router" $values.externalAccess.router "client" $values.provisioning }}
   {{- $own := get $sections $component | default dict }}
   {{- $affinity := pick ($rules.affinity | default dict) "nodeAffinity" }}
   {{- range $kind, $rule := $own.affinity }}{{ $_ := set $affinity $kind $rule }}{{ end }}
@@ -26,7 +26,7 @@ components take only the brokers' choice of nodes: the brokers' rules about pods
     {{- $zones = "soft" }}
   {{- end }}
 {{- end }}
-{{- if not (has $component (list "console" "client")) }}
+{{- if not (has $component (list "console" "mirror" "client")) }}
   {{- $affinity := $rules.affinity | default dict }}
   {{- if and $nodes (not $affinity.podAntiAffinity) }}
     {{- $selector := include "kbroker.selector" . | fromYaml }}
