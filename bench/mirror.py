@@ -1,6 +1,7 @@
 """`kbroker mirror` beside MirrorMaker, each from one Kafka into a broker of its own: python -m bench.mirror. Needs Linux.
 
-Prints CPU for each GB, the rate on a backlog, memory with many partitions, and the time of a cut-over.
+Prints CPU for each GB, the rate on a backlog, memory with many partitions, and the time of a cut-over,
+for which writers pause.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from tools import kafka
 
 RECORD_BYTES, BATCH_BYTES = 1000, 256 << 10
 PARTITIONS, MANY_PARTITIONS = 6, 2000
+MANY_TOPICS = 100  # each with PARTITIONS, and a group of its own
 ROUNDS = 3  # the first ones warm the JVM up, and the best of each copier counts
 LIMIT_S, IDLE_S = 300, 5
 MAKERS_TOPICS = (
@@ -187,12 +189,42 @@ def many_partitions(stage: Stage) -> None:
         print(f"their cut-over: {stage.seconds_of(stage.mirror('promote', target, 'wide')):.1f} s")
 
 
+def many_topics(stage: Stage) -> None:
+    names = [f"app-{number}" for number in range(MANY_TOPICS)]
+    producer = Producer({"bootstrap.servers": stage.source, "log_level": 0})
+    with ExternalBroker(stage.source) as source:
+        for name in names:
+            source.create_topic(name, PARTITIONS)
+
+    def work(offset: int) -> None:
+        for name in names:
+            for index in range(PARTITIONS):
+                producer.produce(name, os.urandom(RECORD_BYTES), partition=index)
+        assert 0 == producer.flush(LIMIT_S)
+        for name in names:
+            with closing(
+                Consumer({"bootstrap.servers": stage.source, "group.id": name, "log_level": 0})
+            ) as consumer:
+                offsets = [TopicPartition(name, index, offset) for index in range(PARTITIONS)]
+                consumer.committed(offsets, LIMIT_S)
+                consumer.commit(offsets=offsets, asynchronous=False)
+
+    work(1)
+    with stage.target("topics") as (target, _), stage.running(stage.mirror("follow", target, "app-*")):
+        for name in names[0], names[-1]:
+            wait_for(target, name, PARTITIONS, PARTITIONS)
+        work(2)
+        seconds = stage.seconds_of(stage.mirror("promote", target, "app-*"))
+        print(f"the cut-over of {MANY_TOPICS} topics and groups: {seconds:.1f} s")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.mirror", description=__doc__)
     parser.add_argument("--megabytes", type=int, default=300, help="of one round (%(default)s)")
     parser.add_argument(
         "--source", action="store_true", help="kbroker from the sources, not what `make compiled` made"
     )
+    parser.add_argument("--cut-over", action="store_true", help=f"only the cut-over of {MANY_TOPICS} topics")
     asked = parser.parse_args()
     if not (asked.source or COMPILED.exists()):
         parser.error("kbroker is not compiled: make compiled, or --source")
@@ -200,7 +232,8 @@ def main() -> None:
     with kafka.Kafka(heap="1g") as source, tempfile.TemporaryDirectory(dir=ROOT / ".cache") as folder:
         records = asked.megabytes * 1_000_000 // RECORD_BYTES
         stage = Stage(Path(folder), source.bootstrap_servers, ROOT if asked.source else COMPILED, records)
-        for case in beside_mirror_maker, backlog, many_partitions:
+        cases = beside_mirror_maker, backlog, many_partitions, many_topics
+        for case in cases[-1:] if asked.cut_over else cases:
             case(stage)
         source.kill()  # a clean stop would sync all its partitions
 
