@@ -14,6 +14,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from kbroker.client import admin
 from kbroker.client.admin import Place
 from kbroker.config.topic_state import TopicState
@@ -24,7 +26,7 @@ from kbroker.mirror.offsets import Scope
 from kbroker.mirror.reports import Extent, Freshness, TopicFacts, TopicReport
 from kbroker.mirror.side import Side, SideError, in_portions
 from kbroker.mirror.topic_sync import Survey
-from kbroker.mirror.topics import NEW, Action, Topic
+from kbroker.mirror.topics import NEW, Topic
 from kbroker.model import uuid_text
 from kbroker.seams import Clock
 
@@ -69,12 +71,15 @@ class Comparison:
     async def topics(
         self, survey: Survey, extents: Mapping[Place, Extent], progress: Progress | None
     ) -> list[TopicReport]:
-        """Judge all topics."""
-        names = [name for name in _copies_in(survey) if progress is None or not _is_followed(survey, name)]
-        differences, errors = await self._compare_tails(survey, extents, names)
+        """Judge all topics. `progress` is that of a copier in this process."""
+        own = {} if progress is None else progress.notes
+        unchecked = [name for name in _copies_in(survey) if (name, 0) not in own]
+        differences, errors = await self._compare_tails(survey, extents, unchecked)
         if progress is None:
-            progress = Progress(await self._stored_notes(survey), {})
-        errors |= progress.problems
+            times = await self._stored_notes(survey)
+        else:  # its topics are not abandoned, however long ago they have reached their goals
+            times = {place: replace(note, fetched_ms=0) for place, note in own.items()}
+            errors |= progress.problems
         found = []
         for name, verdict in survey.verdicts.items():
             copy = survey.copies.get(name)
@@ -83,7 +88,7 @@ class Comparison:
                 survey.originals.get(name),
                 copy,
                 extents,
-                Freshness() if copy is None else notes.freshness(copy, progress.notes),
+                Freshness() if copy is None else notes.freshness(copy, times),
                 differences.get(name, ""),
                 errors.get(name, ""),
             )
@@ -168,10 +173,6 @@ def _copies_in(survey: Survey) -> list[str]:
         and name in survey.originals
         and survey.copies[name].mark.topic_id == uuid_text(survey.originals[name].id)
     ]
-
-
-def _is_followed(survey: Survey, name: str) -> bool:
-    return survey.verdicts[name].action is Action.FOLLOW
 
 
 def _sum_of(topic: Topic, extents: Mapping[Place, Extent]) -> tuple[int, int]:

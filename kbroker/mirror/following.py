@@ -127,9 +127,8 @@ class Mirror:
     async def compare_topics(self, survey: Survey) -> tuple[list[TopicReport], Scope]:
         """Judge the settled topics by offsets that are read anew. Return also the scope for their groups."""
         extents = await self._comparison.extents(survey, {})
-        return await self._comparison.topics(survey, extents, self.copier.progress()), scope_of(
-            survey, extents
-        )
+        topics = await self._comparison.topics(survey, extents, self.copier.progress())
+        return topics, scope_of(survey, extents)
 
     async def sleep(self, seconds: float) -> None:
         """Wait on the mirror's clock."""
@@ -184,7 +183,7 @@ class Mirror:
             for name, each in survey.verdicts.items()
             if each.reason and each.state == TopicState.FOLLOWING.value and name not in survey.originals
         }
-        await notes.save_problems(self.topics.target, survey.copies, problems)
+        await notes.save_problems(self.topics.target, survey.copies, problems, self.topics.source.address)
 
     def _log_changes(self, kind: str, rows: Iterable[tuple[str, str, str]]) -> None:
         before, now = self._logged[kind], {}

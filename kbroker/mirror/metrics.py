@@ -15,7 +15,7 @@ from starlette.routing import Route
 
 from kbroker.config.topic_state import TopicState
 from kbroker.mirror.following import Mirror
-from kbroker.mirror.reports import AHEAD, BEHIND, COPIED, FAILING, IN_USE, SKIPPING, UNKNOWN
+from kbroker.mirror.reports import GROUP_STATES
 from kbroker.web.server import WebServer
 
 # Only scrapers connect. Others beyond these limits get an error status.
@@ -42,7 +42,7 @@ class _Collector:
             if each.age_seconds is not None:
                 age.add_metric([each.topic], each.age_seconds)
         groups = GaugeMetricFamily("kbroker_mirror_groups", "Groups in each state.", labels=["state"])
-        for state in COPIED, BEHIND, AHEAD, IN_USE, SKIPPING, FAILING, UNKNOWN:
+        for state in GROUP_STATES:
             groups.add_metric([state], sum(each.state == state for each in report.groups))
         yield from (lag, age, stopped, groups)
         problems = len(report.problems()) + len(mirror.failing_rounds)

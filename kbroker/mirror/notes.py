@@ -71,12 +71,14 @@ async def save(target: Side, notes: Mapping[Place, Note]) -> None:
     await commit(target, GROUP, {place: (each.end, each) for place, each in notes.items()})
 
 
-async def save_problems(target: Side, copies: Mapping[str, Topic], problems: Mapping[str, str]) -> None:
+async def save_problems(
+    target: Side, copies: Mapping[str, Topic], problems: Mapping[str, str], address: str
+) -> None:
     """Store why these topics are not followed, for commands without the source. The next fetch's note replaces it."""
     stored, changed = await load(target, [copies[name] for name in problems], 0), {}
     for name, problem in problems.items():
         note = stored.get((name, 0), Note(copies[name].id, 0, 0, -1))
-        if note.problem != problem:
+        if note.problem != problem and note.address in ("", address):  # else it may be another source's copy
             changed[name, 0] = msgspec.structs.replace(note, problem=problem)
     await save(target, changed)
 

@@ -11,10 +11,20 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 from uuid import UUID
 
-from kbroker.mirror.reports import AHEAD, BEHIND, COPIED, IN_USE, SKIPPING, Extent, GroupReport, Place
+from kbroker.mirror.reports import (
+    AHEAD,
+    BEHIND,
+    COPIED,
+    IN_USE,
+    PROMOTED,
+    SKIPPING,
+    Extent,
+    GroupReport,
+    Place,
+)
 
 HAS_MEMBERS = "it has members at the target, so its offsets there cannot be set: stop them"
-_BY_URGENCY = (AHEAD, IN_USE, SKIPPING, BEHIND, COPIED)
+_BY_URGENCY = (AHEAD, IN_USE, SKIPPING, BEHIND, PROMOTED, COPIED)
 
 
 class Offset(NamedTuple):
@@ -124,13 +134,14 @@ def _before_promotion(facts: GroupFacts, scope: Scope, place: Place, *, is_pendi
 def _after_promotion(facts: GroupFacts, scope: Scope, place: Place) -> tuple[str, str]:
     """Judge an offset in an open topic, where consumers may have gone on."""
     extent, at_source, present = scope.extents[place], facts.source.get(place), facts.target.get(place)
-    reason = f"{_where(facts, place)}, and that topic is promoted: set its offsets with `kbroker group reset-offsets`"
+    reason = f"{_where(facts, place)}, and that topic is promoted: reset or delete its offsets at the target"
     wanted = -1 if at_source is None else min(at_source.offset, extent.source_end)
     if present is None or present.offset < wanted:
         return BEHIND, reason
+    if at_source is not None and present.offset <= max(at_source.offset, extent.copy_start):
+        return COPIED, ""
     has_gone_on = facts.had_members or place in facts.with_epoch or place[0] in scope.produced_to
-    is_equal = at_source is not None and present.offset <= max(at_source.offset, extent.copy_start)
-    return (COPIED, "") if has_gone_on or is_equal else (AHEAD, reason)
+    return (PROMOTED, "") if has_gone_on else (AHEAD, reason)
 
 
 def _wanted(facts: GroupFacts, scope: Scope, place: Place) -> int:

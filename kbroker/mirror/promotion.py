@@ -23,7 +23,7 @@ from kbroker.mirror.following import Mirror
 from kbroker.mirror.group_sync import Use
 from kbroker.mirror.reports import GroupReport, Report, TopicReport, about_group
 from kbroker.mirror.selection import Selection
-from kbroker.mirror.side import Side
+from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topic_sync import Survey, check_patterns, is_unsettled
 from kbroker.mirror.topics import ONE_TIME, Topic
 from kbroker.observe import logs
@@ -77,8 +77,10 @@ async def cut_over(mirror: Mirror) -> Promotion:
     unended = await _open_in(target, [place for each in copies for place in each.places])
     _refuse([f"the copy of {each.topic} has an open transaction" for each in unended])
     opened = await _open(target, copies)
-    if copies:
-        report = await _compared(mirror, await mirror.topics.survey())
+    try:
+        report = await _compared(mirror, await mirror.topics.survey()) if copies else report
+    except SideError as error:
+        return opened._replace(problems=[f"they could not be compared again, so repeat the command: {error}"])
     for each in report.topics:
         if each.lag is None and not each.reason:
             logger.warning("a promoted topic is not compared: the source lacks or hides it", topic=each.topic)

@@ -19,7 +19,8 @@ Place = tuple[str, int]
 
 # The states of groups.
 COPIED, BEHIND, AHEAD, IN_USE, SKIPPING = "copied", "behind", "ahead", "in-use", "skipping"
-FAILING, UNKNOWN = "failing", "unknown"
+PROMOTED, FAILING, UNKNOWN = "promoted", "failing", "unknown"
+GROUP_STATES = (COPIED, BEHIND, AHEAD, IN_USE, SKIPPING, PROMOTED, FAILING, UNKNOWN)
 
 # The reason of a closing copy that equals its source.
 UNFINISHED = "its promotion has not ended: repeat it"
@@ -124,7 +125,7 @@ class Report(NamedTuple):
         ] + [
             about_group(each.group, " has other offsets at the source: run the command again")
             for each in self.groups
-            if each.state != COPIED
+            if each.state not in (COPIED, PROMOTED)
         ]
 
 

@@ -70,7 +70,12 @@ async def delete_all(target: Side, topics: Collection[str]) -> None:
 
     async def delete_of(group: str) -> None:
         found = await target.call(groups.committed, group)
-        await notes.delete_offsets(target, group, [place for place in found if place[0] in topics])
+        gone = [place for place in found if place[0] in topics]
+        await notes.delete_offsets(target, group, gone)
+        # An entry that a mirror writes meanwhile is written again in its next round. A lost note could stop a copy.
+        if len(gone) == len(found) and group != notes.GROUP:
+            with suppress(SideError):  # another mirror was quicker, and an empty group expires anyway
+                await target.call(groups.delete_group, group)
 
     try:
         listed = await target.call(groups.list_groups)

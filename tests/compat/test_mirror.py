@@ -12,7 +12,7 @@ from tests.compat.exact_counts import ExactCounts
 from tests.compat.test_moving import SCRAM, Operator
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.clients import require
-from tests.support.mirrors import Mirrors, begin, committed, run, transactional
+from tests.support.mirrors import Mirrors, begin, commit, committed, run, start_share_group, transactional
 from tests.support.peers import free_ports
 from tests.support.registry import RegistryProcess, record
 from tests.support.waiting import eventually
@@ -111,6 +111,55 @@ def test_three_secured_brokers_are_copied_with_the_least_rights_while_their_lead
     with ExternalBroker(old.bootstrap_servers) as source:
         assert (source.records("t"), committed(source, "t")) == (new.records("t"), committed(new, "t"))
         assert {} != source.committed_offsets("billing") == new.committed_offsets("billing")
+
+
+def test_a_second_attempt_brings_kafkas_later_records_its_compacted_topic_and_its_rewound_groups(
+    stack, tmp_path
+):
+    def offsets():
+        return [new.committed_offsets(each).get(("t", 0)) for each in groups]
+
+    options = {"log.cleaner.backoff.ms": "200", "log.retention.hours": "720"}
+    old, new = (
+        stack.enter_context(kafka.Kafka(short_lived=True, config=options)),
+        stack.enter_context(Broker()),
+    )
+    source = stack.enter_context(ExternalBroker(old.bootstrap_servers))
+    mirror, groups = (
+        Mirrors(old.bootstrap_servers, new, tmp_path),
+        ("reset", "deleted", "workers", "dismissed"),
+    )
+    brief = {
+        "cleanup.policy": "compact",
+        "delete.retention.ms": 0,
+        "segment.ms": 200,
+        "min.cleanable.dirty.ratio": 0,
+    }
+    source.create_topic("table", config=brief)
+    for number in range(40):
+        source.produce("table", "x" * 300_000, key=f"key {number // 2}")
+    eventually(
+        lambda: source.produce("table", "x", key="last") and len(source.records("table")) < 30, pause_s=1
+    )
+    source.produce(source.create_topic("t"), *"abcde")
+    for group, set_offset in zip(groups, (commit, commit, start_share_group, start_share_group), strict=True):
+        set_offset(old, group, 4)
+    assert "retention.ms=2592000000" in run(old, "export").stderr
+    mirror("promote", "--topic", "t")
+    source.produce("t", "back at Kafka")
+
+    assert "1 offset beyond the promotion" in mirror("promote", code=1).stderr
+    new.delete_topic("t")
+    mirror("follow", "--once")
+    assert [4, 4, 4, 4] == offsets()
+    commit(old, "reset", 1)
+    start_share_group(old, "workers", 2)
+    for group in "deleted", "dismissed":
+        run(old, "group", "delete", group)
+    mirror("promote")
+
+    assert (source.records("t"), [1, None, 2, None]) == (new.records("t"), offsets())
+    assert {each.key for each in source.records("table")} == {each.key for each in new.records("table")}
 
 
 @pytest.mark.parametrize("protocol", ["classic", "streams"])

@@ -12,7 +12,7 @@ import pytest
 from confluent_kafka import TopicPartition
 
 from kbroker.client.errors import ClientError
-from kbroker.mirror import copier, following, marks, promotion
+from kbroker.mirror import copier, following, marks, promotion, reports
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.inside import Broker
 from tests.support.mirrors import (
@@ -198,6 +198,18 @@ def test_a_copy_of_the_last_hour_opens_only_its_own_topics(old, new, mirror):
     ]
     assert [4, 1, 1] == [new.produce(each, "new")[0].offset for each in ("t", "idle", "taken")]
     assert "t is an earlier copy: delete it" in mirror("copy", "--topic", "t", code=1).stderr
+
+
+def test_a_long_one_time_copy_opens_a_topic_that_it_has_finished_early(old, new, mirror, monkeypatch):
+    async def copy_and_write(self, ends, copy_to=following.Mirror.copy_to):
+        await copy_to(self, ends)
+        old.produce("t", "later")
+
+    monkeypatch.setattr(reports, "ABANDONED_MS", 0)
+    monkeypatch.setattr(following.Mirror, "copy_to", copy_and_write)
+    old.produce("t", "a")
+
+    assert "open for writing: t\n" == mirror("copy").stdout
 
 
 def test_a_copy_begins_anew_with_a_warning_where_the_source_has_deleted_what_it_lacks(old, new, mirror):

@@ -171,8 +171,8 @@ def test_an_offset_stays_within_its_copy_and_falls_only_if_the_mirror_wrote_it(f
         (facts_of(7, 5, had_members=True), ["t"], "behind"),
         (facts_of(2, 5), [], "ahead"),
         (facts_of(None, 5), [], "ahead"),
-        (facts_of(2, 5, had_members=True), [], "copied"),
-        (facts_of(2, 5), ["t"], "copied"),
+        (facts_of(2, 5, had_members=True), [], "promoted"),
+        (facts_of(2, 5), ["t"], "promoted"),
     ],
 )
 def test_an_offset_in_a_promoted_topic_is_never_changed_and_may_go_on_at_the_target(
@@ -182,7 +182,7 @@ def test_an_offset_in_a_promoted_topic_is_never_changed_and_may_go_on_at_the_tar
 
     report = offsets.judge("g", facts, scope)
 
-    assert ({}, state, state != "copied") == (
+    assert ({}, state, state in ("ahead", "behind")) == (
         offsets.changes(facts, scope),
         report.state,
         bool(report.reason),

@@ -105,7 +105,10 @@ def test_topics_and_groups_that_go_on_at_the_target_do_not_hold_up_the_next_topi
     commit(new, "g", 3)
     old.produce("next", "c")
 
-    assert "open for writing: next\n" == mirror("promote").stdout
+    result = mirror("promote")
+
+    assert "open for writing: next\n" == result.stdout
+    assert "the group g has gone on at the target" in result.stderr
 
 
 def test_a_write_that_slips_in_during_the_opening_is_reported(old, new, mirror, monkeypatch):
@@ -116,7 +119,7 @@ def test_a_write_that_slips_in_during_the_opening_is_reported(old, new, mirror, 
     old.produce("t", "a")
     monkeypatch.setattr(promotion, "_open", write_and_open)
 
-    assert "the topics are open, but no longer equal the source" in mirror("promote", code=1).stderr
+    assert "the topics are open, but may no longer equal the source" in mirror("promote", code=1).stderr
 
 
 def test_a_consumer_that_commits_without_being_a_member_holds_up_the_cut_over(old, new, mirror, monkeypatch):
@@ -148,7 +151,7 @@ def test_groups_follow_resets_and_deletions_that_happen_while_no_mirror_runs(old
 
     groups = "reset", "deleted", "replayed", "workers", "dismissed"
     assert [2, None, 2, 3, None] == [offset_of(new, each) for each in groups]
-    assert [{}] * 5 == [new.committed_offsets(f"kbroker-mirror.{each}") for each in groups]
+    assert "kbroker-mirror." not in run(new, "group", "list").stdout
 
 
 @pytest.mark.parametrize("is_committed", [False, True])

@@ -227,7 +227,7 @@ async def promote(session: Session, origin: str | None, force: bool, yes: bool, 
         printing.fail_on("no topic is promoted:", refusal.obstacles)
     else:
         printing.promotion(session, result, is_forced=force)
-        printing.fail_on("the topics are open, but no longer equal the source:", result.problems)
+        printing.fail_on("the topics are open, but may no longer equal the source:", result.problems)
 
 
 @mirror.command()

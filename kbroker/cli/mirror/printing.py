@@ -16,7 +16,7 @@ from kbroker.cli.output import printable, table
 from kbroker.cli.progress import Progress
 from kbroker.mirror.following import Mirror
 from kbroker.mirror.promotion import Promotion, Torn
-from kbroker.mirror.reports import FAILING, Report
+from kbroker.mirror.reports import FAILING, PROMOTED, Report
 from kbroker.observe import logs
 from kbroker.sizes import counted, size_text
 
@@ -83,7 +83,11 @@ def promotion(session: Session, result: Promotion, *, is_forced: bool = False) -
         _cost(result)
     else:
         for each in result.groups:
-            if each.reason and each.state != FAILING:
+            if each.state == PROMOTED:
+                click.echo(
+                    printable(f"the group {each.group} has gone on at the target, and stays there"), err=True
+                )
+            elif each.reason and each.state != FAILING:
                 click.echo(printable(f"the group {each.group}: {each.reason}"), err=True)
     _torn(result.torn, "are")
 
