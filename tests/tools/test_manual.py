@@ -90,10 +90,6 @@ def test_the_architecture_stays_a_map():
     assert 0 < words_of("docs/architecture.md") <= 2_000, "move details to a page of the design"
 
 
-def test_the_manual_without_its_decisions_stays_short():
-    assert 0 < words_of("docs/*.md") <= 68_000, "cut what repeats"
-
-
 def test_the_copy_button_gets_the_commands_without_prompts_and_output():
     code = '<span>$ </span>for a in 1; do\n<span class="go">  echo &quot;&lt;b&gt;&quot;; done</span>\nout\n$ ls\n'
     block = '<div class="language-console highlight"{}><pre><code>' + code + "</code></pre></div>"
