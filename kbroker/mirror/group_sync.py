@@ -144,6 +144,7 @@ class GroupSync:
             with_epoch,
             has_members=group.at_target is not None and _may_have_members(group.at_target),
             had_members=group.had_members,
+            has_other_offsets=any(place not in present or place[0] in scope.promoted for place in found),
         ), entries
 
     async def _at_source(self, group: _Group, scope: Scope, *, is_stable: bool = False) -> Offsets:

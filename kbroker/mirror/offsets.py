@@ -55,6 +55,7 @@ class GroupFacts(NamedTuple):
     with_epoch: Collection[Place] = ()  # at the target. Only consumers commit a leader epoch
     has_members: bool = False  # at the target
     had_members: bool = False  # likewise, at any time
+    has_other_offsets: bool = False  # likewise, in promoted topics or outside the scope
 
 
 def share_start(offset: int, lag: int | None, earlier_end: int) -> Offset:
@@ -118,10 +119,12 @@ def _before_promotion(facts: GroupFacts, scope: Scope, place: Place, *, is_pendi
         return (IN_USE, HAS_MEMBERS) if facts.has_members else (BEHIND, "")
     extent, at_source, present = scope.extents[place], facts.source.get(place), facts.target[place].offset
     if at_source is None or present > max(at_source.offset, _wanted(facts, scope, place)):
-        return (
-            AHEAD,
-            f"{_where(facts, place)}: delete the group at the target, so that it gets the source's offsets",
+        hint = (
+            f"delete only its offsets in {place[0]} at the target, with `kbroker group delete-offsets`"
+            if facts.has_other_offsets
+            else "delete the group at the target"
         )
+        return AHEAD, f"{_where(facts, place)}: {hint}, so that it gets the source's offsets"
     if _skips(at_source, extent):
         skipped = extent.copy_start - max(at_source.offset, extent.source_start)
         return SKIPPING, (

@@ -190,6 +190,27 @@ def test_a_consumer_at_the_target_keeps_an_offset_that_the_mirror_once_wrote_too
     assert 1 == offset_of(new, "g")
 
 
+@pytest.mark.parametrize("patterns", [[], ["--topic", "t"]])
+def test_the_advice_for_a_group_that_is_ahead_spares_its_offsets_in_a_promoted_topic(
+    old, new, mirror, patterns
+):
+    for topic in "first", "t":
+        old.produce(topic, "a", "b", "c")
+        commit(old, "g", 1, topic)
+    mirror("follow", "--once")
+    mirror("promote", "--topic", "first")
+    for topic in "first", "t":
+        commit(new, "g", 2, topic, leader_epoch=0)
+
+    refusal = mirror("promote", *patterns, code=1).stderr
+
+    assert "delete the group" not in refusal
+    assert "delete only its offsets in t at the target, with `kbroker group delete-offsets`" in refusal
+    run(new, "group", "delete-offsets", "g", "--topic", "t")
+    mirror("promote", *patterns)
+    assert {("first", 0): 2, ("t", 0): 1} == new.committed_offsets("g")
+
+
 def test_offsets_of_a_mirror_that_kept_no_record_are_taken_over_if_equal_and_else_refused(old, new, mirror):
     old.produce("t", "a", "b")
     mirror("follow", "--once")
