@@ -137,14 +137,21 @@ def _before_promotion(facts: GroupFacts, scope: Scope, place: Place, *, is_pendi
 def _after_promotion(facts: GroupFacts, scope: Scope, place: Place) -> tuple[str, str]:
     """Judge an offset in an open topic, where consumers may have gone on."""
     extent, at_source, present = scope.extents[place], facts.source.get(place), facts.target.get(place)
-    reason = f"{_where(facts, place)}, and that topic is promoted: reset or delete its offsets at the target"
+    where = f"{_where(facts, place)}, and that topic is promoted"
+    hint = (
+        "delete the target's offset with `kbroker group delete-offsets`"
+        if at_source is None
+        else "set the source's offset at the target with `kbroker group reset-offsets`"
+    )
     wanted = -1 if at_source is None else min(at_source.offset, extent.source_end)
     if present is None or present.offset < wanted:
-        return BEHIND, reason
+        return BEHIND, f"{where}: {hint}"
     if at_source is not None and present.offset <= max(at_source.offset, extent.copy_start):
         return COPIED, ""
-    has_gone_on = facts.had_members or place in facts.with_epoch or place[0] in scope.produced_to
-    return (PROMOTED, "") if has_gone_on else (AHEAD, reason)
+    if facts.had_members or place in facts.with_epoch or place[0] in scope.produced_to:
+        return PROMOTED, ""
+    # A consumer that is no member and commits no leader epoch leaves none of those traces.
+    return AHEAD, f"{where}: unless the group has gone on at the target, {hint}"
 
 
 def _wanted(facts: GroupFacts, scope: Scope, place: Place) -> int:

@@ -97,6 +97,30 @@ def test_a_second_promotion_names_a_group_that_has_moved_at_the_source(old, new,
     assert 2 == offset_of(new, "g")
 
 
+@pytest.mark.parametrize(
+    ("offset", "remedy"),
+    [
+        (1, ["reset-offsets", "--to", 1, "--execute"]),
+        (3, ["reset-offsets", "--to", 3, "--execute"]),
+        (None, ["delete-offsets"]),
+    ],
+)
+def test_the_advice_for_a_group_that_differs_in_a_promoted_topic_names_the_one_command_that_helps(
+    old, new, mirror, offset, remedy
+):
+    old.produce("t", "a", "b", "c")
+    commit(old, "g", 2)
+    mirror("promote")
+    run(old, "group", "delete", "g")
+    if offset is not None:
+        commit(old, "g", offset)
+
+    assert remedy[:1] == re.findall(r"`kbroker group ([\w-]+)`", mirror("promote", code=1).stderr)
+    run(new, "group", *remedy, "g", "--topic", "t")
+    mirror("promote")
+    assert offset == offset_of(new, "g")
+
+
 def test_topics_and_groups_that_go_on_at_the_target_do_not_hold_up_the_next_topics(old, new, mirror):
     old.produce("t", "a", "b")
     commit(old, "g", 1)
