@@ -69,7 +69,10 @@ class Promotion(NamedTuple):
 async def cut_over(mirror: Mirror) -> Promotion:
     """Copy the rest and the groups' offsets, and open the topics. Raises Refused unless all equal a source at rest."""
     target, survey = mirror.topics.target, await mirror.settle()
-    _refuse(Report((await mirror.compare_topics(survey))[0], []).obstacles())
+    topics, scope = await mirror.compare_topics(survey)
+    if Report(topics, []).obstacles():
+        # The groups are named too, so that the user can mend both before the next attempt.
+        _refuse(Report(topics, await mirror.groups.compare(scope)).obstacles())
     if copies := [copy for _, copy in survey.followed] + _closing(survey):
         await _catch_up(mirror, survey, [at for each in copies for at in survey.originals[each.name].places])
     report = await _compared(mirror, survey)

@@ -121,6 +121,19 @@ def test_the_advice_for_a_group_that_differs_in_a_promoted_topic_names_the_one_c
     assert offset == offset_of(new, "g")
 
 
+def test_a_second_promotion_names_changed_topics_and_groups_in_one_refusal(old, mirror):
+    for topic in "t", "written":
+        old.produce(topic, "a", "b")
+    commit(old, "g", 1)
+    mirror("promote")
+    old.produce("written", "c")
+    commit(old, "g", 2)
+
+    refusal = mirror("promote", code=1).stderr
+
+    assert ["topic written", "group g"] == re.findall(r"^  the (\w+ \w+)", refusal, re.MULTILINE)
+
+
 def test_topics_and_groups_that_go_on_at_the_target_do_not_hold_up_the_next_topics(old, new, mirror):
     old.produce("t", "a", "b")
     commit(old, "g", 1)
