@@ -8,7 +8,7 @@ The source cannot be locked, so a last comparison after the opening reports what
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from kbroker.client import admin
@@ -79,7 +79,7 @@ async def cut_over(mirror: Mirror) -> Promotion:
     _refuse(report.differences())
     unended = await _open_in(target, [place for each in copies for place in each.places])
     _refuse([f"the copy of {each.topic} has an open transaction" for each in unended])
-    opened = await _open(target, copies)
+    opened = await _open(target, copies, scope.promoted)
     try:
         report = await _compared(mirror, await mirror.topics.survey()) if copies else report
     except SideError as error:
@@ -111,7 +111,9 @@ async def force(
     if copies:
         torn = await _open_in(target, [place for each in copies for place in each.places])
         confirm(Promotion(sorted(each.name for each in copies), torn, cost.topics, cost.groups))
-    return (await _open(target, copies))._replace(topics=cost.topics, groups=cost.groups)
+    promoted = [each.name for each in marked if each.mark.state is TopicState.PROMOTED]
+    opened = await _open(target, copies, promoted)
+    return opened._replace(topics=cost.topics, groups=cost.groups)
 
 
 async def copy_and_open(mirror: Mirror) -> Promotion:
@@ -217,8 +219,11 @@ async def _open_in(target: Side, places: Sequence[Place]) -> list[Torn]:
     )
 
 
-async def _open(target: Side, copies: Sequence[Topic]) -> Promotion:
-    """Close the copies to mirrors, abort their open transactions, and open them to producers."""
+async def _open(target: Side, copies: Sequence[Topic], promoted_earlier: Collection[str] = ()) -> Promotion:
+    """Close the copies to mirrors, abort their open transactions, and open them to producers.
+
+    The mirror's state is deleted last, also that of `promoted_earlier`, whose promotion may have been killed before.
+    """
     closing = {
         each.name: each.mark.advanced(TopicState.CLOSING, ONE_TIME if each.mark.detail == ONE_TIME else "")
         for each in copies
@@ -251,6 +256,6 @@ async def _open(target: Side, copies: Sequence[Topic]) -> Promotion:
     await marks.set_marks(
         target, {name: mark.advanced(TopicState.PROMOTED, str(ends[name])) for name, mark in closing.items()}
     )
-    if copies:
-        await written_offsets.delete_all(target, closing)
+    if promoted := {*closing, *promoted_earlier}:
+        await written_offsets.delete_all(target, promoted)
     return Promotion(sorted(closing), torn)

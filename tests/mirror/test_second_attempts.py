@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import Producer
 
 from kbroker.client.errors import ClientError
-from kbroker.mirror import following, marks, promotion
+from kbroker.mirror import following, marks, promotion, written_offsets
 from kbroker.mirror.group_sync import GroupSync
 from tests.support.inside import Broker
 from tests.support.mirrors import (
@@ -146,6 +146,26 @@ def test_topics_and_groups_that_go_on_at_the_target_do_not_hold_up_the_next_topi
 
     assert "open for writing: next\n" == result.stdout
     assert "the group g has gone on at the target" in result.stderr
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_repeated_promotion_deletes_the_state_that_an_interrupted_one_has_left(
+    old, new, mirror, monkeypatch, is_forced
+):
+    def promote(code=0):
+        return (
+            run(new, "mirror", "promote", "--force", code=code) if is_forced else mirror("promote", code=code)
+        )
+
+    old.produce("t", "a")
+    commit(old, "g", 1)
+    mirror("follow", "--once")
+    interrupt(monkeypatch, written_offsets, "delete_all", promote, after=False)
+
+    promote()
+
+    assert "kbroker-mirror." not in run(new, "group", "list").stdout
+    assert ({}, 1) == (new.committed_offsets("kbroker-mirror"), offset_of(new, "g"))
 
 
 def test_a_write_that_slips_in_during_the_opening_is_reported(old, new, mirror, monkeypatch):
