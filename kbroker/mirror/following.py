@@ -111,8 +111,9 @@ class Mirror:
             reason = verdict.reason or "it is still changing: run the command again"
             survey.verdicts[name] = verdict._replace(action=Action.NONE, reason=reason)
         if unmatched := self.topics.selection.unmatched(survey.verdicts):
+            excluded = ", or --exclude leaves it out" if self.topics.selection.excluded else ""
             raise ClientError(
-                f"the source has no topic that matches {unmatched[0]!r}, or hides it from this user"
+                f"the source has no topic that matches {unmatched[0]!r}, or hides it from this user{excluded}"
             )
         self.copier.assign(survey.followed)
         return survey

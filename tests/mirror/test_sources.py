@@ -179,3 +179,10 @@ def test_mirror_makers_patterns_work_or_are_refused_and_one_that_matches_nothing
     assert "--exclude-group 'nobody' matches nothing" in said
     assert "no topic matches 'typo'" in mirror("status", "-t", "shop.orders,typo").stderr
     mirror("status", "-t", "shop.orders,typo", "--check", code=1)
+
+
+def test_a_pattern_whose_topics_are_all_excluded_is_not_blamed_on_the_source_alone(old, mirror):
+    old.produce("t", "a")
+
+    assert "--exclude" not in mirror("promote", "-t", "typo", code=1).stderr
+    assert "or --exclude leaves it out" in mirror("promote", "-t", "t", "--exclude", "t*", code=1).stderr
