@@ -47,9 +47,8 @@ class Comparison:
         self._source = source
         self._target = target
         self._clock = clock
-        self._equal_tails: set[_Tail] = (
-            set()
-        )  # of the last call; a promoted topic's is not read in every round
+        # The last call's results, so that a promoted topic's last batches are not read in every round.
+        self._equal_tails: set[_Tail] = set()
 
     async def extents(self, survey: Survey, known: Mapping[Place, Extent]) -> dict[Place, Extent]:
         """Return the offsets of all topics without a reason, but for partitions that do not answer. Reads the unknown."""
