@@ -63,6 +63,13 @@ FAMILIES = (
         "*Old* versions, before 0.12, do not register their session timeout.",
     ),
     Family(
+        "Heartbeats",
+        "H",
+        "tests/sim/spec/heartbeats.py",
+        "An *Append* is the Raft leader's message with entries, or without any as its heartbeat. A journal is "
+        "*stalled* while a write lacks space, or has taken over 2 s.",
+    ),
+    Family(
         "Histories",
         "L",
         "tests/sim/spec/lineage.py",
