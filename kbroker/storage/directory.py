@@ -40,6 +40,7 @@ from kbroker.storage.identity import (
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.journal.journal import JOURNAL_BYTES, Journal
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.pacing.admission import Admission
 from kbroker.storage.pacing.freeing import Freeing
 from kbroker.storage.pacing.pacer import Pacer
 from kbroker.storage.partition_folders import PartitionFolders
@@ -105,7 +106,8 @@ class LogDirectory:
         self.logs: dict[TopicPartition, PartitionLog] = {}
         self.indexes = IndexCache()
         self.health = DirectoryHealth(path, disk=disk, clock=clock, fsync=fsync)
-        self.pacer = Pacer(clock, self._free_share)
+        self.admission = Admission(turn, clock)
+        self.pacer = Pacer(clock, self.admission, self._free_share)
         freeing = Freeing(disk=disk, clock=clock, threads=threads, queue=queue, pacer=self.pacer)
         self.removals = Removals(
             disk=disk, clock=clock, threads=threads, reserve=self.health.reserve, freeing=freeing
@@ -137,6 +139,7 @@ class LogDirectory:
             threads,
             clock,
             self.journal,
+            self.admission,
             self.health.fsync_failed,
             self.health.retry_flush,
             tail_reserve.note_journalled,
@@ -171,6 +174,7 @@ class LogDirectory:
             queue=queue,
             random=random,
             fsync=fsync,
+            admission=self.admission,
             flusher=self.flusher,
             journal=self.journal,
             tails=self.tails,

@@ -836,6 +836,7 @@ class PartitionLog(WrittenLog):
     def delete(self) -> None:
         """Mark the partition as deleted: it takes no more writes."""
         self._folder.delete()
+        self.unsynced.drop_backlog()
         self.broken = KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{self.tp} was deleted")
 
     def release(self) -> None:

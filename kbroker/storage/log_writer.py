@@ -19,6 +19,8 @@ A batch is durable once the log's `flushed` has passed it, and acks=all waits fo
 process: until `in_file` or `flushed` has passed it. With fsync turned off, nothing is buffered or journalled, and
 `flushed` follows `readable` without making anything durable.
 
+From its append to its flush a batch counts in the backlog of the `Admission`, which holds senders back.
+
 Invariants
 ----------
 - Batches reach the file in the order of their offsets: the tail, the thread's write, the queue.
@@ -183,6 +185,7 @@ class LogWriter(Writer, Borrower):
         size = batch.size
         self._segment, self._end = segment, end
         self._size += size
+        self._unsynced.add_backlog(size)
         self._schedule()
         # Tails have an allowance only under load.
         if size <= COPIED_BATCH_BYTES_MAX or (
@@ -340,6 +343,7 @@ class LogWriter(Writer, Borrower):
             write.cancel()
             self._end_thread_write(write)
         self._batches, self._size = [], 0
+        self._unsynced.drop_backlog()
         self._reset_route()
         return self.readable
 

@@ -373,12 +373,15 @@ def test_a_batch_that_takes_long_suspends_the_loop(twins, records, configs):
     assert (1, [[0, 0]]) == (twins.passing.passed, [codes(each, 9) for each in twins.passing.wire.answers()])
 
 
-def test_a_batch_waits_for_its_congested_log(twins):
+@pytest.mark.parametrize(("limit_bytes", "appended"), [(1 << 30, 4), (2 << 20, 3)], ids=["log", "disk"])
+def test_a_batch_waits_for_its_congested_log_and_for_room_on_the_disk(twins, limit_bytes, appended):
     create(twins, "plain")
+    for twin in (twins.common, twins.passing):
+        twin.house.directory.admission.limit_bytes = limit_bytes
     request = encoded(request_of(twins.common.house, 9, [("plain", [(0, batch(900_000))])]), 9)
 
     twins.send(request * 5)
-    assert 4 == twins.passing.house.partitions.get("plain", 0).log.end
+    assert appended == twins.passing.house.partitions.get("plain", 0).log.end
     twins.settle()
 
     assert (5, [[0]] * 5) == (twins.passing.passed, [codes(each, 9) for each in twins.passing.wire.answers()])

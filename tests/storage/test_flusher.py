@@ -76,6 +76,7 @@ class House:
             self.threads,
             self.clock,
             journal,
+            CONTEXT.admission,
             self.errors.append,
             lambda call, error: False,
             lambda size: None,

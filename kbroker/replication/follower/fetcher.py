@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import islice
 from typing import Final
 from uuid import UUID
@@ -31,6 +32,7 @@ from kbroker.replication.frames import (
 )
 from kbroker.replication.throttle import PORTION_SECONDS
 from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
+from kbroker.storage.pacing.admission import Admission, Ticket
 from kbroker.turn import Settler
 
 # Ticks of the link between two tries of a partition whose records could not be appended.
@@ -46,6 +48,8 @@ class Fetcher(Fetching, LinkUser, Settler):
         self._context = context
         self._turn = context.turn
         self._counters = context.counters
+        self._admission: Admission = context.replicas.directory.admission
+        self._ticket: Ticket | None = None  # of the answer that waits for room on the disk
         self._link = LeaderLink(leader, self, connections=connections, clock=context.clock)
         self._connection: Connection | None = None
         self._broker_epoch = -1
@@ -118,6 +122,7 @@ class Fetcher(Fetching, LinkUser, Settler):
     def disconnected(self) -> None:
         """Begin all fetches anew in the next session."""
         self._connection = None
+        self._close_ticket()
         self._taken = 0
         self._to_forget, self._invited, self._congested = [], {}, []
         for following in list(self._fetching.values()):
@@ -143,6 +148,30 @@ class Fetcher(Fetching, LinkUser, Settler):
             topic_id, index, epoch = INVITATION.unpack_from(frame, at)
             at += INVITATION.size
             self._open(topic_id, index, epoch)
+        if self._admission.is_full and end - at > parts * PART_BYTES:
+            return self._wait_for_room(memoryview(bytearray(frame[at:end])), parts)
+        self._take_answer(frame, at, end, parts)
+
+    def _wait_for_room(self, answer: memoryview, parts: int) -> None:
+        """Keep an answer's parts until the disk has room for their records, and read no further answer before."""
+        self._link.pause()
+        ticket = self._ticket = self._admission.ask(len(answer), is_leader=True)
+        ticket.when_granted(partial(self._take_admitted, answer, parts))
+
+    def _take_admitted(self, answer: memoryview, parts: int) -> None:
+        try:
+            self._take_answer(answer, 0, len(answer), parts)
+        except Exception as error:  # noqa: BLE001 - a door: the other senders go on
+            self.failed(error)
+        self._close_ticket()
+        self._link.resume()
+
+    def _close_ticket(self) -> None:
+        if self._ticket is not None:
+            self._ticket.close()
+            self._ticket = None
+
+    def _take_answer(self, frame: memoryview, at: int, end: int, parts: int) -> None:
         turn = self._turn
         if turn.borrowers is not None or end - at <= COPIED_BATCH_BYTES_MAX:
             return self._take_parts(frame, at, end, parts)

@@ -50,7 +50,7 @@ class LeaderLink:
         self._timer: Timer | None = None  # of the next tick, or of the next try
         self._backoff = BACKOFF_SECONDS_MIN
         self._silent_ticks = 0
-        self._stopped = self._logged = False
+        self._stopped = self._logged = self._is_paused = False
         self._heard_at = clock.monotonic()  # to within a tick
 
     @property
@@ -74,6 +74,18 @@ class LeaderLink:
         if self._connection is not None:
             self._connection.close()
 
+    def pause(self) -> None:
+        """Stop reading until `resume`, or until the connection ends. The leader does not count as silent meanwhile."""
+        assert self._connection is not None
+        self._is_paused = True
+        self._connection.pause()
+
+    def resume(self) -> None:
+        """Read again."""
+        if self._connection is not None and self._is_paused:
+            self._is_paused = False
+            self._connection.resume()
+
     def _on_open(self, connection: Connection | None, why: str) -> None:
         if connection is None:
             return self._try_again(why)
@@ -90,7 +102,7 @@ class LeaderLink:
 
     def _tick(self) -> None:
         assert self._connection is not None
-        if self._connection.has_received():  # on a slow link, one frame takes many ticks
+        if self._connection.has_received() or self._is_paused:  # on a slow link, one frame takes many ticks
             self._silent_ticks = 0
         if not self._silent_ticks:
             self._backoff, self._logged = BACKOFF_SECONDS_MIN, False
@@ -104,7 +116,7 @@ class LeaderLink:
     def _on_close(self, connection: Connection, error: BaseException | None) -> None:
         if error is not None and not isinstance(error, (OSError, ProtocolError)):
             logger.exception("fetching failed", error, leader=self._leader)
-        self._connection = None
+        self._connection, self._is_paused = None, False
         self._user.disconnected()
         self._try_again(str(error or "it has closed the connection"))
 

@@ -51,7 +51,9 @@ class Review(NamedTuple):
     barred: Container[int]  # followers that were slow a short while ago
     slow_reviews: int  # after so many a member leaves that holds up a majority
     lag_reviews: int  # after so many a member leaves that is behind the leader
-    busy: Container[int] = ()  # followers that reported progress in any partition within `slow_reviews`
+    busy: Container[
+        int
+    ] = ()  # followers that are under load, or have just reported progress in any partition
 
 
 class Position:

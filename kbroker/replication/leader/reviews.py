@@ -170,13 +170,15 @@ class Reviews:
         """Return the facts for one step. `quiet`: the reviews since each follower's last progress."""
         context = self._context
         slow_reviews = _reviews_in(context.settings.kbroker_replica_slow_ms)
+        # A saturated disk reports about every half second. Where the leader's is saturated, its followers' may be.
+        is_saturated = context.replicas.directory.admission.is_saturated
         return Review(
             context.clock.monotonic(),
             context.state.unfenced,
             {each.broker: each.broker_epoch for each in self._registered_sessions()},
             self._barred,
             slow_reviews=slow_reviews,
-            busy=[broker for broker, reviews in quiet.items() if reviews <= slow_reviews],
+            busy=[broker for broker, reviews in quiet.items() if is_saturated or reviews <= slow_reviews],
             lag_reviews=_reviews_in(context.settings.replica_lag_time_max_ms),
         )
 

@@ -25,10 +25,12 @@ from kbroker.replication.partition import COMMITTED, WRITTEN, Appended, Partitio
 from kbroker.replication.transaction_rules import Permit
 from kbroker.security.acls import Resource
 from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Call
+from kbroker.server.handlers.admitted import disk_is_behind, until_granted
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.produce_permits import ProducePermits
 from kbroker.server.large_requests import Answer, Filler
 from kbroker.server.services import Services
+from kbroker.storage.pacing.admission import Admission, Ticket
 
 FIRST_WITH_TOPIC_IDS: Final = 13
 ACKS_NONE: Final = 0
@@ -54,7 +56,7 @@ def handle_produce(
 
     Batches are appended in request order. acks=1 answers once they are in the leader's file, acks=-1 once every
     in-sync replica has flushed them, acks=0 not at all; an error then closes the connection, which is all it can say.
-    A batch waits before its append while its log's writes are behind, until REQUEST_TIMED_OUT.
+    A batch waits before its append while the disk or its log's writes are behind, until REQUEST_TIMED_OUT.
     The first batch of a transaction in a partition waits for the consent of its coordinator.
     v3 record batch v2 · v8 per-record errors (KIP-467) · v9 flexible · v10 the leader in errors (KIP-951) · v11
     TRANSACTION_ABORTABLE · v12 adds its partitions to the transaction (KIP-890) · v13 topic ids (KIP-516)
@@ -127,13 +129,23 @@ class Encoder(Protocol):
 class ProduceContext:
     """The services that the requests of one version use, looked up once: `Services` is not compiled."""
 
-    __slots__ = ("encoder", "monotonic", "open_partitions", "quotas", "services", "turn", "wall_ms")
+    __slots__ = (
+        "admission",
+        "encoder",
+        "monotonic",
+        "open_partitions",
+        "quotas",
+        "services",
+        "turn",
+        "wall_ms",
+    )
 
     def __init__(self, services: Services, version: int, encoder: Encoder | None = None) -> None:
         self.services = services
         self.encoder = encoder
         by_id = version >= FIRST_WITH_TOPIC_IDS
         self.open_partitions: dict[Any, Partition] = services.partitions.open_partitions(by_id=by_id)
+        self.admission: Admission = services.directory.admission
         self.quotas = services.quotas
         self.turn = services.turn
         self.monotonic: Callable[[], float] = services.clock.monotonic
@@ -144,6 +156,7 @@ class Produce:
     """One request. Its decoder fills `topics` and `batches`, and then it is served."""
 
     __slots__ = (
+        "_admitted",
         "_asked",
         "_call",
         "_congestion_deadline",
@@ -189,6 +202,7 @@ class Produce:
             self._permits = ProducePermits(call, transactional_id)
         # numbers of batches
         self._asked = 0  # that the transaction's coordinator was asked about
+        self._admitted = 0  # that the admission has let pass while it was full
         self._done = 0  # that are appended or refused
         self._done_before_pause = 0
         self._failures = 0
@@ -196,7 +210,7 @@ class Produce:
         self._slow: Partition | None = None  # of the next batch, if the loop is suspended for that batch
         self._durable: Awaited[None] | None = None  # a large request waits here, and has no slot
         self._step_bytes = 0
-        self._congestion_deadline = 0.0  # from the first wait for a congested log on
+        self._congestion_deadline = 0.0  # from the first wait for the disk on
 
     def serve(self) -> Answer | Steps[Answer | Filler]:
         """Append the batches, and return what a handler returns. A usual request needs no pause."""
@@ -278,7 +292,8 @@ class Produce:
             self._step_bytes += size + WRITE_BYTES
             try:
                 partition = self._partition_of(batch, True)
-                if partition.is_slow(batch.records) or partition.is_congested(size):
+                must_ask = context.admission.is_full and self._done >= self._admitted
+                if must_ask or partition.is_slow(batch.records) or partition.is_congested(size):
                     self._slow = partition
                     return
                 permit = self._begin_append(batch, partition)
@@ -289,10 +304,11 @@ class Produce:
                 return
 
     def _append_slowly(self, batch: Batch, partition: Partition) -> Steps[None]:
-        """Append the batch that has suspended the loop: its log is congested, or its check needs pauses."""
+        """Append the batch that has suspended the loop: the disk or its log is behind, or its check needs pauses."""
         self._slow = None
-        yield from self._until_room(partition, len(batch.records))
+        ticket = self._ask_for_room() if self._done >= self._admitted else None
         try:
+            yield from self._until_room(partition, len(batch.records), ticket)
             partition = self._partition_of(batch, True)  # ACLs and leaders may have changed meanwhile
             permit, threads = self._begin_append(batch, partition), self._context.services.background
             if partition.is_slow(batch.records):
@@ -302,16 +318,33 @@ class Produce:
             self._accept(batch, partition, appended)
         except KafkaError as error:
             self._refuse(batch, error)
+        finally:
+            if ticket is not None:
+                ticket.close()
 
-    def _until_room(self, partition: Partition, size: int) -> Steps[None]:
-        """Wait while a log is congested. When the request's time is over, the rest of it is refused."""
+    def _ask_for_room(self) -> Ticket:
+        """Ask once for the batches of a whole step: a producer with keys sends hundreds of small ones."""
+        size, self._admitted = 0, self._done
+        while self._admitted < len(self.batches) and size < STEP_BYTES:
+            size += len(self.batches[self._admitted].records) + WRITE_BYTES
+            self._admitted += 1
+        return self._context.admission.ask(size)
+
+    def _until_room(self, partition: Partition, size: int, ticket: Ticket | None) -> Steps[None]:
+        """Wait for the ticket, and while the log is congested. When the request's time is over, the rest is refused."""
         clock, timeout_ms = self._context.services.clock, max(self.timeout_ms, CONGESTED_MS_MIN)
+        deadline = self._congestion_deadline = (
+            self._congestion_deadline or clock.monotonic() + timeout_ms / 1000
+        )
+        if ticket is not None and not ticket.is_granted:
+            if not (yield from until_granted(ticket, partition, clock, deadline)):
+                self._refusal = disk_is_behind(partition)
+                return
+            if not ticket.is_granted:  # the batch is refused, and the next one asks anew
+                self._admitted = 0
         while partition.is_congested(size):
-            now = clock.monotonic()
-            deadline = self._congestion_deadline = self._congestion_deadline or now + timeout_ms / 1000
-            if now >= deadline:
-                why = f"the broker's disk is behind with the writes of {partition.tp}: send the batch again"
-                self._refusal = KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
+            if clock.monotonic() >= deadline:
+                self._refusal = disk_is_behind(partition)
                 return
             moved: Awaited[ErrorCode] = Awaited()
             timer = clock.call_at(deadline, partial(moved, ErrorCode.REQUEST_TIMED_OUT))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 from uuid import UUID
 
@@ -29,6 +29,7 @@ from kbroker.protocol.records import RecordBatch, split_batches
 from kbroker.replication.partition import Partition, Waiter
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
+from kbroker.server.handlers.admitted import disk_is_behind, until_granted
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.needs import audit_log_full, denial
@@ -223,6 +224,7 @@ class _Restoring:
             first = min(batch.base_offset, request.start_offset)
             if not log.size or log.end < first:
                 yield from self._begin_at(first)
+            yield from self._until_admitted(batch.size)
             while self._partition.is_congested(batch.size):
                 yield from _until(self._partition.when_less_congested)
             self._check_may_write()
@@ -232,6 +234,14 @@ class _Restoring:
                 self._append(losses.with_safe_marker(batch, log, lost) if lost else batch)
             self._reached = batch.next_offset
             yield 1 + batch.size // ITEM_BYTES
+
+    def _until_admitted(self, size: int) -> Steps[None]:
+        admission, clock = self._services.directory.admission, self._services.clock
+        if admission.is_full:
+            with closing(admission.ask(size)) as ticket:
+                deadline = clock.monotonic() + WAIT_MS / 1000
+                if not (yield from until_granted(ticket, self._partition, clock, deadline)):
+                    raise disk_is_behind(self._partition)
 
     def follow_source(self) -> Steps[None]:
         """Let the log of a copy start and end where the request says."""

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from kbroker.storage.flushing.write_back import WriteBack
     from kbroker.storage.flushing.write_threads import WriteThreads
     from kbroker.storage.journal.journal import Journal
+    from kbroker.storage.pacing.admission import Admission
     from kbroker.storage.replica_markers import ReplicaMarkers
     from kbroker.turn import Turn
 
@@ -24,6 +25,7 @@ class FlushContext:
     clock: Clock
     turn: Turn
     fsync: bool  # False: files are synced by checkpoints only
+    admission: Admission
     journal: Journal
     tails: Tails
     write_back: WriteBack

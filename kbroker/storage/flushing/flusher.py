@@ -19,6 +19,7 @@ from kbroker.storage.flushing.new_names import SharedFlush
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from kbroker.storage.journal.journal import Journal
+from kbroker.storage.pacing.admission import Admission
 from kbroker.turn import Syncer, Turn
 
 # Threads that sync logs' own files at the same time. Parallel syncs share the disk's own group commit:
@@ -58,6 +59,7 @@ class Flusher(Syncer):
     """
 
     __slots__ = (
+        "_admission",
         "_asked",
         "_clock",
         "_considerate_until",
@@ -95,6 +97,7 @@ class Flusher(Syncer):
         threads: Threads,
         clock: Clock,
         journal: Journal,
+        admission: Admission,
         on_error: Callable[[BaseException], None],
         later: Callable[[Callable[[], None], BaseException], bool],
         on_journalled: Callable[[int], None],
@@ -102,6 +105,7 @@ class Flusher(Syncer):
         self._turn = turn
         self._clock = clock
         self._journal = journal
+        self._admission = admission
         self._journal_threads = threads.pool("journal-sync", 1)
         self._small_threads = threads.pool("sync", FLUSH_THREADS_MAX)
         self._large_threads = threads.pool("large-sync", FLUSH_THREADS_MAX)
@@ -366,6 +370,7 @@ class Flusher(Syncer):
             self._stop(unsynced, raised)
 
     def _go_on_after_flush(self) -> None:
+        self._admission.flush_ended()
         if self.error is not None:
             self._refuse()
         elif self._grouping or self._small or self._large or self._named:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kbroker.seams import File
     from kbroker.storage.flushing.context import FlushContext
     from kbroker.storage.journal.journal import NewGroup
+    from kbroker.storage.pacing.admission import Admission
     from kbroker.storage.segments.segment import Segment
 
 # Without fsync the write-back learns of written bytes in steps of this size, so that a small write costs no call.
@@ -84,9 +85,12 @@ class Unsynced:
     """Segments, other files and names to sync, and those that the flush in progress syncs."""
 
     __slots__ = (
+        "_admission",
+        "_backlog_bytes",
         "_copies",
         "_cut",
         "_end",
+        "_flushing_bytes",
         "_folder_new",
         "_follower_end",
         "_in_flight",
@@ -107,6 +111,9 @@ class Unsynced:
     def __init__(self, context: FlushContext, log: FlushedLog) -> None:
         self.context = context
         self.fsync = context.fsync  # for each write, since the context is not compiled
+        self._admission: Admission = context.admission
+        self._backlog_bytes = 0  # this log's part of the admission's backlog
+        self._flushing_bytes = 0  # that leave it when the flush in progress ends well
         self.log = log
         self.has_followers = False  # a commit waits for other replicas too
         self._follower_end = 0  # one of them has flushed up to here
@@ -149,6 +156,24 @@ class Unsynced:
     def journal_bytes(self) -> int:
         """Bytes of the batches, if the journal can do the next flush; else 0."""
         return 0 if self._copies is None else self.size
+
+    # -- the admission's backlog
+
+    def add_backlog(self, size: int) -> None:
+        """Count an appended batch until its flush has ended."""
+        if self.fsync:
+            self._backlog_bytes += size
+            self._admission.add(size)
+
+    def drop_backlog(self) -> None:
+        """Count none of the log's batches any more: some were taken out, so that no flush may follow."""
+        self._remove_backlog(self._backlog_bytes, False)
+
+    def _remove_backlog(self, size: int, is_synced: bool) -> None:
+        self._backlog_bytes -= size
+        self._flushing_bytes = 0
+        if size:
+            self._admission.remove(size, is_synced)
 
     # -- what was written
 
@@ -195,6 +220,7 @@ class Unsynced:
     def end_at(self, end: int) -> None:
         """Take note that the records from `end` on were taken out. A flush in progress vouches for none (rule 15b)."""
         self._end = min(self._end, end)
+        self.drop_backlog()
         self.files_removed = True
         self.skip_journal()
 
@@ -277,12 +303,14 @@ class Unsynced:
 
     def _begin(self, files: list[File]) -> None:
         self._in_flight, self._end = files, self.log.readable
+        self._flushing_bytes += self.size  # beside those of a flush that begins again
         self.size = 0
         self.files_removed = False
 
     def end(self) -> bool:
         """End a flush that went well. Return whether there is more to flush."""
         self._in_flight = None
+        self._remove_backlog(min(self._flushing_bytes, self._backlog_bytes), True)
         cut_synced = self._cut == _CUT_IN_FLIGHT
         if cut_synced:
             self._cut = _NO_CUT
@@ -306,6 +334,7 @@ class Unsynced:
     def fail(self, error: BaseException) -> None:
         """End a flush whose fsync has failed, or refuse the one that waits. No segment is synced again."""
         self._state, self._in_flight, self._end = _IDLE, None, self.log.flushed
+        self.drop_backlog()
         self.log.flush_failed(error)
         self.skip_journal()
         self._segments = None

@@ -336,7 +336,9 @@ class Journal:
         return None
 
     def _sync_backlog(self) -> None:
-        busy, self._backlog_search_in = with_backlog(self._active.segments, self._group_bytes)
+        busy, self._backlog_search_in = with_backlog(
+            self._active.segments, group_bytes=self._group_bytes, burst_bytes_max=self._pacer.burst_bytes_max
+        )
         if busy:
             self._is_syncing_backlog = True
             Job(

@@ -5,7 +5,7 @@ A busy segment is also synced earlier. Else the retirement, or the log's next la
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
@@ -76,10 +76,11 @@ class SegmentSyncs:
         """Sync all these segments: paced while there is time, and the rest at full speed."""
         left = list(segments.items())
         yield from self.sync_paced(left, has_time, arising)
-        parts = (
-            left[max(0, end - SEGMENTS_PER_STEP) : end] for end in range(len(left), 0, -SEGMENTS_PER_STEP)
-        )
-        yield fan_out(map(self._sync_some, parts), THREADS_MAX, self._queue)
+        yield fan_out(map(self._sync_some, self._parts(left)), THREADS_MAX, self._queue)
+
+    def _parts(self, left: list[Covered]) -> Iterator[list[Covered]]:
+        while left:
+            yield _take(left, self._pacer.burst_bytes_max // THREADS_MAX, SEGMENTS_PER_STEP)
 
     def sync_paced(
         self, left: list[Covered], has_time: Callable[[], bool], arising: float = 0.0
@@ -89,11 +90,8 @@ class SegmentSyncs:
         return self._pacer.run(partial(self._step, left), lambda: bool(left) and has_time(), arising)
 
     def _step(self, left: list[Covered], step_bytes: int) -> Steps[int]:
-        some = [left.pop()]
-        size = _cost(some[0])
-        while left and size + _cost(left[-1]) <= step_bytes:
-            size += _cost(left[-1])
-            some.append(left.pop())
+        some = _take(left, step_bytes, len(left))
+        size = sum(map(_cost, some))
         yield from self._sync_some(some)
         return size
 
@@ -111,11 +109,23 @@ class SegmentSyncs:
         _follow_up(covered, _sync(self._disk, _files(covered)))
 
 
-def with_backlog(segments: Mapping[Segment, JournalledLog], group_bytes: int) -> tuple[list[Covered], int]:
+def with_backlog(
+    segments: Mapping[Segment, JournalledLog], *, group_bytes: int, burst_bytes_max: int
+) -> tuple[list[Covered], int]:
     """Return the segments to sync before the retirement, and the journalled bytes after which to search again."""
-    bytes_max = max(BACKLOG_BYTES_MAX, BACKLOG_GROUPS_MAX * group_bytes)
+    bytes_max = max(BACKLOG_BYTES_MAX, min(BACKLOG_GROUPS_MAX * group_bytes, burst_bytes_max // 2))
     found = [each for each in segments.items() if each[0].file.unsynced_bytes >= bytes_max]
     return found, max(bytes_max // 4, SEARCH_BYTES_PER_SEGMENT * len(segments))
+
+
+def _take(left: list[Covered], bytes_max: int, count_max: int) -> list[Covered]:
+    """Take the last segment out of a list, and as many further ones as the limits allow."""
+    some = [left.pop()]
+    size = _cost(some[0])
+    while left and len(some) < count_max and size + _cost(left[-1]) <= bytes_max:
+        size += _cost(left[-1])
+        some.append(left.pop())
+    return some
 
 
 def _cost(covered: Covered) -> int:

@@ -15,6 +15,7 @@ from kbroker.storage.pacing import pace
 
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Timer
+    from kbroker.storage.pacing.admission import Admission
 
 logger = logs.get_logger("storage")
 
@@ -25,7 +26,8 @@ Step = Callable[[int], Steps[int]]
 class Pacer:
     """The step in progress, and the jobs that wait for its end or for the end of their pause."""
 
-    def __init__(self, clock: Clock, free_share: Callable[[], float]) -> None:
+    def __init__(self, clock: Clock, admission: Admission, free_share: Callable[[], float]) -> None:
+        self._admission = admission
         self._free_share = free_share  # of the disk
         self._bulk_due = 0.0
         self._clock = clock
@@ -35,6 +37,11 @@ class Pacer:
         self._waiting: list[Awaited[None]] = []  # the oldest first
         self._timers: list[Timer] = []
         self.steps = 0  # since the start
+
+    @property
+    def burst_bytes_max(self) -> int:
+        """The bytes that a job may give the disk at once, also at full speed: votes and commits wait behind them."""
+        return self._admission.limit_bytes
 
     def note_group(self, size: int) -> None:
         """Take note that producers wait for the journal to sync `size` bytes."""
@@ -46,7 +53,7 @@ class Pacer:
         `goes_on` is false once the work is done or urgent; `wake` has it asked at once. `arising`: see `Pace.after_step`.
         """
         step_bytes, due = pace.STEP_BYTES, 0.0
-        while self._pace.is_busy(began := self._clock.monotonic()) and not self._is_stopped and goes_on():
+        while self._is_busy(began := self._clock.monotonic()) and not self._is_stopped and goes_on():
             if self._is_stepping or began < due:
                 yield from self._wait(due)
                 continue
@@ -60,6 +67,10 @@ class Pacer:
             now = self._clock.monotonic()
             pause, step_bytes = self._pace.after_step(size, now - began, arising)
             due = now + pause
+
+    def _is_busy(self, now: float) -> bool:
+        """Tell whether producers wait for fsyncs. On a saturated disk their groups are far apart."""
+        return self._pace.is_busy(now) or self._admission.is_saturated
 
     def paces_bulk(self) -> bool:
         """Tell whether bulk work, such as compaction, is to go in steps now."""
