@@ -26,6 +26,9 @@ def cluster_metrics(services: Services) -> Parts:
     yield render_labelled(m.DEMOTED, {own.demoted_for: 1} if own and own.demoted_for else {})
     yield render(m.CONTROLLER, services.cluster.leader) + render(m.TOPICS, len(state.topics))
     yield render(m.CLUSTER_TERM, status.term) + render(m.CLUSTER_INDEX, status.index)
+    counts = services.controller_counts()
+    yield render(m.ELECTIONS, counts.elections) + render(m.LEASES_LOST, counts.leases_lost)
+    yield render(m.ISOLATIONS, counts.isolations)
     yield render(m.CLUSTER_REPAIRS, status.repairs)
     replaced = [each.is_replaced for each in services.sightings()]
     yield render_labelled(m.OTHER_HISTORY, {"replaced": replaced.count(True), "rival": replaced.count(False)})

@@ -124,6 +124,9 @@ def _storage(sources: Sources) -> Parts:
     directory = sources.services.directory
     yield render(m.FSYNC_DURATION, sources.flushes.durations)
     yield render(m.FSYNC_HANGING, directory.flusher.hangs(HANG_SECONDS))
+    admission = directory.admission
+    yield render(m.UNSYNCED, admission.backlog_bytes) + render(m.UNSYNCED_LIMIT, admission.limit_bytes)
+    yield render(m.DISK_WAIT, admission.waited_seconds)
     yield render(m.JOURNAL_SYNCS, directory.journal.syncs)
     yield render(m.JOURNAL_LIVE, directory.journal.live_bytes)
     yield render(m.TAIL_BYTES, directory.tails.size)

@@ -15,6 +15,7 @@ import msgspec
 from kbroker.cluster.peers import Channel, Peers
 from kbroker.model import BrokerId
 from kbroker.seams import Clock
+from kbroker.storage.pacing.admission import Admission
 
 WINDOW_SECONDS = 30.0
 # A flush, a timer or a round trip is late after this time. TCP waits as long before it sends a lost packet again.
@@ -34,6 +35,7 @@ class Delays(msgspec.Struct, frozen=True, array_like=True):
     pauses: float = 0.0
     network: float = 0.0
     catching_up: bool = False  # it copies a backlog, which loads its disk and its network
+    disk_bytes_per_second: float = 0.0  # of its recent flushes; 0: unknown, as from versions before 0.14.0
 
     @property
     def worst(self) -> float:
@@ -77,12 +79,14 @@ class DelayMeter:
         self,
         peers: Peers,
         clock: Clock,
+        admission: Admission,
         *,
         flush_exceeds: Callable[[float], bool],  # whether a flush has been running for so many seconds
         catching_up: Callable[[float], bool],  # at this time
     ) -> None:
         self._peers = peers
         self._clock = clock
+        self._admission = admission
         self._flush_exceeds = flush_exceeds
         self._catching_up = catching_up
         self._is_catching_up = True
@@ -97,7 +101,8 @@ class DelayMeter:
         now = self._clock.monotonic()
         paths = [each for each in self._paths.values() if each.answered_at > now - WINDOW_SECONDS]
         network = min((each.late.seconds(now) for each in paths), default=0.0)
-        return Delays(self._disk.seconds(now), self._pauses.seconds(now), network, self._is_catching_up)
+        disk, pauses = self._disk.seconds(now), self._pauses.seconds(now)
+        return Delays(disk, pauses, network, self._is_catching_up, self._admission.bytes_per_second)
 
     def tick(self, interval_seconds: float) -> None:
         """Take a sample. The caller's timer was set to `interval_seconds` at the last one."""
@@ -105,7 +110,7 @@ class DelayMeter:
         late, self._ticked_at = now - self._ticked_at - interval_seconds, now
         if late >= LATE_SECONDS:
             self._pauses.add(now, late)
-        elif self._flush_exceeds(LATE_SECONDS) and not self._flush_exceeds(STALL_SECONDS_MAX):
+        elif self._is_disk_late(now):
             self._disk.add(now, interval_seconds)
         was_catching_up, self._is_catching_up = self._is_catching_up, self._catching_up(now)
         if was_catching_up and not self._is_catching_up:
@@ -113,6 +118,13 @@ class DelayMeter:
             for path in self._paths.values():
                 path.late = _Window()
         self._probe(now)
+
+    def _is_disk_late(self, now: float) -> bool:
+        """Tell whether a flush is late or senders wait for the disk, unless one stall has had its time."""
+        has_advanced = now - self._admission.flush_ended_at < STALL_SECONDS_MAX
+        if self._flush_exceeds(STALL_SECONDS_MAX):
+            return has_advanced
+        return self._flush_exceeds(LATE_SECONDS) or (self._admission.is_full and has_advanced)
 
     def _probe(self, now: float) -> None:
         for peer in sorted(self._peers.connected)[:PROBED_PEERS_MAX]:

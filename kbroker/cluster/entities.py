@@ -214,6 +214,7 @@ class Change:
         "configs_changed",
         "intents_changed",
         "level_changed",
+        "may_have_new_leaders",
         "partitions_changed",
         "quotas_changed",
         "shards_changed",
@@ -226,6 +227,7 @@ class Change:
         self.topics_deleted: list[Topic] = []
         # of topics that were there before: partitions added, leaders, epochs, in-sync sets
         self.partitions_changed: list[tuple[Topic, int]] = []
+        self.may_have_new_leaders = False  # among those partitions
         self.brokers_changed: list[BrokerId] = []
         self.configs_changed: list[tuple[int, str]] = []  # (resource type, name)
         self.quotas_changed = False

@@ -35,7 +35,9 @@ class Grant(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """The controller's answer: it will not fence the broker for silence before this time."""
 
     until: float  # by the receiver's clock
-    log_index: int = 0  # the grant counts once the receiver has applied this entry
+    log_index: int = 0  # the last entry that the controller has applied
+    # The grant counts once the receiver has applied this entry. Versions before 0.14.0 wait for `log_index`.
+    leaders_index: int | None = None
 
 
 _decoder: msgspec.msgpack.Decoder[Heartbeat | Grant] = msgspec.msgpack.Decoder(Heartbeat | Grant)
@@ -70,6 +72,8 @@ class Heartbeats:
         self._epoch: int | None = None  # of this broker's registration
         self._ready = False
         self._beat_at = -inf
+        self._was_leased = False  # at the last tick
+        self.leases_lost = 0
         self._lease = Lease(behind_ticks=ceil(long_session_seconds(settings) / 2 / self._tick_seconds))
         self._timer: Timer = clock.call_at(clock.monotonic() + self._tick_seconds, self._tick)
         log.on_leader(self._beat)
@@ -81,6 +85,16 @@ class Heartbeats:
     def leased(self) -> bool:
         """Whether the controller has heard of this broker within the last session, and the broker follows its log."""
         return self._clock.monotonic() < self._lease.until and not self._log.is_stuck
+
+    @property
+    def is_in_touch(self) -> bool:
+        """Whether the broker has a lease, or will have one as soon as it has applied the entries that it is writing."""
+        return self._clock.monotonic() < self._lease.granted_until and not self._log.is_stuck
+
+    def is_confirmed_since(self, moment: float) -> bool:
+        """Tell whether the lease shows that a majority has answered the controller after this moment."""
+        broker = self._log.state.brokers.get(self._peers.node_id)
+        return broker is not None and self._lease.until - self._seat.sessions.lease_seconds(broker) >= moment
 
     def registered(self, epoch: int, *, ready: bool) -> None:
         """Send the heartbeats of this registration from now on, the first at once."""
@@ -96,6 +110,8 @@ class Heartbeats:
         now = self._clock.monotonic()
         self._timer = self._clock.call_at(now + self._tick_seconds, self._tick)
         self._lease.tick()
+        was_leased, self._was_leased = self._was_leased, self.leased
+        self.leases_lost += was_leased and not self._was_leased
         self._meter.tick(self._tick_seconds)
         self._seat.witnesses.set_has_controller(self.leased and self._log.leader != NO_BROKER)
         if (
@@ -140,7 +156,8 @@ class Heartbeats:
 
     def _handle(self, sender: BrokerId, message: Heartbeat | Grant) -> None:
         if isinstance(message, Grant):
-            self._lease.granted(message.until, message.log_index)
+            needed = message.log_index if message.leaders_index is None else message.leaders_index
+            self._lease.granted(message.until, log_index=message.log_index, leaders_index=needed)
             self._applied()
         elif (controller := self._seat.active) is not None:
             self._seat.saw_running(sender)
@@ -156,7 +173,8 @@ class Heartbeats:
                 seconds = self._seat.sessions.lease_seconds(self._log.state.brokers[sender])
                 # A successor may count silence since a majority last confirmed this controller.
                 seconds -= self._clock.monotonic() - self._log.confirmed_at
-                self._send(sender, Grant(message.sent_at + seconds, self._log.applied_index))
+                until = message.sent_at + seconds
+                self._send(sender, Grant(until, self._log.applied_index, self._seat.leaders_index))
 
     def _applied(self) -> None:
         if self._lease.applied(self._log.applied_index):

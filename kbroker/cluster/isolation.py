@@ -1,6 +1,13 @@
 """`Isolation`: notices that a broker is cut off from a majority that may go on without it.
 
-Such a broker never learns of its own fencing. It would name itself as the leader, and hold its clients, for ever.
+Such a broker never learns of its own fencing. It would name itself as the leader, and hold its clients, for ever. So it
+disconnects them. That has a price: producers send again what was appended and not yet acknowledged, and those without
+idempotence store it twice. A broker therefore counts as cut off only if another one may serve its clients better:
+
+- a connected broker has a controller, and this one has none or cannot apply its log; or
+- the voters that it cannot see are a majority by themselves.
+
+A cluster that merely has no controller, as during a slow election, keeps its clients.
 """
 
 from __future__ import annotations
@@ -8,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.peers import Peers
+from kbroker.cluster.witnesses import Witnesses
 from kbroker.model import BrokerId
 from kbroker.observe import logs
 from kbroker.seams import Clock
@@ -24,19 +32,20 @@ class Isolation:
     def __init__(
         self,
         peers: Peers,
+        witnesses: Witnesses,
         clock: Clock,
         *,
-        leased: Callable[[], bool],
-        others_have_controller: Callable[[], bool],
+        is_in_touch: Callable[[], bool],  # with the controller
         has_ended: Callable[[BrokerId], bool],
         on_change: Callable[[bool], None],
     ) -> None:
         self._peers = peers
+        self._witnesses = witnesses
         self._clock = clock
-        self._leased = leased
-        self._others_have_controller = others_have_controller
+        self._is_in_touch = is_in_touch
         self._has_ended = has_ended
         self._on_change = on_change
+        self.count = 0  # times that the broker was cut off
         self._checks = 0
         self._timer = clock.call_at(clock.monotonic() + CHECK_SECONDS, self._check)
 
@@ -52,17 +61,18 @@ class Isolation:
                 "cut off from the controller: clients are disconnected, so that they ask other brokers",
                 cure="check this broker's disk, the other voters, and the network to them",
             )
+            self.count += 1
             self._on_change(True)
         elif before >= CHECKS_MIN and not self._checks:
             logger.info("clients are served again")
             self._on_change(False)
 
     def _is_cut_off(self) -> bool:
-        """Tell whether the lease is over while a majority may run out of sight. Without one, clients do best to stay."""
-        if self._leased():
+        if self._is_in_touch():
             return False
-        if self._others_have_controller():
+        if self._witnesses.see_controller():
             return True
-        peers = self._peers
-        others = [voter for voter in peers.voters.without(peers.node_id) if not self._has_ended(voter)]
-        return peers.voters.is_majority(others) and any(voter not in peers.connected for voter in others)
+        voters = self._peers.voters
+        others = voters.without(self._peers.node_id)
+        unseen = [each for each in others if not (self._has_ended(each) or self._witnesses.has_view_of(each))]
+        return voters.is_majority(unseen)

@@ -41,7 +41,7 @@ class Leadership:
             elif not command.clean:
                 self._shrink(partition, (broker,), floor=partition.majority)
             if not self._keep_led(partition) and partition.leader == broker:  # rule 9
-                _begin_epoch(partition, broker)
+                self._begin_epoch(partition, broker)
         for topic, index, partition in self._state.partitions():
             if partition.condition is not None and broker in partition.replicas:
                 partition.condition.offered.pop(broker, None)
@@ -63,7 +63,7 @@ class Leadership:
             if is_plain and (outcome := outcomes.get(case)) is not None:
                 partition.isr, leader = outcome
                 if leader != partition.leader:
-                    _begin_epoch(partition, leader)
+                    self._begin_epoch(partition, leader)
                 continue
             self._shrink(partition, (broker,), floor=self._state.in_sync_floor(topic.name, partition))
             self._keep_led(partition)
@@ -173,7 +173,7 @@ class Leadership:
     def _forget_positions(self, partition: PartitionState) -> None:
         """Begin a new epoch, in which the leader counts nothing that a follower has reported before."""
         if partition.leader != NO_BROKER:
-            _begin_epoch(partition, partition.leader)
+            self._begin_epoch(partition, partition.leader)
 
     # -- elections on request
 
@@ -185,7 +185,7 @@ class Leadership:
             raise KafkaError(ErrorCode.ELECTION_NOT_NEEDED)
         if preferred not in self._state.electable(partition):
             raise KafkaError(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
-        _begin_epoch(partition, preferred)
+        self._begin_epoch(partition, preferred)
         self._changed(topic, named[1])
 
     def elect_unclean(self, named: tuple[UUID, int]) -> None:
@@ -221,7 +221,7 @@ class Leadership:
             if partition.leader in brokers:
                 others = [member for member in self._state.electable(partition) if member not in brokers]
                 if others:
-                    _begin_epoch(partition, others[0])
+                    self._begin_epoch(partition, others[0])
                     self._changed(topic, index)
 
     def hand_over(self, successor: c.Successor) -> None:
@@ -231,7 +231,7 @@ class Leadership:
             raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH)
         if successor.broker not in self._state.electable(partition):
             raise KafkaError(ErrorCode.INELIGIBLE_REPLICA)
-        _begin_epoch(partition, successor.broker)
+        self._begin_epoch(partition, successor.broker)
         self._changed(topic, successor.partition)
 
     # -- reassignments
@@ -306,7 +306,7 @@ class Leadership:
         self._set_members(partition, partition.isr)
         if not self._keep_led(partition) and not set(before) <= set(partition.replicas):
             # A removed replica deletes its log: should it be added again, its earlier fetches must not count.
-            _begin_epoch(partition, partition.leader)
+            self._begin_epoch(partition, partition.leader)
 
     # -- one partition
 
@@ -353,8 +353,26 @@ class Leadership:
             partition.condition = None
         if partition.leader in able:
             return False
-        _begin_epoch(partition, able[0])
+        self._begin_epoch(partition, able[0])
         return True
+
+    def _begin_epoch(self, partition: PartitionState, leader: int) -> None:
+        partition.leader = BrokerId(leader)
+        partition.leader_epoch = LeaderEpoch(partition.leader_epoch + 1)
+        self._change.may_have_new_leaders = True
+
+
+def successors_past_demoted(state: StateView, broker: int) -> list[c.Successor]:
+    """Return other successors for the partitions that the fencing of a broker would give to a demoted one."""
+    demoted = {id for id, each in state.unfenced.items() if each.demoted_for}
+    successors = []
+    for topic, index, partition in state.partitions() if demoted - {broker} else ():
+        if partition.leader == broker:
+            able = [member for member in state.electable(partition) if member != broker]
+            fit = [member for member in able if member not in demoted]
+            if fit and fit[0] != able[0]:
+                successors.append(c.Successor(topic.id, index, partition.leader_epoch, fit[0]))
+    return successors
 
 
 def obstacle_to_repair(state: StateView, topic: Topic, partition: PartitionState, broker: int) -> str | None:
@@ -370,8 +388,3 @@ def obstacle_to_repair(state: StateView, topic: Topic, partition: PartitionState
     if broker in partition.isr and len(set(state.shown_isr(partition)) - {broker}) < needed:
         return "the ISR would fall below its minimum: start or add a replica, or lower min.insync.replicas"
     return None
-
-
-def _begin_epoch(partition: PartitionState, leader: int) -> None:
-    partition.leader = BrokerId(leader)
-    partition.leader_epoch = LeaderEpoch(partition.leader_epoch + 1)

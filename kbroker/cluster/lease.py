@@ -1,7 +1,11 @@
 """`Lease`: the time until which the controller will not fence this broker for silence. Pure: knows no clock and no links.
 
-A grant counts only once the broker has applied the entries that the controller had applied. So a broker that cannot
-follow the cluster's log loses its lease, although its heartbeats arrive.
+A broker with a lease answers as the leader that its state says it is. So a grant counts only once the broker has applied
+the controller's last change of a leader (rule H3). Later entries, such as those of in-sync sets, wait for this broker's
+disk, and the grant does not wait for them.
+
+A grant still names all entries that the controller had applied. A broker that lacks them for too long is *behind*: no
+grant counts then. So a broker that cannot follow the cluster's log loses its lease, although its heartbeats arrive.
 """
 
 from __future__ import annotations
@@ -16,6 +20,7 @@ WAITING_MAX = 64
 
 class _Waiting(NamedTuple):
     log_index: int
+    leaders_index: int
     until: float
     tick: int
 
@@ -34,18 +39,29 @@ class Lease:
         """Whether a grant has waited too long for its entries."""
         return bool(self._waiting) and self._ticks - self._waiting[0].tick > self._behind_ticks
 
+    @property
+    def granted_until(self) -> float:
+        """The end of the lease with the grants that are about to count."""
+        return (
+            max(self.until, self._waiting[-1].until) if self._waiting and not self.is_behind else self.until
+        )
+
     def tick(self) -> None:
         """Count a tick."""
         self._ticks += 1
 
-    def granted(self, until: float, log_index: int) -> None:
-        """Take a grant that counts from the entry `log_index` on."""
+    def granted(self, until: float, *, log_index: int, leaders_index: int) -> None:
+        """Take a grant that counts from the entry `leaders_index` on. The controller had applied `log_index`."""
         if len(self._waiting) < WAITING_MAX:
-            self._waiting.append(_Waiting(log_index, until, self._ticks))
+            self._waiting.append(_Waiting(log_index, leaders_index, until, self._ticks))
 
     def applied(self, log_index: int) -> bool:
         """Let the grants up to an entry count. Return whether the lease has become longer."""
         before = self.until
         while self._waiting and self._waiting[0].log_index <= log_index:
             self.until = max(self.until, self._waiting.popleft().until)
+        if not self.is_behind:
+            for each in self._waiting:
+                if each.leaders_index <= log_index:
+                    self.until = max(self.until, each.until)
         return self.until > before

@@ -82,6 +82,14 @@ class ReplicatedLog(Protocol):
         """Refuse new commands and those that wait. What is being written is finished."""
 
 
+class ControllerCounts(Struct, frozen=True):
+    """The events since a broker's start in which it had no controller."""
+
+    elections: int = 0
+    leases_lost: int = 0
+    isolations: int = 0  # in each it has disconnected its clients
+
+
 class Terms:
     """Tells the listeners of `ReplicatedLog.on_term` of each beginning and each end, once and in turns."""
 

@@ -91,6 +91,9 @@ class Peers(Protocol):
     def on_gone(self, call: PeerEvent) -> None:
         """Call `call` once after `on_disconnected` if the peer's address refuses connections: its process has ended."""
 
+    def is_silent(self, peer: int) -> bool:
+        """Tell whether a peer has no link, or has sent nothing on it for two or three seconds."""
+
     def incarnation_of(self, peer: BrokerId) -> UUID | None:
         """Return the id of a connected peer's process, or None if the peer is not connected."""
 

@@ -99,6 +99,7 @@ class ClusterState:
     def _install(self, saved: Snapshot, change: Change) -> Change:
         for part in self._parts:
             part.install(saved, change)
+        change.may_have_new_leaders = True
         change.level_changed = saved.level_in_use > max(self.level_in_use, features.CLUSTER)
         self.level_in_use = saved.level_in_use
         return change

@@ -40,8 +40,12 @@ class Witnesses:
         peers.on_disconnected(self._link_changed)
 
     def see_controller(self) -> bool:
-        """Tell whether a connected broker has a controller."""
-        return any(view.has_controller for view in self._views.values())
+        """Tell whether a broker that this one hears has a controller."""
+        return any(view.has_controller and self.has_view_of(id) for id, view in self._views.items())
+
+    def has_view_of(self, broker: int) -> bool:
+        """Tell whether a broker has told what it sees, and is still heard. A link outlasts a power cut by seconds."""
+        return broker in self._views and not self._peers.is_silent(broker)
 
     def see_running(self, broker: Broker, among: Iterable[int]) -> bool:
         """Tell whether one of these witnesses has a link to the process of a registration."""

@@ -14,11 +14,13 @@ from kbroker.cluster import commands as c
 from kbroker.cluster.catch_up import CatchUp
 from kbroker.cluster.controller.seat import Seat
 from kbroker.cluster.delays import DelayMeter
+from kbroker.cluster.eviction_guard import EvictionGuard
 from kbroker.cluster.heartbeats import Heartbeats
 from kbroker.cluster.isolation import Isolation
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
+from kbroker.cluster.leadership import successors_past_demoted
 from kbroker.cluster.lineage import Sighting
-from kbroker.cluster.log import Done
+from kbroker.cluster.log import ControllerCounts, Done
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
@@ -40,7 +42,7 @@ from kbroker.observe.health import Health
 from kbroker.peers.calls import PeerCalls
 from kbroker.peers.links import Links
 from kbroker.replication.replicator import Replicator
-from kbroker.seams import Clock, Disk, Net, Random, Threads
+from kbroker.seams import Clock, Disk, Net, Random, Threads, Timer
 from kbroker.server.listeners import Listeners
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
@@ -51,14 +53,17 @@ logger = logs.get_logger("cluster")
 # Longest wait of a new cluster's broker for the other voters, so that the first topic is spread over all of them.
 OTHERS_SECONDS = 5.0
 LEASE_SECONDS = 1.0  # longest wait for the first lease, without which groups are not served
-# Longest wait of a stopping broker for its leaderships to move. Afterwards the controller sees that its process has ended.
+# Longest wait of a stopping broker for one step of its hand-over. Afterwards the controller sees that its process has
+# ended. The second limit holds while the controller answers, or while this broker's own disk explains the delay.
 LEAVE_SECONDS = 3.0
+SLOW_LEAVE_SECONDS = 10.0
 # Time that appended records get to be committed before their partitions move: a producer may send them twice otherwise.
 COMMIT_SECONDS = 2.0
 # Longest time that a stopping broker waits until its peers have read that their history was replaced.
 PARTING_SECONDS = 1.0
 # Longest time that the first readiness waits for other brokers to connect. Caches of DNS keep an old address for 30 s.
 REACHED_SECONDS = 40.0
+GUARD_SECONDS = 1.0  # between two looks of the eviction guard
 
 
 class Membership:
@@ -69,6 +74,7 @@ class Membership:
     registration: Registration
     _heartbeats: Heartbeats
     _catch_up: CatchUp
+    _eviction_guard: EvictionGuard
 
     def __init__(
         self,
@@ -104,6 +110,7 @@ class Membership:
         self._incarnation = UUID(int=random.getrandbits(128))
         self._replicator: Replicator | None = None
         self._isolation: Isolation | None = None
+        self._guard_timer: Timer | None = None
         self._cut_off: Callable[[bool], None] = lambda _: None
         self._ready = False
         self._closed = False
@@ -140,6 +147,11 @@ class Membership:
         """Return the brokers of other histories that this one has met lately."""
         return self.links.sightings()
 
+    def controller_counts(self) -> ControllerCounts:
+        """Return how often this broker has lost its controller, in one way or another."""
+        isolations = 0 if self._isolation is None else self._isolation.count
+        return ControllerCounts(self.log.elections, self._heartbeats.leases_lost, isolations)
+
     def why_not_ready(self) -> str | None:
         """Return the reason why the cluster keeps this broker from serving, or None."""
         if not self.registration.is_done:
@@ -155,7 +167,12 @@ class Membership:
         if not self._caught_up and (awaited := self._awaited_peers()):
             return f"{brokers(awaited)} cannot connect to this broker yet: check its inter-broker address and DNS"
         self._caught_up = True
-        return None
+        return self._eviction_guard.reason(self._clock.monotonic())
+
+    def _guard_evictions(self) -> None:
+        now = self._clock.monotonic()
+        self._guard_timer = self._clock.call_at(now + GUARD_SECONDS, self._guard_evictions)
+        self._eviction_guard.look(now)
 
     def _awaited_peers(self) -> list[int]:
         if self._replicator is None or self._clock.monotonic() > self._unfenced_at + REACHED_SECONDS:
@@ -215,6 +232,7 @@ class Membership:
         meter = DelayMeter(
             self.links,
             self._clock,
+            self._directory.admission,
             flush_exceeds=self._directory.flusher.hangs,
             catching_up=self._catch_up.is_under_way,
         )
@@ -289,6 +307,9 @@ class Membership:
         if self.log.state.is_restoring:
             raise StartError("other brokers have begun a restore: start this one again, with their --restore")
         self._ready, self._unfenced_at = True, self._clock.monotonic()
+        self._eviction_guard = EvictionGuard(self.log.state, self._settings.node_id)
+        self.log.on_change(self._eviction_guard.state_changed)
+        self._guard_evictions()
         self._heartbeats.registered(epoch, ready=True)
         self.seat.start(partial(measure_usage, services))
         await self._asking.until(self.leased, LEASE_SECONDS)
@@ -311,9 +332,9 @@ class Membership:
         self._cut_off = on_change
         self._isolation = Isolation(
             self.links,
+            self.seat.witnesses,
             self._clock,
-            leased=self.leased,
-            others_have_controller=self.seat.witnesses.see_controller,
+            is_in_touch=lambda: self._heartbeats.is_in_touch,
             has_ended=self.links.refuses,
             on_change=on_change,
         )
@@ -388,31 +409,62 @@ class Membership:
 
     # -- stop
 
-    async def leave(self, services: Services) -> None:
-        """Hand the partitions and the lead of the log to other brokers, as far as a majority agrees. Then close."""
+    async def leave(self, services: Services) -> bool:
+        """Hand the partitions and the lead of the log to other brokers, as far as a majority agrees. Then close.
+
+        Return whether the broker leads no partition any more.
+        """
         await self._parted()
         # A controller that has just lost its majority still appends. A recovery would count that fence, and take this
         # broker for out of sync although nothing was committed without it.
-        has_controller = await self._while_majority(self.log.barrier)
-        await waiting.until(self._clock, partial(waiting.all_committed, services.partitions), COMMIT_SECONDS)
-        broker = self.registration.entry
+        is_confirmed = partial(self._heartbeats.is_confirmed_since, self._clock.monotonic())
+        has_controller = await self._while_majority(self.log.barrier, or_until=is_confirmed)
+        await self._committed(services)
+        broker, is_fenced = self.registration.entry, False
         if broker is not None and has_controller:
+            if successors := successors_past_demoted(self.log.state, broker.id):
+                # Proposals are applied in their order, so the fence need not wait for this one.
+                self.log.propose(c.HandOver(successors), lambda result, error: None)
             fence = c.FenceBroker(broker.id, broker.epoch, stopping=True)
-            await self._while_majority(partial(self.log.propose, fence))
-        await self._while_majority(self.log.hand_over)
+            is_fenced = await self._while_majority(partial(self.log.propose, fence))
+        await self._while_majority(partial(self.log.hand_over, to=self._fit_voters() or None))
         self.close()
+        return is_fenced
 
-    async def _while_majority(self, ask: Callable[[Callable[..., None]], None]) -> bool:
+    async def _committed(self, services: Services) -> None:
+        """Wait until the appended records are committed. On a saturated disk, also for the requests that wait for it."""
+        is_saturated = self._directory.admission.is_saturated
+
+        def is_done() -> bool:
+            return not (is_saturated and services.driver.running) and waiting.all_committed(
+                services.partitions
+            )
+
+        await waiting.until(self._clock, is_done, SLOW_LEAVE_SECONDS if is_saturated else COMMIT_SECONDS)
+
+    def _fit_voters(self) -> list[int]:
+        """Return the connected voters that are not demoted."""
+        demoted = [id for id, each in self.log.state.brokers.items() if each.demoted_for]
+        return [each for each in self.links.voters.without(*demoted) if each in self.links.connected]
+
+    async def _while_majority(
+        self, ask: Callable[[Callable[..., None]], None], or_until: Callable[[], bool] = lambda: False
+    ) -> bool:
         """Wait for an answer while this broker reaches a majority. Return whether one came, and was no error."""
         errors: list[object] = []
 
         def done(result: object = None, error: object = None) -> None:
             errors.append(error)
-            self._asking.wake()
 
+        def is_over() -> bool:
+            waited = self._clock.monotonic() - began
+            is_slow = self._heartbeats.is_in_touch or waited < LEAVE_SECONDS + self.log.slack_seconds
+            return bool(errors) or or_until() or not self.has_majority() or not is_slow
+
+        began = self._clock.monotonic()
         ask(done)
-        await self._asking.until(lambda: bool(errors) or not self.has_majority(), LEAVE_SECONDS)
-        return errors == [None]
+        await waiting.until(self._clock, is_over, SLOW_LEAVE_SECONDS)
+        return errors == [None] or (not errors and or_until())
 
     def has_majority(self) -> bool:
         """Tell whether this broker and those that it has links to are a majority of the voters."""
@@ -428,6 +480,8 @@ class Membership:
             self._replicator.stop()
         if self._isolation is not None:
             self._isolation.stop()
+        if self._guard_timer is not None:
+            self._guard_timer.cancel()
         self._heartbeats.stop()
         self.calls.close()
         self.seat.stop()

@@ -362,10 +362,15 @@ class Node:
         self._before_flush.close()
         if len(self.connections):
             await waiting.until(self._clock, lambda: not self._driver.running, GOODBYE_SECONDS)
-        await self._answer_what_is_written()
+        has_handed_over = await self._leave()
+        # After a hand-over no response waits for the disk, and clients find the new leaders once they are disconnected.
+        if not has_handed_over:
+            await self._flushed()
         self._after_flush.close()
         self._turn.run()
         self._drop_clients()
+        if has_handed_over:
+            await self._flushed()
         self.partitions.stop()
         await self._saved()
         self._parts.storage.close()
@@ -393,18 +398,20 @@ class Node:
             obstacle=obstacle,
         )
 
-    async def _answer_what_is_written(self) -> None:
-        """Flush all that was appended, send its responses, and leave the cluster.
+    async def _leave(self) -> bool:
+        """Take no more requests, and leave the cluster. Return whether other brokers have taken all partitions.
 
         A producer without a response sends its records again; one that got an error for records that are in the log
-        would take them for lost. Requests that still wait after that get no response.
+        would take them for lost. So appended records are answered first, as far as time allows.
         """
         self.connections.pause_all()
         # A large Produce may be half appended.
         await waiting.until(self._clock, lambda: not self._driver.running, GOODBYE_SECONDS)
         self.services.transactions.save()
         # Before the last flush: a follower's logs grow until it has left.
-        await self.membership.leave(self.services)
+        return await self.membership.leave(self.services)
+
+    async def _flushed(self) -> None:
         await waiting.flushed(self.directory, STOP_FLUSH_SECONDS if self.failure is None else GOODBYE_SECONDS)
 
     async def _saved(self) -> None:

@@ -8,6 +8,7 @@ from functools import partial
 from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.cluster.lineage import Sighting
 from kbroker.cluster.local import LocalLog
+from kbroker.cluster.log import ControllerCounts
 from kbroker.config import Settings
 from kbroker.node import startup, waiting
 from kbroker.node.changes import Changes
@@ -46,6 +47,10 @@ class Standalone:
     def sightings(self) -> list[Sighting]:
         """Return nothing: a single broker meets no other."""
         return []
+
+    def controller_counts(self) -> ControllerCounts:
+        """Return zeros: a single broker needs no controller."""
+        return ControllerCounts()
 
     def open_log(self, folder: str, opened: Opened) -> LocalLog:
         """Open the cluster's log."""
@@ -115,8 +120,9 @@ class Standalone:
         """Return True: the broker decides alone."""
         return True
 
-    async def leave(self, services: Services) -> None:
-        """Do nothing: no other broker takes the partitions."""
+    async def leave(self, services: Services) -> bool:
+        """Return False: no other broker takes the partitions."""
+        return False
 
     def close(self) -> None:
         """Do nothing: the cluster's log is closed with the log directory."""

@@ -162,6 +162,7 @@ def build_services(
         authorizer=_authorizer(settings, state, clock),
         seat=membership.seat,
         sightings=membership.sightings,
+        controller_counts=membership.controller_counts,
         backup=backup,
     )
     if services.authenticator and services.authorizer:

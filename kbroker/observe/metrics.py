@@ -105,6 +105,18 @@ CLUSTER_TERM = _cluster.add(
     Gauge, "kbroker_cluster_log_term",
     help="Raft term of the cluster's log. It rises with each election of a controller.",
 )
+ELECTIONS = _cluster.add(
+    Counter, "kbroker_controller_elections_total",
+    help="Controllers that this broker has seen elected, including the one that it found at its start.",
+)
+LEASES_LOST = _cluster.add(
+    Counter, "kbroker_leases_lost_total",
+    help="Times that this broker's lease ran out, so that it refused group requests and was not ready.",
+)
+ISOLATIONS = _cluster.add(
+    Counter, "kbroker_isolations_total",
+    help="Times that this broker was cut off from the controller, and disconnected all its clients.",
+)
 CLUSTER_INDEX = _cluster.add(
     Gauge, "kbroker_cluster_log_index",
     help="Last entry of the cluster's log that this broker has applied.",
@@ -199,6 +211,18 @@ FSYNC_DURATION = _storage.add(
 FSYNC_HANGING = _storage.add(
     Gauge, "kbroker_fsync_hanging",
     help="1 while a sync of records has not returned for 30 s; otherwise 0.",
+)
+UNSYNCED = _storage.add(
+    Gauge, "kbroker_unsynced_bytes",
+    help="Bytes of records that are appended and wait for their fsync.",
+)
+UNSYNCED_LIMIT = _storage.add(
+    Gauge, "kbroker_unsynced_limit_bytes",
+    help="Unsynced bytes at which the broker stops reading records: what the disk syncs in half a second, 2 to 64 MiB.",
+)
+DISK_WAIT = _storage.add(
+    Counter, "kbroker_disk_backpressure_seconds_total",
+    help="Time in which producers or leaders waited at that limit. A rate near 1 means that the disk is saturated.",
 )
 JOURNAL_SYNCS = _storage.add(
     Counter, "kbroker_journal_syncs_total",

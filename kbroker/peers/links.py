@@ -50,6 +50,8 @@ TICK_SECONDS = 1.0
 # A link that is silent for so many ticks is closed. Ticks are counted, not seconds: a broker that was paused itself does
 # not blame its peers.
 SILENT_TICKS_MAX = 6
+# After so many silent ticks, what a peer has told may be out of date.
+MISSED_PINGS_MIN = 2
 TICKS_PER_CONNECTION_CHECK = 15
 # Time without a leader after which all known brokers are asked for one. An election takes less, and opens no links.
 SEARCH_AFTER_SECONDS = 0.9
@@ -255,6 +257,11 @@ class Links:
     def on_gone(self, call: PeerEvent) -> None:
         """Call `call` when the address of a disconnected peer refuses connections."""
         self._on_gone.append(call)
+
+    def is_silent(self, peer: int) -> bool:
+        """Tell whether a peer has no link, or has missed its last pings on it."""
+        link = self._links.get(BrokerId(peer))
+        return link is None or link.silent_ticks >= MISSED_PINGS_MIN
 
     def incarnation_of(self, peer: BrokerId) -> UUID | None:
         """Return the id of a connected peer's process."""

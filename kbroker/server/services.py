@@ -6,6 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from kbroker.cluster.log import ControllerCounts
+
 if TYPE_CHECKING:
     from kbroker.bucket.backup import Backup
     from kbroker.cluster.controller.seat import Seat
@@ -65,6 +67,7 @@ class Services:
     authenticator: Authenticator | None = None  # None: all listeners are PLAINTEXT
     authorizer: Authorizer | None = None  # None: no ACLs and no audit log
     seat: Seat | None = None  # None: the broker runs alone
+    controller_counts: Callable[[], ControllerCounts] = ControllerCounts
     backup: Backup | None = None  # None: the broker has no bucket
     sightings: Callable[[], list[Sighting]] = (
         list  # the brokers of other histories that this one has met lately

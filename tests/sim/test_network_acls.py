@@ -79,10 +79,11 @@ def test_a_stored_denial_holds_at_once_and_a_stored_permission_when_no_older_bro
     else:
         sim.stop(sim[2])
         sim.propose(sim[0], UnregisterBroker(2))
-        sim.run(0.5)
+    sim.until(lambda: sim[0].state.level_in_use >= features.NETWORK_ACLS, 0.5)
 
+    assert features.NETWORK_ACLS == sim[0].state.level_in_use  # the removal of a voter raises it further
+    sim.run(0.5)
     assert ["allowed"] == visible(sim, sim[0]) == visible(sim, sim[1])
-    assert features.NETWORK_ACLS == sim[0].state.level_in_use
     assert 1 == len(sim[1].lines("stored permission for a network"))
 
 

@@ -267,6 +267,7 @@ def test_an_open_broker_that_has_founded_an_empty_cluster_gives_way_to_its_membe
     if same_id:
         sim[0].options["kbroker.cluster.id"] = cluster_id
     found_anew(sim)
+    sim.run(0.1)  # a founder refuses a call while it has an entry to apply
     process = sim[0].process
 
     sim.start()

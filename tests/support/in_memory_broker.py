@@ -25,6 +25,7 @@ from kbroker.cluster.commands import (
 )
 from kbroker.cluster.features import REPLICATION
 from kbroker.cluster.local import LocalLog
+from kbroker.cluster.log import ControllerCounts
 from kbroker.cluster.state import Topic
 from kbroker.config import ResourceType, Settings
 from kbroker.config.alter import DELETE, SET, ConfigOp
@@ -155,7 +156,13 @@ class InMemoryBroker:
             self.settings,
             self.directory,
             self.log,
-            SimpleNamespace(calls=None, seat=None, sightings=list, leased=lambda: self.leased),
+            SimpleNamespace(
+                calls=None,
+                seat=None,
+                sightings=list,
+                controller_counts=ControllerCounts,
+                leased=lambda: self.leased,
+            ),
             driver=self.loop.driver,
             quotas=self.quotas,
             health=Health(),

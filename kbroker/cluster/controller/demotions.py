@@ -9,8 +9,10 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from math import inf
-from statistics import median_high
+from statistics import median_high, median_low
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
@@ -19,11 +21,14 @@ from kbroker.cluster.decision import Decision
 from kbroker.cluster.delays import WINDOW_SECONDS, Delays
 from kbroker.cluster.state import Broker, ClusterState
 from kbroker.config import Settings
+from kbroker.storage.pacing import admission
 
 # A broker is slow if one cause has held it up for so long within the window, and so many times as long as its peers.
 # Below half of either it is healthy.
 SLOW_SECONDS = 8.0
 SLOW_TIMES = 4.0
+# A disk at its limit is slow only if most peers have shown so many times its speed. Else the cluster is overloaded.
+FASTER_TIMES = 2.0
 # An older report counts as none. So a broker that is silent now is left to its session, which outlasts its lease.
 REPORT_SECONDS_MAX = 3.0
 # The healthy time after which a demoted broker leads again. Each relapse doubles it.
@@ -125,6 +130,8 @@ class Demotions:
         delays = self._delays_of(broker, now)
         if delays is None or delays.worst < SLOW_SECONDS:
             return None
+        if self._is_merely_overloaded(broker, delays, now):
+            delays = replace(delays, disk=0.0)
         usual = self._usual_seconds(broker, now, unknown=inf)
         for cause in CAUSES:
             seconds = cause.seconds(delays)
@@ -140,6 +147,18 @@ class Demotions:
     def _delays_of(self, broker: Broker, now: float) -> Delays | None:
         record = self._records[broker.epoch]
         return None if broker.fenced or now - record.heard_at > self._report_seconds_max else record.delays
+
+    def _is_merely_overloaded(self, broker: Broker, delays: Delays, now: float) -> bool:
+        """Tell whether a disk is late only because of its backlog, and no slower than those of its peers.
+
+        Of equal disks near their limit, one gets the whole queue. Its peers would be as late with its partitions.
+        """
+        speed = delays.disk_bytes_per_second
+        if speed * admission.BACKLOG_SECONDS <= admission.LIMIT_BYTES_MIN:
+            return False
+        reports = [self._delays_of(each, now) for each in self._state.unfenced.values() if each is not broker]
+        speeds = [each.disk_bytes_per_second or inf for each in reports if each is not None]
+        return median_low(speeds or [inf]) < FASTER_TIMES * speed
 
     def _usual_seconds(self, broker: Broker, now: float, *, unknown: float) -> float:
         """Return the delay that most other serving brokers stay within. `unknown` stands for a missing report."""

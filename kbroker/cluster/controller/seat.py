@@ -36,6 +36,8 @@ class Seat:
         self.active: ActiveController | None = None
         self.sessions = Sessions(log.state, settings, clock.monotonic())
         self.witnesses = Witnesses(peers, self.sessions, self._fence)
+        # No later entry has changed a broker or a leader, or deleted a topic (rule H3).
+        self.leaders_index = log.applied_index
         self._returns = Returns(log.state)
         self.beat_seconds = (
             min(
@@ -102,6 +104,8 @@ class Seat:
             self.active.fence()
 
     def _changed(self, change: Change) -> None:
+        if change.brokers_changed or change.may_have_new_leaders or change.topics_deleted:
+            self.leaders_index = self._log.applied_index
         if change.brokers_changed:
             self._returns.brokers_changed(self._clock.monotonic())
             self.sessions.brokers_changed(self._clock.monotonic())

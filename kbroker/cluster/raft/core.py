@@ -60,6 +60,7 @@ class Core:
         self._successors: Collection[int] | None = None  # while this broker hands the lead over
         self._applied_index = journal.commit_index
         self._verified = (0, 0)  # a term, and the index up to which the journal equals that of its leader
+        self._last_acknowledged = (0, 0)  # a term, and an index
         self._term_leader = (0, int(NO_BROKER))  # the last term in which this broker has followed, and whom
         self._append_sent_at: float | None = None  # of that leader's last Append
         self._voter_set: VoterSet | None = None
@@ -102,11 +103,13 @@ class Core:
         self._follow_voters()
 
     def tick(self) -> None:
-        """Act on time-outs, hand out committed entries, and send the followers what is new."""
+        """Act on time-outs, hand out committed entries, and tell the leader or the followers what is new."""
         self._elections.tick()
         self.engine.tick(QUORUM_SECONDS + self._time.slack())
         if not self.engine.leads:
             self._followers = None
+            if self._is_following and self._verified_and_synced > self._last_acknowledged:
+                self._acknowledge()
             return
         if self._followers is None or self._followers.term != self.engine.term:
             self.predecessor = self._silence.elected()
@@ -142,7 +145,7 @@ class Core:
     def applied(self, index: int) -> None:
         """Note that the state has all entries up to `index`, and tell the leader."""
         self._applied_index = index
-        if self.engine.leader in self.connected and self._verified[0] == self.engine.term:
+        if self._is_following:
             self._acknowledge()
 
     def install(self, snapshot: Snapshot) -> bool:
@@ -252,8 +255,17 @@ class Core:
             why = f"the log of broker {leader} differs from this broker's at the committed entry {index}"
             raise _conflict(why, leader, message)
 
-    def _acknowledge(self) -> None:
+    @property
+    def _is_following(self) -> bool:
+        return self.engine.leader in self.connected and self._verified[0] == self.engine.term
+
+    @property
+    def _verified_and_synced(self) -> tuple[int, int]:
         term, index = self._verified
+        return term, min(index, self._journal.synced_index)
+
+    def _acknowledge(self) -> None:
+        term, index = self._last_acknowledged = self._verified_and_synced  # rule H2
         self._send(
             self.engine.leader,
             m.Appended(term, index, self._applied_index, self._journal.ballot.learning, self._append_sent_at),

@@ -2,6 +2,7 @@
 
 A follower gets entries only when it has acknowledged all that it was sent. Until then it gets heartbeats, which also
 find the last entry that both logs share. So one batch is in flight per follower, and stale answers are recognised.
+No message names an entry that the leader has not synced (rule H1).
 
 A demoted broker gets the entry that demotes it only once that is committed. With it, the broker would neither stand nor
 vote for those who lack the entry, and the loss of the leader alone could stop the cluster.
@@ -85,9 +86,9 @@ class Followers:
         if heartbeat:
             self.heartbeat_at = now + HEARTBEAT_SECONDS
         self._settle(now, applied_index)
-        news = journal.commit_index, self.settled_index
+        news = self._commit_index, self.settled_index
         for peer in sorted(self._connected):
-            follower = self._followers.setdefault(peer, _Follower(journal.last_index))
+            follower = self._followers.setdefault(peer, _Follower(journal.synced_index))
             previous = follower.sent_index = max(follower.sent_index, journal.base_index)
             idle = follower.match_index == previous
             entries = self._entries_for(peer, previous) if idle else []
@@ -96,9 +97,16 @@ class Followers:
                 follower.told = news
                 self._send(peer, self._append(previous, entries, now))
 
+    @property
+    def _commit_index(self) -> int:
+        """The commit index that followers may learn. A lone voter commits before its sync."""
+        return min(self._journal.commit_index, self._journal.synced_index)
+
     def _entries_for(self, peer: int, previous: int) -> list[tuple[int, bytes]]:
-        journal = self._journal
-        entries, changed_at = journal.after(previous, BATCH_BYTES_MAX), journal.voters_index
+        journal, changed_at = self._journal, self._journal.voters_index
+        if previous >= journal.synced_index:
+            return []
+        entries = journal.after(previous, BATCH_BYTES_MAX)[: journal.synced_index - previous]
         undecided = changed_at > max(journal.commit_index, previous)
         if undecided and peer not in self._voters and peer in journal.voter_set_at(changed_at - 1).ids:
             return entries[: changed_at - previous - 1]
@@ -113,7 +121,7 @@ class Followers:
             previous,
             term,
             entries,
-            journal.commit_index,
+            self._commit_index,
             journal.base_index,
             self.settled_index,
             self.members(now),

@@ -40,6 +40,8 @@ class Journal:
         self.commit_index = 0
         self.version = 0  # grows with each change that must be synced before anybody learns of it
         self.reset_version = 0  # the last change that cannot be appended to the file
+        self._term_version = 0  # the last change of term, vote or learning, or the last reset
+        self._start_versions: dict[int, int] = {}  # the last change of each broker's start
         self._entries: list[Entry] = [(b"", 0, 0)]  # only index and term of the first one count
         self._voter_sets = [(0, VoterSet(()))]  # by index: the snapshot's, and those of later entries
         if stored is not None:
@@ -49,6 +51,7 @@ class Journal:
             self._entries = [(data, index, term) for index, (term, data) in entries]
             self._voter_sets = voter_sets(stored.origin, stored.snapshot, stored.entries)
         self._unwritten_index = self.last_index + 1
+        self.synced_index = self.last_index  # the disk has the same entries up to here
 
     @property
     def base_index(self) -> int:
@@ -124,8 +127,9 @@ class Journal:
         self.commit_index = snapshot.index
         self._entries = [(b"", snapshot.index, snapshot.term)]
         self._unwritten_index = snapshot.index + 1
+        self.synced_index = 0
         self.version += 1
-        self.reset_version = self.version
+        self.reset_version = self._term_version = self.version
 
     def compact(self, snapshot: Snapshot) -> None:
         """Take a newer snapshot. Entries since the former one stay in memory, for followers that are a little behind."""
@@ -140,6 +144,7 @@ class Journal:
         del self._entries[index - self.base_index :]
         self._voter_sets = [each for each in self._voter_sets if each[0] < index]
         self._unwritten_index = min(self._unwritten_index, index)
+        self.synced_index = min(self.synced_index, index - 1)
         self.version += 1
 
     def set_learning(self, learning: bool) -> None:
@@ -153,18 +158,30 @@ class Journal:
     def note_start(self, voter: int, start: Start) -> None:
         """Remember a voter's start, if it is later than the known one."""
         if start.number > self.start_of(voter).number:
-            self._change_ballot(starts=self.ballot.starts | {voter: start})
+            self.ballot = replace(self.ballot, starts=self.ballot.starts | {voter: start})
+            self.version += 1
+            self._start_versions[voter] = self.version
+
+    def ballot_version(self, *brokers: int) -> int:
+        """Return the version that has the present term and vote, and the starts of these brokers."""
+        return max(self._term_version, *(self._start_versions.get(each, 0) for each in brokers))
 
     def _change_ballot(self, **fields: Any) -> None:
         ballot = replace(self.ballot, **fields)
         if ballot != self.ballot:
             self.ballot = ballot
             self.version += 1
+            self._term_version = self.version
 
     def take_write(self) -> Write:
         """Return the changes since the last call."""
         first, self._unwritten_index = self._unwritten_index, self.last_index + 1
         return Write(self.ballot, self.commit_index, first, self.after(first - 1))
+
+    def write_synced(self, version: int) -> None:
+        """Note that the last `take_write`, which had this version, is on the disk."""
+        if version >= self.reset_version:
+            self.synced_index = self._unwritten_index - 1
 
     def head(self) -> Head:
         """Return the whole content, for a new file."""

@@ -101,6 +101,8 @@ class RaftLog:
         self._hand_over_until = inf
         # Snapshots and entries (term, data) to apply, each after the journal's version that must be synced first.
         self._committed: deque[tuple[int, Snapshot | tuple[int, bytes]]] = deque()
+        self.elections = 0  # terms in which this process has learned of a leader
+        self._counted_term = 0
         self._core: Core | None = None  # None until there is a journal
         self._named_lineage: Lineage = ()  # to the peers
 
@@ -229,6 +231,11 @@ class RaftLog:
     def is_stuck(self) -> bool:
         """Whether nothing can be applied, because the journal lacks space or a descriptor."""
         return self._store.lacks_room
+
+    @property
+    def slack_seconds(self) -> float:
+        """The time that this broker's disk adds to a proposal at most, by its recent writes."""
+        return self._time.slack()
 
     def waiting_for(self) -> str:
         """Return why proposals are not applied yet, for a log line: who is missing and why, and the cure."""
@@ -387,7 +394,8 @@ class RaftLog:
     def _queue_entry(self, index: int, data: bytes) -> None:
         term = self._journal.term_at(index)
         assert term is not None
-        self._committed.append((self._journal.version, (term, data)))
+        version = 0 if index <= self._journal.synced_index else self._journal.version
+        self._committed.append((version, (term, data)))
 
     def _meet_members(self) -> None:
         """Let Raft talk to the peers that have the same log, once each side knows what the other remembers of it."""
@@ -560,6 +568,8 @@ class RaftLog:
                 logger.info("cluster log has no leader", was=self.leader, term=engine.term)
             else:
                 logger.info("cluster log has a leader", leader=leader, term=engine.term)
+                self.elections += engine.term != self._counted_term
+                self._counted_term = engine.term
             self.leader = leader
             self._terms.announce(leads=leader == self._peers.node_id)
             for call in self._leader_listeners:

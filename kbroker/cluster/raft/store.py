@@ -17,6 +17,7 @@ from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.raft import format
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.mark import Synced, SyncMark
+from kbroker.cluster.raft.timing import STALL_SECONDS
 from kbroker.cooperative import run_now
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, NotOpened, Threads
@@ -79,6 +80,7 @@ class Store:
         self._on_synced = on_synced
         self._on_failure = on_failure
         self._busy = False
+        self._busy_since = 0.0
         self._closed = False
         self._synced = Synced()
         self._mark = SyncMark(disk, folder)
@@ -96,9 +98,20 @@ class Store:
 
     @property
     def write_seconds(self) -> float:
-        """The duration of the last write, if that is recent."""
+        """The duration of the last write, if that is recent, or of the one under way, if that is longer."""
         began, ended = self._last_write
-        return ended - began if self._clock.monotonic() - ended < SPEED_KNOWN_SECONDS else 0.0
+        last = ended - began if self._clock.monotonic() - ended < SPEED_KNOWN_SECONDS else 0.0
+        return max(last, self._waited_seconds)
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether changes wait for space, for a descriptor, or for a disk that seems to hang."""
+        return self.lacks_room or self._waited_seconds > STALL_SECONDS
+
+    @property
+    def _waited_seconds(self) -> float:
+        is_awaited = self._busy and self.journal.version > self.synced_version and not self.lacks_room
+        return self._clock.monotonic() - self._busy_since if is_awaited else 0.0
 
     def write(self) -> None:
         """Begin to write the journal's changes, or to check the file, unless a write is under way."""
@@ -166,7 +179,7 @@ class Store:
 
     def _begin(self, job: _Job) -> None:
         if not self._closed:
-            began = self._clock.monotonic()
+            began = self._busy_since = self._clock.monotonic()
             self._threads.run(lambda: self._work(job), lambda _, error: self._ended(job, began, error))
 
     def _ended(self, job: _Job, began: float, error: BaseException | None) -> None:
@@ -177,6 +190,7 @@ class Store:
             self._busy = self.lacks_room = False
             self._last_write = began, now
             self.synced_version = job.version
+            self.journal.write_synced(job.version)
             self._on_synced()
             self._sync_mark()
         elif isinstance(error, format.Damaged):
@@ -214,7 +228,7 @@ class Store:
     def _check_if_due(self) -> None:
         now = self._clock.monotonic()
         if self.size and now >= self._check_at:
-            self._busy, self._check_at = True, now + CHECK_SECONDS
+            self._busy, self._busy_since, self._check_at = True, now, now + CHECK_SECONDS
             self._threads.run(self._check, self._checked)
 
     def _checked(self, _: None, error: BaseException | None) -> None:

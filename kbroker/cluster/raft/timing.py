@@ -15,6 +15,8 @@ ELECTION_SECONDS = 1.25
 QUORUM_SECONDS = 2.5
 # The longest time between two steps of the log. A longer one means that this process stood still.
 TICK_SECONDS = 0.5
+# A write of the journal that takes longer has stalled. Records that a broker admits delay it for a fraction of this.
+STALL_SECONDS = 2.0
 # The most that a slow disk adds to a time-out.
 SLACK_SECONDS_MAX = 20.0
 

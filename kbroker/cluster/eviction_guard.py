@@ -1,0 +1,106 @@
+"""`EvictionGuard`: decides whether a serving broker reports "not ready", so that no other one is stopped. Pure.
+
+Drains, node upgrades and autoscalers know only readiness. While all brokers are ready, a disruption budget lets any one
+of them go. That harms clients if another broker is *weak*:
+
+- it is demoted, so writes would have to wait for its slow disk; or
+- it has been missing for a while from an in-sync set that has no member to spare.
+
+The weak broker therefore uses up the budget by reporting "not ready". It goes on serving, and it may itself be evicted,
+because that takes no ready broker away.
+
+Invariant: the guard never makes more than a minority unready. Fenced brokers, and those that still catch up after a
+start, are unready anyway and count first. The places that are left go to the weak brokers, in an order that all
+brokers derive from the same state.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from kbroker.cluster.state import Change, ClusterState
+from kbroker.model import NO_BROKER
+
+# A broker that is outside an in-sync set for so long is weak. It stays so until it has been in all of them for as long,
+# because a slow follower rejoins for a moment every few seconds.
+OUT_OF_SYNC_SECONDS = 15.0
+
+_Key = tuple[str, int]
+
+
+class EvictionGuard:
+    """One broker's knowledge of which brokers are weak."""
+
+    def __init__(self, state: ClusterState, broker: int) -> None:
+        self._state = state
+        self._broker = broker
+        self._incomplete = {(topic.name, index) for topic, index, _ in state.partitions()}  # at most these
+        self._missing: set[int] = set()  # brokers that a set without a spare member lacks
+        self._starting = set(state.brokers)  # not seen in all their sets since their registration
+        self._epochs: dict[int, int] = {}
+        self._left_at: dict[
+            int, float
+        ] = {}  # the beginning of each broker's last absence, with short returns
+        self._missed_at: dict[int, float] = {}  # when each was last seen missing
+        self._is_stale = True
+
+    def state_changed(self, change: Change) -> None:
+        """Look at the changed partitions with the next `look`."""
+        self._incomplete.update((topic.name, index) for topic, index in change.partitions_changed)
+        for topic in change.topics_created:
+            self._incomplete.update((topic.name, index) for index in range(len(topic.partitions)))
+        self._is_stale = True
+
+    def look(self, now: float) -> None:
+        """Note which brokers are missing. Call this about once a second."""
+        if self._is_stale:
+            self._is_stale = False
+            self._read_state()
+        for broker in self._missing:
+            if now - self._missed_at.get(broker, -inf) >= OUT_OF_SYNC_SECONDS:
+                self._left_at[broker] = now
+            self._missed_at[broker] = now
+
+    def _read_state(self) -> None:
+        state, behind = self._state, set[int]()
+        keys, self._incomplete, self._missing = self._incomplete, set[_Key](), set()
+        for name, index in keys:
+            topic = state.topics.get(name)
+            if topic is None or index >= len(topic.partitions):
+                continue
+            each = topic.partitions[index]
+            if len(each.isr) == len(each.replicas):
+                continue
+            self._incomplete.add((name, index))
+            if each.leader != NO_BROKER:
+                outside = set(each.replicas).difference(each.isr, each.adding)
+                behind |= outside
+                if len(each.isr) <= state.min_insync_replicas(name, each):
+                    self._missing |= outside
+        before, self._epochs = self._epochs, {id: each.epoch for id, each in state.brokers.items()}
+        self._starting.update(id for id, epoch in self._epochs.items() if before.get(id) != epoch)
+        for broker in [each for each in self._starting if each in state.unfenced and each not in behind]:
+            self._starting.remove(broker)
+            self._missed_at.pop(broker, None)
+
+    def reason(self, now: float) -> str | None:
+        """Return why this broker reports "not ready", or None."""
+        brokers = self._state.brokers
+        unready = {id for id, each in brokers.items() if each.fenced or id in self._starting}
+        weak = [id for id in brokers if id not in unready and self._weakness(id, now)]
+        weak.sort(key=lambda id: not brokers[id].demoted_for)
+        places = (len(brokers) - 1) // 2 - len(unready)
+        if self._broker not in weak[: max(places, 0)]:
+            return None
+        return (
+            f"the broker {self._weakness(self._broker, now)}, so no other broker should stop: it serves on. "
+            "Restart or replace this one first, and see `kbroker cluster status`"
+        )
+
+    def _weakness(self, broker: int, now: float) -> str | None:
+        if self._state.brokers[broker].demoted_for:
+            return "is demoted"
+        missed_at = self._missed_at.get(broker, -inf)
+        if now - missed_at < OUT_OF_SYNC_SECONDS <= missed_at - self._left_at.get(broker, inf):
+            return "does not keep up with its leaders"
+        return None
