@@ -12,7 +12,8 @@ import resource
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from random import SystemRandom
 
 from kbroker.config import Settings
@@ -38,6 +39,9 @@ DESCRIPTORS_WANTED = 65_536
 # The arguments of `gc.set_threshold`. With Python's default of 700 new objects, the collector scans the objects of
 # batches in flight many times. A collection of 30,000 young objects takes a few milliseconds.
 COLLECTION_THRESHOLDS = (10_000, 2, 10)
+# The defaults of kbroker.stop.timeout.ms. They fit into the chart's grace period of 60 s.
+STOP_SECONDS = 50.0
+STOP_SECONDS_AFTER_BACKUP = 30.0
 
 
 def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
@@ -97,14 +101,42 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
         gc.enable()
         on_ready(f"{_described(node.endpoints)}, data in {settings.log_dir}")
         await stopping.wait()
-        await node.stop()
-        if node.failure is not None:
-            raise node.failure  # threads that a failed disk holds up end with the process
-        threads.stop()
+        with _ending_within(_stop_seconds(settings)):
+            await node.stop()
+            if node.failure is not None:
+                raise node.failure  # threads that a failed disk holds up end with the process
+            threads.stop()
         logger.info("stopped", pid=os.getpid())
 
     with stderr.buffered(_report_dropped), asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(serve())
+
+
+def _stop_seconds(settings: Settings) -> float:
+    if settings.kbroker_stop_timeout_ms is not None:
+        return settings.kbroker_stop_timeout_ms / 1000
+    return max(STOP_SECONDS, settings.kbroker_bucket_stop_timeout_ms / 1000 + STOP_SECONDS_AFTER_BACKUP)
+
+
+@contextmanager
+def _ending_within(seconds: float) -> Iterator[None]:
+    """End the process, as a kill would, if the block takes longer. A signal does it: the last syncs block the loop."""
+
+    def end(number: int, frame: object) -> None:
+        logger.error(
+            "stop not finished in time: the next start checks the logs",
+            seconds=seconds,
+            cure="check this disk, or raise kbroker.stop.timeout.ms and the grace period",
+        )
+        stderr.drain()
+        os._exit(1)
+
+    signal.signal(signal.SIGALRM, end)
+    signal.setitimer(signal.ITIMER_REAL, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
 
 
 def _report_dropped(count: int) -> None:

@@ -154,6 +154,11 @@ class BrokerOptions:
         doc="Move leaders away from a broker that is much slower than its peers, and back once a slow or "
         "silent one is healthy.",
     )  # fmt: skip
+    kbroker_stop_timeout_ms: int | None = option(
+        "kbroker.stop.timeout.ms", LONG, None, at_least=1000,
+        doc="Time after which a stopping process ends, also if its disk has not finished. The next start then checks "
+        "its logs. Where not set: 50 s, or 30 s more than `kbroker.bucket.stop.timeout.ms` if that is longer.",
+    )  # fmt: skip
 
     # Limits
     socket_request_max_bytes: int = option(

@@ -163,11 +163,16 @@ def buffered(report_dropped: Callable[[int], None]) -> Iterator[None]:
     try:
         yield
     finally:
-        if lost := buffer.close(DRAIN_SECONDS):
-            _report_lost(lost, streams[0])
+        drain()
         if not buffer.is_stalled:
             _buffer = None
             sys.stdout, sys.stderr = streams
+
+
+def drain() -> None:
+    """Give the reader a few seconds for the waiting lines: the process ends."""
+    if _buffer is not None and (lost := _buffer.close(DRAIN_SECONDS)):
+        _report_lost(lost, sys.__stdout__)
 
 
 def _through(buffer: LineBuffer, stream: TextIO) -> TextIO:
@@ -179,7 +184,7 @@ def _through(buffer: LineBuffer, stream: TextIO) -> TextIO:
     return stream
 
 
-def _report_lost(count: int, stdout: TextIO) -> None:
+def _report_lost(count: int, stdout: Any) -> None:
     """Name the loss of essential lines on stdout, unless that is stalled too."""
     with suppress(*_UNUSABLE):
         if _is_writable(stdout.fileno()) and not os.path.sameopenfile(stdout.fileno(), sys.stderr.fileno()):

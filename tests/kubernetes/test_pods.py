@@ -189,3 +189,19 @@ def test_a_patch_merges_maps_and_named_entries_replaces_other_lists_and_removes_
 def test_a_patch_that_misses_its_place_is_refused(values, message):
     with pytest.raises(CommandFailed, match=message):
         render(values)
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ("terminationGracePeriodSeconds=60", []),
+        ("terminationGracePeriodSeconds=120", ["113000"]),
+        (r"terminationGracePeriodSeconds=120,overrideConfiguration.kbroker\.stop\.timeout\.ms=9000", []),
+    ],
+)
+def test_a_longer_grace_period_gives_a_stop_more_time(values, expected):
+    variables = pod_specs(render(values))[BROKERS]["containers"][0]["env"]
+
+    assert expected == [
+        each["value"] for each in variables if each["name"] == "KAFKA_KBROKER_STOP_TIMEOUT_MS"
+    ]

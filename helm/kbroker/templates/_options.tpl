@@ -14,6 +14,12 @@ log.dirs: /var/lib/kafka/data/logs
 # No host means every address of IPv4 and IPv6.
 kbroker.admin.host: ""
 kbroker.admin.port: "9404"
+{{- /* The broker's default fits the default grace period. A longer one gives a clean stop more time. */}}
+{{- $stopSeconds := sub (int .Values.terminationGracePeriodSeconds) (add (int .Values.drainSeconds) 5) }}
+{{- $ownStop := or (hasKey (.Values.overrideConfiguration | default dict) "kbroker.stop.timeout.ms") (toJson .Values.extraEnvVars | contains "KBROKER_STOP_TIMEOUT_MS") }}
+{{- if and (gt (int .Values.terminationGracePeriodSeconds) 60) (gt $stopSeconds 50) (not $ownStop) }}
+kbroker.stop.timeout.ms: {{ mul $stopSeconds 1000 | quote }}
+{{- end }}
 {{- range list "cluster" "tls" "sasl" "auth" "bucket" }}
 {{ include (printf "kbroker.%sOptions" .) $ }}
 {{- end }}
