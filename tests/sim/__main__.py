@@ -14,7 +14,7 @@ from functools import partial
 
 from tests.sim.faults.damage import FILE_WEIGHTS, MOMENTS
 from tests.sim.faults.kinds import ALL, BUCKET, GROUPS, KINDS, STAYING, kinds_named
-from tests.sim.runs import backup, histories
+from tests.sim.runs import backup, histories, overload
 from tests.sim.runs.run import FAULT_SECONDS, STAYING_SHARE, WORK, Outcome, run_seed
 
 # Fewer seeds may miss a kind of fault or work by chance.
@@ -34,6 +34,8 @@ def main() -> int:
     )
     if given.histories:
         run, kinds = histories.run_seed, ()
+    if given.overload:
+        run, kinds = overload.run_seed, ()
     outcomes = []
     if given.seed is not None:
         outcomes.append(run(given.seed, show_log=True))
@@ -111,6 +113,7 @@ def _arguments() -> argparse.Namespace:
         action="store_true",
         help="recover or restore the cluster, and bring the old disks back",
     )
+    add("--overload", action="store_true", help="no faults, but more records than the disks can write")
     add("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
     given = parser.parse_args()
     if min(given.seeds, given.jobs) < 1:

@@ -22,7 +22,7 @@ from tests.sim.world.disk import SimDisk
 from tests.sim.world.log import SimLog
 from tests.sim.world.network import Network, SimNet
 from tests.sim.world.scheduler import Process, SimClock
-from tests.sim.world.threads import SimThreads
+from tests.sim.world.threads import DiskQueue, SimThreads
 from tests.support.memory_disk import Crashed
 
 PORT = 9092
@@ -76,6 +76,7 @@ class SimBroker:
         self._store = store
         self._stopping = asyncio.Event()
         self.disk = self._empty_disk()
+        self.disk_queue = DiskQueue(lambda: self._scheduler.now, lambda: self.disk.synced_bytes)
 
     def __repr__(self) -> str:
         return self.name
@@ -120,7 +121,9 @@ class SimBroker:
         self.process = Process(self._scheduler, self.name)
         self.process.after_event = self._tell_observers
         self.net = SimNet(self._network, self.process, self.ip)
-        self.threads = SimThreads(self.process, lambda: self._random.random() * self.disk_seconds / 2)
+        self.threads = SimThreads(
+            self.process, lambda: self._random.random() * self.disk_seconds / 2, disk_queue=self.disk_queue
+        )
         self._stopping = asyncio.Event()
         self.node = self.process.inside(self._build)
         self.running, self.error, self._asked_to_stop = True, None, False
@@ -171,8 +174,13 @@ class SimBroker:
         self._note(f"disk fails with {errno.errorcode[code]}")
         self.disk.fail = lambda operation, path: code if chosen is None or chosen(operation, path) else None
 
+    def limit_disk(self, bytes_per_second: float) -> None:
+        """Let the syncs of threads share one queue at this rate, until `mend_disk`."""
+        self._note(f"disk writes {bytes_per_second:.0f} bytes a second")
+        self.disk_queue.bytes_per_second = bytes_per_second
+
     def mend_disk(self) -> None:
-        self.disk.fail = None
+        self.disk.fail = self.disk_queue.bytes_per_second = None
         self.disk_seconds = DISK_SECONDS
 
     def fill_disk(self, *, stays: bool = False) -> None:

@@ -5,8 +5,11 @@ from contextlib import suppress
 
 import pytest
 
+from kbroker.cluster.commands import SetDemotion
 from kbroker.errors import KafkaError
 from tests.sim.checks.cluster_log import StateCheck
+from tests.sim.cluster import SimCluster
+from tests.sim.runs import overload
 
 HAND_OVER_SECONDS_MAX = 45
 
@@ -134,3 +137,72 @@ def test_leaders_are_even_within_a_minute_of_each_false_alarm_also_under_a_new_c
         sim.until(lambda: leaders(sim) == [0, 1, 2], 57)
 
         assert new is sim.controller()
+
+
+def demoted_follower(sim):
+    assert [] == unready(sim)
+    slow = sim.others(sim.controller())[0]
+    slow_disk(sim, slow)
+    sim.until(lambda: slow.state.brokers[slow.id].demoted_for and slow.id not in leaders(sim))
+    return slow
+
+
+def unready(sim):
+    return [each for each in sim.brokers if not each.serving or each.node.health.why_not_ready]
+
+
+def test_a_demoted_broker_is_unready_unless_another_broker_is(sim, acknowledged):
+    slow = demoted_follower(sim)
+    [sound] = sim.others(slow, sim.controller())
+    assert [slow] == unready(sim)
+    assert "Restart or replace this one first" in slow.node.health.why_not_ready
+
+    sound.kill()
+    sim.until(lambda: sound.id not in slow.state.unfenced)
+    sim.until(lambda: unready(sim) == [sound], 5)
+
+    sim.start(sound)
+    sim.until(lambda: unready(sim) == [slow])
+    slow.mend_disk()
+    sim.stop(slow)
+    sim.start(slow)
+    sim.until(lambda: not unready(sim), 10)
+
+
+def test_a_broker_that_stays_out_of_sync_is_unready_until_it_keeps_up(sim, acknowledged):
+    broker = sim.others(sim.controller())[0]
+    assert [] == unready(sim)
+    (syncs := broker.threads.pools["sync"].work).hold()
+    sim.run(10)
+    assert [] == unready(sim)
+
+    sim.run(20)
+    assert [broker] == unready(sim)
+    assert "does not keep up" in broker.node.health.why_not_ready
+
+    syncs.release()
+    sim.until(lambda: not unready(sim), 20)
+
+
+def test_a_stop_gives_neither_partitions_nor_the_controller_to_a_demoted_broker(sim):
+    old = sim.controller()
+    sound, slow = sim.others(old)  # of equal successors the highest id would be chosen
+    sim.wait(sim.client.create_topic("t", replicas=[[old.id, slow.id, sound.id]]))
+    sim.propose(old, SetDemotion(slow.id, old.state.brokers[slow.id].epoch, "slow", 1))
+
+    sim.stop(old)
+
+    view = sim.newest.state.topics["t"].partitions[0]
+    assert (sound, sound.id, 1) == (sim.controller(), view.leader, view.leader_epoch)
+
+
+@pytest.mark.parametrize("bytes_per_second", [200_000, 1_000_000])
+def test_the_slowest_disks_are_demoted_as_soon_as_less_slow_ones(bytes_per_second):
+    with SimCluster(3, options=overload.OPTIONS) as sim, overload.scaled_limits():
+        sim.start()
+        overload.Flood(sim, partitions=12, batch_bytes=100_000, in_flight_bytes=0)
+        slow = sim.others(sim.controller())[0]
+        for broker in sim.brokers:
+            broker.limit_disk(bytes_per_second if broker is slow else 40e6)
+
+        sim.until(lambda: sim.newest.state.brokers[slow.id].demoted_for, 15)

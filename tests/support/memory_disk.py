@@ -25,11 +25,12 @@ class Crashed(BaseException):
 class _Inode:
     """A file's bytes: as a reader sees them, and as they are on the disk."""
 
-    __slots__ = ("changed", "data", "stable", "unwritten")
+    __slots__ = ("changed", "data", "dirty_bytes", "stable", "unwritten")
 
     def __init__(self) -> None:
         self.data = bytearray()
         self.stable = b""  # at the last sync
+        self.dirty_bytes = 0  # written since
         self.unwritten: list[tuple[int, int]] = []  # ranges of a failed sync, which count as clean
         self.changed = 0
 
@@ -139,6 +140,7 @@ class MemoryFile:
         if len(fits) < len(raw):
             raise OSError(errno.ENOSPC, "no space left on device", self.path)
         self.size += len(raw)
+        inode.dirty_bytes += len(raw)
 
     def write_at(self, parts: Sequence[Buffer], at: int) -> None:
         raw, inode, disk = b"".join(parts), self._open(), self._disk
@@ -159,6 +161,7 @@ class MemoryFile:
         if len(fits) < len(raw):
             raise OSError(errno.ENOSPC, "no space left on device", self.path)
         self.size = max(self.size, at + len(raw))
+        inode.dirty_bytes += len(raw)
 
     def write_uncached(self, parts: Sequence[Buffer], at: int) -> None:
         assert at % PAGE == sum(map(len, parts)) % PAGE == 0
@@ -280,6 +283,7 @@ class MemoryDisk:
         self.has_syncfs = False
         self.syncfs_reports_errors = True
         self.failed_writes = 0
+        self.synced_bytes = 0  # that syncs have given the device, each with a page of metadata
         self.in_cache: dict[
             _Inode | _Folder, object
         ] = {}  # of the device: what becomes stable with the next sync
@@ -538,6 +542,8 @@ class MemoryDisk:
             node, content = self.in_cache.popitem()
             node.stable = content
         inode.stable = inode.uncached()
+        self.synced_bytes += inode.dirty_bytes + PAGE
+        inode.dirty_bytes = 0
 
     def touch(self, *nodes: _Inode | _Folder) -> None:
         self.now_ns += 1

@@ -18,6 +18,15 @@ async def slow(strike: Strike) -> bool:
     return victim.disk.operations > before
 
 
+async def limit(strike: Strike) -> bool:
+    victim, before = strike.victim, strike.victim.disk.operations
+    victim.limit_disk(strike.random.choice((30e3, 300e3)))
+    await strike.last()
+    strike.sim.log.note(victim.name, "disk is fast again")
+    victim.mend_disk()
+    return victim.disk.operations > before
+
+
 async def fail(strike: Strike, *, code: int, operations: tuple[str, ...]) -> bool:
     victim, failed = strike.victim, []
 

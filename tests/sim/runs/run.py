@@ -20,7 +20,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import AlterMovesRequest
 from kbroker.share import state_shard
 from kbroker.storage.journal import journal, segment_syncs
-from kbroker.storage.pacing import pace
+from kbroker.storage.pacing import admission, pace
 from tests.sim.broker import SimBroker
 from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.checks.demotions import short_periods
@@ -170,6 +170,9 @@ def run_seed(
         patch.object(segment_syncs, "BACKLOG_GROUPS_MAX", 0),
         patch.object(segment_syncs, "SEARCH_BYTES_PER_SEGMENT", 1),
         patch.object(journal, "RETIRED_BYTES_MIN", 0 if seed % 3 else journal.RETIRED_BYTES_MIN),
+        # in half of the runs a few batches fill the admission
+        patch.object(admission, "LIMIT_BYTES_MIN", 200 if seed % 4 < 2 else admission.LIMIT_BYTES_MIN),
+        patch.object(admission, "BACKLOG_SECONDS", 0.001 if seed % 4 == 0 else admission.BACKLOG_SECONDS),
         backup.small_objects(random) if with_backup else nullcontext(),
     ):
         for broker in sim.brokers[voters:]:
@@ -231,6 +234,11 @@ def _verify(stage: Stage, workloads: list[Workload]) -> None:
         sim.wait(verifying, HEAL_SECONDS_MAX)
     sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
     stage.replicas.check_whole_logs()
+    for broker in sim.brokers:
+        room = broker.node.directory.admission
+        sim.until(
+            lambda room=room: not (room.backlog_bytes or room.is_full), what=f"an empty backlog of {broker}"
+        )
     require(
         not any(broker.lines(LEFT_OPEN) for broker in sim.brokers),
         "a live transaction was ended by its leader",

@@ -37,6 +37,26 @@ class Gate:
             call()
 
 
+class DiskQueue:
+    """A device that serves its syncs in order, at a limited rate. A sync waits for all that came before it."""
+
+    def __init__(self, now: Callable[[], float], synced_bytes: Callable[[], int]) -> None:
+        self.bytes_per_second: float | None = None
+        self._now = now
+        self._synced_bytes = synced_bytes
+        self._busy_until = 0.0
+
+    def run(self, work: Callable[[], None]) -> float:
+        """Do a thread's work. Return the seconds until the device has written what the work has synced."""
+        before = self._synced_bytes()
+        work()
+        size = self._synced_bytes() - before
+        if size <= 0 or self.bytes_per_second is None:
+            return 0.0
+        self._busy_until = max(self._busy_until, self._now()) + size / self.bytes_per_second
+        return self._busy_until - self._now()
+
+
 class SimThreads:
     """A pool of threads. `work` holds up work that has not run, `results` the results of work that has."""
 
@@ -46,7 +66,9 @@ class SimThreads:
         delay: Callable[[], float],
         threads_max: int = COMMON_THREADS_MAX,
         pools: dict[str, SimThreads] | None = None,
+        disk_queue: DiskQueue | None = None,
     ) -> None:
+        self._disk_queue = disk_queue or DiskQueue(float, int)
         self.pools = {"common": self} if pools is None else pools
         self.work = Gate(process)
         self.results = Gate(process)
@@ -57,7 +79,9 @@ class SimThreads:
 
     def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> SimThreads:
         if name not in self.pools:
-            self.pools[name] = SimThreads(self._process, self.delay, threads_max, self.pools)
+            self.pools[name] = SimThreads(
+                self._process, self.delay, threads_max, self.pools, self._disk_queue
+            )
             if name == "journal-sync":  # one pair of gates holds up the flushes of both kinds
                 own = self.pools[name]
                 own.work, own.results = (shared := self.pool("sync", FLUSH_THREADS_MAX)).work, shared.results
@@ -73,11 +97,16 @@ class SimThreads:
             self._process.call_later(self.delay(), self.work.enter, self._queue.popleft())
 
     def _work(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:
-        try:
-            tell = partial(done, work(), None)
-        except Exception as error:
-            tell = partial(done, None, error)
-        self._process.call_later(self.delay(), self.results.enter, partial(self._end, tell))
+        def attempt() -> None:
+            nonlocal tell
+            try:
+                tell = partial(done, work(), None)
+            except Exception as error:
+                tell = partial(done, None, error)
+
+        tell = None
+        queued_seconds = self._disk_queue.run(attempt)
+        self._process.call_later(queued_seconds + self.delay(), self.results.enter, partial(self._end, tell))
 
     def _end(self, tell: Callable[[], None]) -> None:
         self._free += 1

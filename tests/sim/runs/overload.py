@@ -1,0 +1,146 @@
+"""A run without faults, in which producers offer far more than equal disks can write. Nothing but the writes may suffer.
+
+Bytes are a tenth of those of a real cluster, and so are the limits that the broker counts in bytes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from random import Random
+from unittest.mock import patch
+
+from kbroker.errors import KafkaError
+from kbroker.replication.leader import session
+from kbroker.storage.flushing import tail_reserve
+from kbroker.storage.journal import journal, segment_syncs
+from kbroker.storage.pacing import admission, pace
+from tests.sim.checks.cluster_log import StateCheck, checking_raft_messages
+from tests.sim.client import SimClient
+from tests.sim.cluster import SimCluster
+from tests.sim.runs.run import Outcome
+from tests.sim.world.scheduler import require
+
+SCALE = 10
+SECONDS = 25.0
+OPTIONS = {"kbroker.journal.bytes": str(journal.JOURNAL_BYTES // SCALE)}
+ALARMS = (
+    "broker fenced",
+    "slow broker demoted",
+    "cut off from",
+    "cluster log has no leader",
+    "leaders moved",
+)
+# Seconds of one disk's rate that the producers have in flight together.
+IN_FLIGHT_SECONDS = 12
+
+
+@contextmanager
+def scaled_limits() -> Iterator[None]:
+    with (
+        patch.object(admission, "LIMIT_BYTES_MIN", admission.LIMIT_BYTES_MIN // SCALE),
+        patch.object(tail_reserve, "TAILS_BYTES_MAX", tail_reserve.TAILS_BYTES_MAX // SCALE),
+        patch.object(session, "ANSWER_BYTES_MAX", session.ANSWER_BYTES_MAX // SCALE),
+        patch.object(journal, "RETIRED_BYTES_MIN", journal.RETIRED_BYTES_MIN // SCALE),
+        patch.object(segment_syncs, "BACKLOG_BYTES_MAX", segment_syncs.BACKLOG_BYTES_MAX // SCALE),
+        patch.multiple(pace, STEP_BYTES=pace.STEP_BYTES // SCALE, BYTES_PER_SECOND_MIN=pace.BYTES_PER_SECOND_MIN // SCALE),
+    ):  # fmt: skip
+        yield
+
+
+class Flood:
+    """Producers without idempotence on the topic "bulk", beside a stream of changes to the cluster's log."""
+
+    def __init__(self, sim: SimCluster, *, partitions: int, batch_bytes: int, in_flight_bytes: float) -> None:
+        self.acknowledged = 0  # batches of one record
+        self.errors: Counter[str] = Counter()
+        self.unready: set[str] = set()
+        self._sim = sim
+        self._partitions = partitions
+        self._is_over = False
+        sim.wait(sim.client.create_topic("bulk", partitions, 3, config={"internal.segment.bytes": "4000000"}))
+        sim.run(10)  # until then a controller fences no broker for silence
+        self._first_line = len(sim.log.lines)
+        clients = [sim.new_client(f"producer-{number}") for number in range(8)]
+        for client in clients:
+            client.timeout_seconds = client.retry_seconds = 600
+        senders = range(max(partitions, int(in_flight_bytes / batch_bytes)))
+        self._tasks = [sim.spawn(self._send(clients[each % 8], each, bytes(batch_bytes))) for each in senders]
+        self._tasks.append(sim.spawn(self._change_configs()))
+        self._tasks.append(sim.spawn(self._probe()))
+
+    def logged(self, *events: str) -> list[str]:
+        """Return the lines that begin with one of these, since the producers began."""
+        lines = self._sim.log.lines[self._first_line :]
+        return [f"{line.speaker}: {line.text}" for line in lines if line.text.startswith(events)]
+
+    def finish(self) -> int:
+        """Let the producers end. Return the number of stored records."""
+        sim, self._is_over = self._sim, True
+        for broker in sim.brokers:
+            broker.mend_disk()
+        for task in self._tasks:
+            sim.wait(task)
+        return sum(sim.wait(sim.client.list_offset("bulk", index)) for index in range(self._partitions))
+
+    async def _send(self, client: SimClient, number: int, value: bytes) -> None:
+        while not self._is_over:
+            index, number = number % self._partitions, number + 1
+            try:
+                await client.produce("bulk", index, value, at=await client.leader("bulk", index))
+                self.acknowledged += 1
+            except KafkaError as error:
+                self.errors[error.code.name] += 1
+                client.forget_routes()
+                await asyncio.sleep(0.1)
+
+    async def _change_configs(self) -> None:
+        while not self._is_over:
+            await self._sim.client.set_config("bulk", "retention.ms", str(10**9 + self.acknowledged))
+            await asyncio.sleep(self._sim.random.uniform(0, 2))
+
+    async def _probe(self) -> None:
+        while not self._is_over:
+            self.unready.update(filter(None, (each.node.health.why_not_ready for each in self._sim.brokers)))
+            await asyncio.sleep(0.1)
+
+
+def run_seed(seed: int, *, show_log: bool = False, rates: Sequence[float] = (5e6, 10e6, 20e6)) -> Outcome:
+    random, counts, failure = Random(f"overload {seed}"), Counter[str](), None
+    rate = random.choice(rates) / SCALE
+    with SimCluster(3, seed=seed, options=OPTIONS) as sim, checking_raft_messages(sim), scaled_limits():
+        try:
+            sim.start()
+            StateCheck(sim)
+            shape = {
+                "partitions": random.choice((1, 3, 12, 40)),
+                "batch_bytes": random.choice((8000, 100_000)),
+            }
+            flood = Flood(sim, **shape, in_flight_bytes=IN_FLIGHT_SECONDS * rate)
+            sim.log.note("-", f"overload with {shape}")
+            for broker in sim.brokers:
+                broker.limit_disk(rate * random.uniform(0.95, 1.05))
+            sim.run(SECONDS)
+            waited = max(each.node.directory.admission.waited_seconds for each in sim.brokers)
+            counts.update(
+                {"batches acknowledged": flood.acknowledged, "seconds of backpressure": int(waited)}
+            )
+            counts["slow followers taken out"] = len(flood.logged("slow follower"))
+            _check(flood, written_bytes=flood.acknowledged * shape["batch_bytes"], disk_bytes=rate * SECONDS)
+        except Exception as error:
+            failure = f"{type(error).__name__}: {error}"
+        if show_log:
+            print(sim.log)
+    return Outcome(seed, sim.now, sim.scheduler.steps, counts, sim.network.digest.hexdigest(), failure)
+
+
+def _check(flood: Flood, *, written_bytes: int, disk_bytes: float) -> None:
+    stored = flood.finish()
+    require(not flood.logged(*ALARMS), f"overload taken for a failure: {flood.logged(*ALARMS)[:1]}")
+    require(not flood.unready, f"overload made a broker unready: {flood.unready}")
+    require(not flood.errors, f"overload failed writes: {flood.errors}")
+    require(stored == flood.acknowledged, f"{stored} records are stored, of {flood.acknowledged}")
+    # The journal writes a small batch twice, into a file that it has filled with zeros.
+    require(written_bytes > disk_bytes / 5, f"the disks idle: {written_bytes} of {disk_bytes:.0f} bytes")

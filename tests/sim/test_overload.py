@@ -1,0 +1,199 @@
+"""Busy and slow disks slow the writes down. They end no lease and no connection, and hold up no stop."""
+
+from unittest.mock import patch
+
+import pytest
+
+from kbroker.cluster.raft import store
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.storage.pacing.admission import Admission
+from tests.sim.checks.cluster_log import StateCheck, checking_raft_messages
+from tests.sim.cluster import SimCluster
+from tests.sim.runs import overload
+from tests.support.long import long_except
+
+RATE = 2e6  # stands for 20 MB/s
+
+each_role = pytest.mark.parametrize("role", ["controller", "follower"])
+
+
+def in_role(sim, role):
+    return sim.controller() if role == "controller" else sim.others(sim.controller())[0]
+
+
+def lines(sim, event):
+    return [line for each in sim.brokers for line in each.lines(event)]
+
+
+def counts(sim):
+    return [each.node.services.controller_counts() for each in sim.brokers]
+
+
+def unready(sim):
+    return [each for each in sim.brokers if each.running and each.node.health.why_not_ready]
+
+
+def delay_raft(broker, seconds):
+    broker.threads.pools["raft"].delay = lambda: seconds / 2
+
+
+# -- overload
+
+
+@pytest.mark.parametrize("seed", long_except(list(range(8)), 0))
+def test_overload_alone_causes_no_election_fencing_demotion_or_disconnection(seed):
+    assert overload.run_seed(seed).failure is None
+
+
+def test_without_the_admission_overload_is_taken_for_a_failure():
+    with patch.object(Admission, "is_full", property(lambda _: False, lambda _, value: None)):
+        assert "taken for a failure" in overload.run_seed(0).failure
+
+
+@pytest.fixture
+def flooded():
+    with SimCluster(3, options=overload.OPTIONS) as sim, overload.scaled_limits():
+        sim.start()
+        StateCheck(sim)
+        flood = overload.Flood(sim, partitions=12, batch_bytes=100_000, in_flight_bytes=4 * RATE)
+        for broker in sim.brokers:
+            broker.limit_disk(RATE)
+        sim.run(3)
+        yield sim, flood
+
+
+@each_role
+def test_a_disk_that_turns_ten_times_slower_costs_one_election_at_most(flooded, role):
+    sim, flood = flooded
+    broker, terms = in_role(sim, role), sim.newest.node.cluster.status.term
+
+    broker.limit_disk(RATE / 10)
+    sim.run(20)
+
+    assert sim.newest.node.cluster.status.term <= terms + 1
+    assert [] == flood.logged("broker fenced", "cut off from")
+
+
+def test_a_small_write_overtakes_the_large_ones_that_wait(flooded):
+    sim, _ = flooded
+    sim.wait(sim.client.create_topic("small", 1, 3))
+    sim.wait(sim.client.produce("small", 0, b"first"))
+
+    sim.wait(sim.client.produce("small", 0, b"second"), seconds=2.5)  # the large ones take 4 s
+
+
+def test_producers_that_wait_for_a_hanging_disk_learn_of_the_next_leader(sim):
+    broker = in_role(sim, "follower")
+    sim.wait(sim.client.create_topic("t", replicas=[[each.id for each in (broker, *sim.others(broker))]]))
+    sim.wait(sim.client.produce("t", 0, b"first"))
+    broker.threads.pools["large-sync"].work.hold()
+    for _ in range(5):
+        sim.wait(sim.client.produce("t", 0, bytes(900_000), acks=1))
+    sim.client.timeout_seconds = 60
+
+    with pytest.raises(KafkaError) as raised:
+        sim.wait(sim.client.produce("t", 0, b"waits", acks=1, at=broker), seconds=12)
+
+    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == raised.value.code
+
+
+def test_a_write_that_waits_for_the_disk_until_its_time_out_is_not_stored(sim):
+    sim.wait(sim.client.create_topic("t", replicas=[[0]]))
+    (syncs := sim[0].threads.pools["large-sync"].work).hold()
+    for _ in range(5):
+        sim.wait(sim.client.produce("t", 0, bytes(900_000), acks=1))
+
+    with pytest.raises(KafkaError) as raised:
+        sim.wait(sim.client.produce("t", 0, b"late", acks=1, at=sim[0]))
+    syncs.release()
+
+    assert (ErrorCode.REQUEST_TIMED_OUT, 5) == (
+        raised.value.code,
+        sim.wait(sim.client.produce("t", 0, b"next")),
+    )
+
+
+# -- signs of life
+
+
+@pytest.mark.parametrize("slow", ["all", "controller", "follower"])
+def test_raft_writes_that_take_over_a_second_end_no_lease_and_no_term(sim, slow):
+    sim.wait(sim.client.create_topic("t", 1, 3))
+    sim.run(10)
+    before = counts(sim)
+    for broker in sim.brokers if slow == "all" else [in_role(sim, slow)]:
+        delay_raft(broker, 1.9)
+
+    with checking_raft_messages(sim):
+        for number in range(20):
+            sim.spawn(sim.new_client(f"admin-{number}").set_config("t", "retention.ms", str(10**9 + number)))
+            sim.run(1)
+
+    assert before == counts(sim)
+
+
+@pytest.mark.parametrize("has_rule", [True, False])
+def test_a_controller_whose_journal_hangs_is_replaced_by_rule_h4(sim, has_rule):
+    old = sim.controller()
+    old.threads.pools["raft"].work.hold()
+
+    with patch.object(store, "STALL_SECONDS", store.STALL_SECONDS if has_rule else 1e9):
+        sim.spawn(sim.client.create_topic("t", at=sim.others(old)[0]))
+        sim.run(5)
+
+    assert has_rule == any("t" in each.state.topics for each in sim.others(old))
+
+
+def test_two_brokers_keep_their_clients_through_a_slow_election(sim):
+    sim.run(10)
+    old = sim.controller()
+    for broker in sim.others(old):
+        delay_raft(broker, 1.9)
+
+    old.power_cut()
+    sim.until(lambda: unready(sim))
+    sim.until(lambda: not unready(sim))
+
+    for each in sim.others(old):
+        found = each.node.services.controller_counts()
+        assert (2, 1, 0) == (found.elections, found.leases_lost, found.isolations)
+
+
+def test_a_broker_that_is_cut_off_counts_its_lost_lease_and_its_disconnection(sim):
+    broker = in_role(sim, "follower")
+    sim.run(1)
+
+    sim.isolate(broker)
+    sim.run(10)
+
+    assert [(int(each is broker),) * 2 for each in sim.brokers] == [
+        (each.leases_lost, each.isolations) for each in counts(sim)
+    ]
+
+
+# -- stops
+
+
+@each_role
+def test_a_stop_under_overload_stores_no_record_twice(flooded, role):
+    sim, flood = flooded
+    broker = in_role(sim, role)
+
+    sim.stop(broker)
+    sim.run(2)
+
+    assert flood.finish() == flood.acknowledged
+
+
+@each_role
+def test_a_broker_whose_raft_writes_take_two_seconds_hands_over_at_its_stop(sim, role):
+    broker = in_role(sim, role)
+    sim.wait(sim.client.create_topic("t", replicas=[[each.id for each in (broker, *sim.others(broker))]]))
+    for each in sim.brokers:
+        delay_raft(each, 1.9)
+
+    sim.stop(broker)
+    sim.until(lambda: sim.leader_of("t") is not broker)
+
+    assert sim.newest.state.brokers[broker.id].stopping
+    assert [] == lines(sim, "broker fenced")
