@@ -77,6 +77,7 @@ nav:
           - Change a Helm release: kubernetes-changes.md
   - Reference:
       - Command line: cli.md
+      - Command reference: commands.md
       - Kafka's tools: kafka-tools.md
       - Configuration: configuration.md
       - Metrics: metrics.md

@@ -34,12 +34,12 @@ VERBS = {
     "group": Verb(
         "kbroker.cli.group",
         "group",
-        "List and describe groups with their lag, move their offsets, delete them.",
+        "List and describe consumer groups, reset their offsets, and delete them.",
     ),
     "transaction": Verb(
         "kbroker.cli.transaction",
         "transaction",
-        "List, describe and abort transactions, and find those that hang.",
+        "List, describe and abort transactions, and find hanging ones.",
     ),
     "schema": Verb(
         "kbroker.cli.schema", "schema", "List, show, compare, register, check and delete schemas."
@@ -52,16 +52,22 @@ VERBS = {
     ),
     "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics, brokers and groups."),
     "cluster": Verb(
-        "kbroker.cli.cluster", "cluster", "Show a cluster's state, balance it, remove brokers, elect leaders."
+        "kbroker.cli.cluster",
+        "cluster",
+        "Check cluster health, rebalance, decommission brokers, and elect leaders.",
     ),
     "user": Verb(
         "kbroker.cli.user", "user", "Create, list and delete SCRAM users, and change their passwords."
     ),
     "certs": Verb("kbroker.cli.setup.certs", "certs", "Create, renew, revoke and show TLS certificates."),
     "init": Verb("kbroker.cli.setup.init", "init", "Write ready settings for brokers and their clients."),
-    "acl": Verb("kbroker.cli.acl", "acl", "Allow and deny operations to users, list and remove ACLs."),
+    "acl": Verb(
+        "kbroker.cli.acl", "acl", "Create, list and remove ACLs, which allow or deny operations to users."
+    ),
     "quota": Verb(
-        "kbroker.cli.quota", "quota", "Set, list and remove limits of users, client ids and addresses."
+        "kbroker.cli.quota",
+        "quota",
+        "Set, list and remove client quotas of users, client ids and IP addresses.",
     ),
     "export": Verb(
         "kbroker.cli.moving.commands", "export", "Write a cluster's topics, ACLs and quotas to a file."
@@ -72,7 +78,7 @@ VERBS = {
     "mirror": Verb(
         "kbroker.cli.mirror.commands",
         "mirror",
-        "Copy another cluster's topics and groups, offset for offset.",
+        "Replicate another cluster's topics and groups, with the same offsets.",
     ),
     "doctor": Verb(
         "kbroker.cli.doctor",
@@ -87,12 +93,12 @@ VERBS = {
     "backup": Verb(
         "kbroker.cli.backup",
         "backup",
-        "Make, list and verify restore points in a bucket, and restore a topic.",
+        "Create, list and verify backups in object storage, and restore a topic.",
     ),
     "recover": Verb(
         "kbroker.cli.recover",
         "recover",
-        "Let a cluster go on from one data directory when most voters' disks are gone.",
+        "Recover the controller quorum after most voters have lost their disks.",
     ),
     "dump-log": Verb("kbroker.cli.dump_log", "dump_log", "Show what is in a segment file."),
 }

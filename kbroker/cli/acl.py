@@ -13,7 +13,13 @@ from typing import Any
 import click
 
 from kbroker.cli.common import Failure, Session, ask, refuse_dashes, remote
-from kbroker.cli.output import did_you_mean, printable, table
+from kbroker.cli.output import (
+    Column,
+    Table,
+    did_you_mean,
+    printable,
+    prints,
+)
 from kbroker.config.addresses import plain_host
 from kbroker.security.acl_hosts import names_network, network_of, why_invalid
 from kbroker.security.acls import (
@@ -36,7 +42,16 @@ Named = tuple[Resource, str, Pattern]
 # Words for the operations that a kind of client needs.
 ROLES = {"produce": Operation.WRITE, "consume": Operation.READ}
 WORDS = ROLES | {each.name.lower().replace("_", "-"): each for each in Operation}
-COLUMNS = ("principal", "host", "permission", "operation", "resource type", "pattern", "resource")
+ACLS = Table(
+    "One row for each ACL.",
+    Column("principal", "principal", "The user, as `User:NAME`."),
+    Column("host", "host", "The client's address or network, or `*`."),
+    Column("permission", "permission", "`ALLOW` or `DENY`."),
+    Column("operation", "operation", "The operation, such as `READ`."),
+    Column("resource_type", "resource type", "`TOPIC`, `GROUP`, `TRANSACTIONAL_ID` or `CLUSTER`."),
+    Column("pattern", "pattern", "`LITERAL` or `PREFIXED`."),
+    Column("resource", "resource", "The resource's name or prefix, or `*`."),
+)
 
 
 def _principal(ctx: click.Context, param: click.Parameter, name: str | None) -> str | None:
@@ -96,11 +111,17 @@ def _meaning(host: str) -> object:
 def with_resources(command: Callable[..., None]) -> Callable[..., None]:
     """Give a command the argument `resources`, from the options that name them."""
 
-    @click.option("-t", "--topic", multiple=True, metavar="NAME", help="A topic; '*' for all. Repeatable.")
-    @click.option("-g", "--group", multiple=True, metavar="NAME", help="A group; '*' for all. Repeatable.")
-    @click.option("--transactional-id", multiple=True, metavar="NAME", help="A transactional id. Repeatable.")
-    @click.option("--cluster", is_flag=True, help="The cluster.")
-    @click.option("--prefixed", is_flag=True, help="The names are prefixes.")
+    @click.option(
+        "-t", "--topic", multiple=True, metavar="NAME", help="Select this topic, or all with '*'. Repeatable."
+    )
+    @click.option(
+        "-g", "--group", multiple=True, metavar="NAME", help="Select this group, or all with '*'. Repeatable."
+    )
+    @click.option(
+        "--transactional-id", multiple=True, metavar="NAME", help="Select this transactional id. Repeatable."
+    )
+    @click.option("--cluster", is_flag=True, help="Select the cluster resource.")
+    @click.option("--prefixed", is_flag=True, help="Treat the resource names as prefixes.")
     @functools.wraps(command)
     def naming(cluster: bool, prefixed: bool, **given: Any) -> None:
         pattern = Pattern.PREFIXED if prefixed else Pattern.LITERAL
@@ -119,20 +140,20 @@ def with_resources(command: Callable[..., None]) -> Callable[..., None]:
 
 
 host_option = click.option(
-    "--host", "hosts", multiple=True, metavar="IP[/N]", help="Only from this address or network. Repeatable."
+    "--host",
+    "hosts",
+    multiple=True,
+    metavar="IP[/N]",
+    help="Match only clients at this IP address or in this network. Repeatable.",
 )
 
 
 @click.group()
 def acl() -> None:
-    """Allow and deny operations to users, list and remove ACLs.
+    """Create, list and remove ACLs, which allow or deny operations to users.
 
-    \b
-    kbroker acl allow anne produce --topic orders
-    kbroker acl allow bob consume --topic shop. --group shop. --prefixed
-
-    USER is a name, or '*' for everybody. Operations: produce (or write), consume (or read), create, delete, alter,
-    describe, describe-configs, alter-configs, all.
+    USER is a name, or '*' for all users. The operations are produce (or write), consume (or read), create, delete,
+    alter, describe, describe-configs, alter-configs and all.
     """
 
 
@@ -143,6 +164,7 @@ def _add_command(permission: Permission, help: str) -> None:
     @with_resources
     @host_option
     @remote
+    @prints(ACLS)
     async def add(
         session: Session,
         user: str,
@@ -162,16 +184,36 @@ def _add_command(permission: Permission, help: str) -> None:
         )
         async with session.cluster() as cluster:
             await acls.create(cluster, new)
-        _show(session, new)
+        session.show(ACLS, map(Acl.in_words, new))
         readable = {each.resource for each in new if each.operation is Operation.READ}
         if permission is Permission.ALLOW and readable == {Resource.TOPIC}:
             line = f"kbroker acl allow {shlex.quote(user.removeprefix('User:'))} consume --group NAME"
             click.echo(f"a consumer in a group also needs: {line}", err=True)
 
 
-_add_command(Permission.ALLOW, "Allow operations. A consumer needs consume on its topics and on its group.")
 _add_command(
-    Permission.DENY, "Deny operations, whatever other ACLs allow. Open connections are denied at once."
+    Permission.ALLOW,
+    """Allow a user operations on resources.
+
+    A consumer needs consume on its topics and on its group. `kbroker acl --help` lists the operations.
+
+    \b
+    Examples:
+      kbroker acl allow ann produce --topic orders
+      kbroker acl allow bob consume --topic shop. --group shop. --prefixed
+    """,
+)
+_add_command(
+    Permission.DENY,
+    """Deny a user operations on resources.
+
+    A DENY ACL overrides all ALLOW ACLs, and applies to open connections at once.
+
+    \b
+    Examples:
+      kbroker acl deny bob consume --topic shop.salaries
+      kbroker acl deny '*' all --topic '*' --host 192.0.2.0/24
+    """,
 )
 
 
@@ -215,8 +257,17 @@ def _check_name(resource: Resource, name: str, pattern: Pattern) -> None:
 @click.argument("user", required=False, callback=_principal)
 @with_resources
 @remote
+@prints(ACLS)
 async def list_(session: Session, user: str | None, resources: list[Named]) -> None:
-    """List all ACLs, or those that apply to a user or a resource: also by a wildcard or a prefix."""
+    """List all ACLs, or those that apply to a user or a resource.
+
+    Wildcard and prefixed ACLs are listed too if they match.
+
+    \b
+    Examples:
+      kbroker acl list
+      kbroker acl list ann --topic orders
+    """
     from kbroker.client import acls
 
     filters = [
@@ -227,7 +278,7 @@ async def list_(session: Session, user: str | None, resources: list[Named]) -> N
         found = await acls.describe(cluster, filters or [AclFilter()])
         found = [each for each in found if user is None or each.principal in (user, EVERYBODY)]
         ignored = await acls.ignored(cluster, found)
-    _show(session, found)
+    session.show(ACLS, map(Acl.in_words, found))
     if ignored:
         click.echo(f"warning: this cluster ignores ACLs for networks, until you {acls.UPGRADE}", err=True)
 
@@ -237,10 +288,11 @@ async def list_(session: Session, user: str | None, resources: list[Named]) -> N
 @click.argument("operations", nargs=-1, callback=_operations)
 @with_resources
 @host_option
-@click.option("--deny", is_flag=True, help="Remove ACLs that deny, in place of those that allow.")
-@click.option("--if-exists", is_flag=True, help="It is no failure when no ACL matches.")
+@click.option("--deny", is_flag=True, help="Remove DENY ACLs instead of ALLOW ACLs.")
+@click.option("--if-exists", is_flag=True, help="Succeed even if no ACL matches.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask on a terminal.")
 @remote
+@prints(ACLS)
 async def remove(
     session: Session,
     user: str,
@@ -251,7 +303,15 @@ async def remove(
     if_exists: bool,
     yes: bool,
 ) -> None:
-    """Remove the ACLs that allow a user something: all, or those with exactly these operations and resources."""
+    """Remove a user's ACLs.
+
+    Operations and resources must match exactly. Without them, all ALLOW ACLs of the user are removed.
+
+    \b
+    Examples:
+      kbroker acl remove ann produce --topic orders
+      kbroker acl remove bob --deny
+    """
     from kbroker.client import acls
 
     permission = Permission.DENY if deny else Permission.ALLOW
@@ -275,12 +335,4 @@ async def remove(
             if not yes and sys.stdin.isatty() and sys.stdout.isatty():
                 ask(f"remove {len(found)} ACL{'s' * (len(found) != 1)} of {printable(user)}?")
             await acls.delete(cluster, found)
-    _show(session, found)
-
-
-def _show(session: Session, acls: list[Acl]) -> None:
-    rows = [each.in_words() for each in acls]
-    if session.json:
-        session.document(rows)
-    else:
-        table(COLUMNS, [tuple(row.values()) for row in rows])
+    session.show(ACLS, map(Acl.in_words, found))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -20,7 +19,18 @@ from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectD
 from kbroker.cli.backup_now import now
 from kbroker.cli.buckets import time_of, url_argument
 from kbroker.cli.common import Failure, stdout_written
-from kbroker.cli.output import json_text, printable, size_cell, table
+from kbroker.cli.output import (
+    NUMBER,
+    PROSE,
+    SIZE,
+    Column,
+    Format,
+    Table,
+    json_field,
+    printable,
+    prints,
+    show,
+)
 from kbroker.cli.progress import Progress
 from kbroker.cli.restore.command import restore
 from kbroker.model import uuid_text
@@ -33,18 +43,57 @@ TRIES = 3  # of one read
 SUMMARIES_AT_ONCE = 16
 READS_AT_ONCE = 6  # of up to 8 MiB each
 
+_OF_TOPIC = (
+    Column("topic_id", "TOPIC ID", "With --topic, the topic's id in this point."),
+    Column("topic_bytes", "TOPIC SIZE", "With --topic, the topic's bytes.", SIZE),
+    Column(
+        "last_of_topic_id",
+        "LAST",
+        "With --topic, whether this is the last whole point with that id.",
+        Format(in_pipe=lambda is_last: is_last or None),
+    ),
+)
+POINTS = Table(
+    "One row for each restore point.",
+    Column("point", "POINT", "The point's number.", NUMBER),
+    Column("time", "TIME", "Its time in UTC, as --at takes it."),
+    Column("state", "STATE", "`whole`, `partial` or `damaged`."),
+    Column("topics", "TOPICS", "The number of topics.", NUMBER),
+    Column("partitions", "PARTITIONS", "The number of partitions.", NUMBER),
+    Column("bytes", "SIZE", "Bytes of its records.", SIZE),
+    Column("why", "WHY", "The reason why it is partial or damaged.", PROSE),
+    json_field("time_ms", "Its time in milliseconds since 1970."),
+    json_field("cluster_id", "The cluster that wrote it."),
+    json_field("version", "That cluster's version of kbroker."),
+    *_OF_TOPIC,
+)
+FAULTS = Table(
+    "One row for each missing or damaged object. The JSON document also has `ok`, `records` and the point's fields.",
+    Column("partitions", "PARTITIONS", "The partitions that lack records.", PROSE),
+    Column("fault", "FAULT", "The object, and what is wrong with it.", PROSE),
+    Column(
+        "offsets",
+        "OFFSETS",
+        "The missing offsets, as PARTITION:FIRST-LAST.",
+        Format(
+            folds=True, in_pipe=lambda some: ["{partition}:{first}-{last}".format_map(each) for each in some]
+        ),
+    ),
+    under="faults",
+)
+
 _output_option = click.option(
     "-o",
     "--output",
     type=click.Choice(["text", "json"], case_sensitive=False),
     default="text",
-    help="text: tables on a terminal, tab-separated lines elsewhere; json: one document.",
+    help="Output format. text is a table on a terminal, and tab-separated in a pipe.",
 )
 
 
 @click.group()
 def backup() -> None:
-    """Make, list and verify restore points in a bucket, and restore a topic."""
+    """Create, list and verify backups in object storage, and restore a topic."""
 
 
 backup.add_command(now)
@@ -61,8 +110,17 @@ backup.add_command(restore)
     "LAST marks the last whole point of each id.",
 )
 @_output_option
+@prints(POINTS)
 def list_points(bucket: Bucket, topic: str | None, output: str) -> None:
-    """List the restore points at URL, the oldest first. `--at` takes their times."""
+    """List the restore points in a bucket, oldest first.
+
+    URL is the brokers' kbroker.bucket.url. No cluster is needed. A restore's --at takes the listed times.
+
+    \b
+    Examples:
+      kbroker backup list s3://backups/production
+      kbroker backup list gs://backups/production --topic orders
+    """
     with _failures_told(), Progress("listing") as progress:
         numbers, listed = points.point_numbers(bucket), []
         for number, found in _side_by_side(partial(_listed, bucket, topic), numbers, SUMMARIES_AT_ONCE):
@@ -75,20 +133,9 @@ def list_points(bucket: Bucket, topic: str | None, output: str) -> None:
         last = {each["topic_id"]: each["point"] for each in listed if each["state"] == "whole"}
         for each in listed:
             each["last_of_topic_id"] = each["point"] == last.get(each["topic_id"])
+    table = POINTS.without(*(each.key for each in _OF_TOPIC)) if topic is None else POINTS
     with stdout_written():
-        if output == "json":
-            return click.echo(json_text(json.dumps(listed, indent=2, ensure_ascii=False)))
-        columns = [">POINT", "TIME", "STATE", ">TOPICS", ">PARTITIONS", ">SIZE", "WHY"]
-        of_topic = [] if topic is None else ["TOPIC ID", ">TOPIC SIZE", "LAST"]
-        table([*columns, *of_topic], map(_cells, listed), folding=["WHY"])
-
-
-def _cells(point: dict[str, Any]) -> list[Any]:
-    counts = map(point.get, ("point", "time", "state", "topics", "partitions"))
-    cells = [*counts, size_cell(point["bytes"]), point["why"]]
-    if "topic_id" in point:
-        cells += point["topic_id"], size_cell(point["topic_bytes"]), point["last_of_topic_id"] or None
-    return cells
+        show(table, listed, as_json=output == "json")
 
 
 def _listed(bucket: Bucket, topic: str | None, number: int) -> dict[str, Any] | None:
@@ -126,14 +173,25 @@ def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
 @backup.command()
 @url_argument
 @click.option(
-    "--at", "at_ms", metavar="TIME", callback=time_of, help="Check the newest whole point up to this time."
+    "--at",
+    "at_ms",
+    metavar="TIME",
+    callback=time_of,
+    help="Verify the newest whole restore point up to this time.",
 )
-@click.option("--allow-partial", is_flag=True, help="Take a partial point too.")
+@click.option("--allow-partial", is_flag=True, help="Accept a partial restore point.")
 @_output_option
+@prints(FAULTS)
 def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) -> None:
-    """Read all of the point that a restore would take, and check it against its checksums.
+    """Read a restore point completely, and verify its checksums.
 
-    Each missing or damaged object is named with the offsets that it held, and the exit code is 1 then.
+    The point is the one that a restore would choose. Each missing or damaged object is listed with its offsets, and
+    the exit status is then 1.
+
+    \b
+    Examples:
+      kbroker backup verify s3://backups/production
+      kbroker backup verify s3://backups/production --at 2026-11-24T10:00:00Z
     """
     with _failures_told():
         choice, point = points.read_chosen(bucket, at_ms, allow_partial=allow_partial)
@@ -143,22 +201,17 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
     found = _described(choice.summary.number, choice.summary)
     which = f"point {found['point']} of {found['time']}"
     with stdout_written():
-        if output == "json":
-            document = found | {"ok": not faults, "records": records, "faults": faults}
-            click.echo(json_text(json.dumps(document, indent=2, ensure_ascii=False)))
-        elif not faults:
+        if faults or output == "json":
+            show(
+                FAULTS,
+                faults,
+                as_json=output == "json",
+                beside=found | {"ok": not faults, "records": records},
+            )
+        else:
             click.echo(
                 f"{which} is {found['state']} and matches its checksums: {counted(found['topics'], 'topic')}, "
                 f"{counted(records, 'record')}, {size_text(found['bytes'])}"
-            )
-        else:
-            table(
-                ["PARTITIONS", "FAULT", "OFFSETS"],
-                (
-                    [each["partitions"], each["fault"], [*map(_offsets_text, each["offsets"])]]
-                    for each in faults
-                ),
-                folding=["PARTITIONS", "FAULT", "OFFSETS"],
             )
     if faults:
         raise Failure(
@@ -191,10 +244,6 @@ def _by_object(point: Point, faults: list[Fault]) -> list[dict[str, Any]]:
         {"fault": why, "partitions": list(dict.fromkeys(each["partition"] for each in of)), "offsets": of}
         for why, of in lacking.items()
     ]
-
-
-def _offsets_text(offsets: dict[str, Any]) -> str:
-    return "{partition}:{first}-{last}".format_map(offsets)
 
 
 def _tried(work: Callable[[T], R], item: T) -> R:

@@ -24,13 +24,17 @@ def _refuse_url(ctx: click.Context, param: click.Parameter, url: str | None) -> 
     default=TIMEOUT_SECONDS,
     show_default=True,
     metavar="SECONDS",
-    help="End with 1 if it takes longer. The upload goes on.",
+    help="Stop waiting after this time, and exit with 1. The upload continues.",
 )
 @remote
 async def now(session: Session, timeout: int) -> None:
-    """Write a whole restore point with all that was acknowledged so far, and wait for it.
+    """Back up all acknowledged records now, and wait for the restore point.
 
-    The point is written even if nothing has changed, so exit code 0 proves that the bucket takes one.
+    A point is written even if nothing has changed, so exit status 0 proves that backups work.
+
+    \b
+    Examples:
+      kbroker backup now
     """
     async with session.cluster() as cluster:
         point = await create_point(cluster, timeout)

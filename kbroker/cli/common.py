@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import errno
 import functools
-import json
 import os
 import sys
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
@@ -19,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 import click
 
 from kbroker.cli import GivenPath
-from kbroker.cli.output import json_text, printable
+from kbroker.cli.output import Row, Table, on_terminal, print_json, printable, show
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
@@ -59,7 +58,16 @@ class Session:
 
     def document(self, value: Any) -> None:
         """One JSON document on stdout."""
-        click.echo(json_text(json.dumps(value, indent=2, ensure_ascii=False)))
+        print_json(value)
+
+    def show(self, table: Table, rows: Iterable[Row], *, beside: Row | None = None) -> None:
+        """Print rows for a terminal, for a pipe or as JSON. `beside` has the JSON document's other fields."""
+        show(table, rows, as_json=self.json, beside=beside)
+
+    @property
+    def is_for_people(self) -> bool:
+        """Whether the output is text on a terminal."""
+        return not self.json and on_terminal()
 
     def done(self, sentence: str, value: Any) -> None:
         """Something was done: a sentence, or a document."""

@@ -33,7 +33,12 @@ INSTALL = {
 )
 @click.argument("shell", type=click.Choice(list(INSTALL)))
 def completion(shell: str) -> None:
-    """Print what makes a shell complete verbs, options and topics."""
+    """Print what makes a shell complete verbs, options and topics.
+
+    \b
+    Examples:
+      kbroker completion bash
+    """
     from kbroker.cli import main
 
     kind = get_completion_class(shell)

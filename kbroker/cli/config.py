@@ -9,7 +9,16 @@ import click
 
 from kbroker.cli.arguments import complete_topics
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote
-from kbroker.cli.output import did_you_mean, on_terminal, table
+from kbroker.cli.output import (
+    PIPE,
+    PROSE,
+    TERMINAL,
+    Column,
+    Table,
+    did_you_mean,
+    on_terminal,
+    prints,
+)
 from kbroker.client.config_sources import SOURCES
 
 if TYPE_CHECKING:
@@ -21,6 +30,20 @@ OF_A_LISTENER = (
     "listener.name."  # such configs of a broker are known by their ends, and described where they are set
 )
 TYPES = ("unknown", "boolean", "string", "int", "short", "long", "double", "list", "class", "password")
+
+CONFIGS = Table(
+    "One row for each config. JSON has an object for each config's name, with `value`, `source`, `type`, `read_only`, "
+    "`sensitive`, `synonyms` and `documentation`.",
+    Column("config", "config", "The config's name.", forms=(TERMINAL, PIPE)),
+    Column("value", "value", "Its value. A sensitive one is hidden.", PROSE, (TERMINAL, PIPE)),
+    Column(
+        "source",
+        "source",
+        "`topic`, `group`, `broker`, `all brokers`, `start` (a file or flag of `kbroker start`) or `default`.",
+        forms=(TERMINAL, PIPE),
+    ),
+    Column("documentation", "meaning", "With --docs, the config's documentation.", PROSE, (TERMINAL, PIPE)),
+)
 
 KIND = click.Choice(["topic", "broker", "group"])
 name_argument = click.argument("name", shell_complete=complete_topics, callback=refuse_dashes)
@@ -56,16 +79,24 @@ def config() -> None:
 @click.argument("kind", type=KIND)
 @name_argument
 @click.argument("keys", nargs=-1, metavar="[KEY]...")
-@click.option("-a", "--all", "everything", is_flag=True, help="Also what nobody set.")
-@click.option("-d", "--docs", is_flag=True, help="With what each means.")
+@click.option(
+    "-a", "--all", "everything", is_flag=True, help="Include configs that have their default value."
+)
+@click.option("-d", "--docs", is_flag=True, help="Show the documentation of each config.")
 @remote
+@prints(CONFIGS)
 async def get(
     session: Session, kind: str, name: str, keys: tuple[str, ...], everything: bool, docs: bool
 ) -> None:
-    """Show configs of a topic, a broker or a group, and where they come from.
+    """Show the configs of a topic, a broker or a group, with their sources.
 
-    NAME is a topic, a group or a broker's id; an empty one ("") means the default of all brokers. With one KEY and no
-    terminal the value alone is printed.
+    NAME is a topic, a group id or a broker id. An empty broker id ("") selects the cluster-wide defaults. With a
+    single KEY, a pipe gets only the value.
+
+    \b
+    Examples:
+      kbroker config get topic orders
+      kbroker config get broker 0 log.retention.ms --docs
     """
     from kbroker.client import admin
 
@@ -82,11 +113,8 @@ async def get(
     elif len(keys) == 1 and not on_terminal():
         click.echo(shown[0].value if shown[0].value is not None else "")
     else:
-        columns = ["config", "value", "source", *(["meaning"] if docs else [])]
-        rows = [
-            (each.name, _value(each), SOURCES.get(each.config_source), each.documentation) for each in shown
-        ]
-        table(columns, [row[: len(columns)] for row in rows], folding=("value", "meaning"))
+        rows = [_document(each) | {"config": each.name, "value": _value(each)} for each in shown]
+        session.show(CONFIGS if docs else CONFIGS.without("documentation"), rows)
 
 
 @config.command("set")
@@ -94,15 +122,25 @@ async def get(
 @name_argument
 @click.argument("assignments", nargs=-1, metavar="KEY=VALUE...", callback=pairs)
 @click.option(
-    "-u", "--unset", multiple=True, metavar="KEY", help="Take a config back to its default. Repeatable."
+    "-u",
+    "--unset",
+    multiple=True,
+    metavar="KEY",
+    help="Remove a config, so that its default applies. Repeatable.",
 )
 @remote
 async def set_(
     session: Session, kind: str, name: str, assignments: dict[str, str], unset: tuple[str, ...]
 ) -> None:
-    """Change configs of a topic, a broker or a group, without a restart.
+    """Change dynamic configs of a topic, a broker or a group, without a restart.
 
-    NAME is a topic, a group or a broker's id; an empty one ("") means all brokers.
+    NAME is a topic, a group id or a broker id. An empty broker id ("") sets the cluster-wide default.
+
+    \b
+    Examples:
+      kbroker config set topic orders min.insync.replicas=2
+      kbroker config set broker "" log.cleaner.threads=2
+      kbroker config set topic orders --unset segment.bytes
     """
     if not assignments and not unset:
         raise click.UsageError("nothing to change: give KEY=VALUE or --unset KEY")

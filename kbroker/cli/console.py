@@ -62,6 +62,10 @@ async def console(
     """Serve web pages of a cluster's topics, records and groups.
 
     Prints a link with a token, which is random unless $KBROKER_CONSOLE_TOKEN has one.
+
+    \b
+    Examples:
+      kbroker console
     """
     from kbroker.cli.fixes import say
     from kbroker.console.server import serve

@@ -106,12 +106,13 @@ async def consume(
     """Print the records of topics, and those that come.
 
     \b
-    kbroker consume greetings -e
-    kbroker consume orders --from 15m -o json
-    kbroker consume orders payments -o json
-    kbroker consume orders -p 0 --from -10 -e -K :
-    kbroker consume counts --from 2h --until 1h -K : --key-as int --value-as auto
-    kbroker consume orders -e --schema-registry localhost:8081
+    Examples:
+      kbroker consume greetings -e
+      kbroker consume orders --from 15m -o json
+      kbroker consume orders payments -o json
+      kbroker consume orders -p 0 --from -10 -e -K :
+      kbroker consume counts --from 2h --until 1h -K : --key-as int --value-as auto
+      kbroker consume orders -e --schema-registry localhost:8081
     """
     from kbroker.cli.reading import Reader, check_until, follow, read_to_ends
 

@@ -57,20 +57,20 @@ _SET_HERE = {
     "assignments",
     multiple=True,
     metavar="NAME=VALUE",
-    help="One setting of all brokers. Repeatable.",
+    help="Set a config on all brokers. Repeatable.",
 )
 @click.option(
     "--console-port",
     type=click.IntRange(0, 65_535),
     help=f"Port of the web console, which starts when it is opened [default: {DEFAULT_PORT}, or any free one].",
 )
-@click.option("--no-console", is_flag=True, help="Offer no web console.")
+@click.option("--no-console", is_flag=True, help="Disable the web console.")
 @click.option(
     "--registry-port",
     type=click.IntRange(0, 65_535),
     help=f"Port of the schema registry, which starts at its first request [default: {REGISTRY_PORT}; with --port 0 any].",
 )
-@click.option("--no-registry", is_flag=True, help="Offer no schema registry.")
+@click.option("--no-registry", is_flag=True, help="Disable the schema registry.")
 def dev(
     *,
     brokers: int,
@@ -82,7 +82,13 @@ def dev(
     registry_port: int | None,
     no_registry: bool,
 ) -> None:
-    """Start a cluster on this machine and serve until Ctrl-C."""
+    """Start a cluster on this machine and serve until Ctrl-C.
+
+    \b
+    Examples:
+      kbroker dev
+      kbroker dev --brokers 1 --data-dir ./data
+    """
     given = _options_of(assignments)
     if data_dir is not None:
         _check_voters(data_dir, brokers)

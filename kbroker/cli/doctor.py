@@ -62,6 +62,10 @@ async def doctor(
 
     Names, connections, TLS, versions, every advertised address, then a record there and back, in a topic that is deleted
     afterwards. The exit code is 1 if anything failed.
+
+    \b
+    Examples:
+      kbroker doctor -b broker:9092
     """
     import secrets
 

@@ -38,6 +38,10 @@ def dump_log(files: tuple[str, ...], deep_iteration: bool, print_data_log: bool,
     or checkpoints, or the journal of a data directory (flush-journal.0 and .1).
     An index is compared with the segment beside it. What is damaged is said with its position, and the
     exit code is 1. With --verify, files of other kinds are named and left out.
+
+    \b
+    Examples:
+      kbroker dump-log data/orders-0/00000000000000000000.log
     """
     depth = Depth(records=deep_iteration or print_data_log, data=print_data_log, verify=verify)
     known = {path: dump for path in files if (dump := dumper(path)) is not None}

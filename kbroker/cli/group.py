@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from math import ceil
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -12,7 +13,23 @@ import click
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, complete_topics, group_argument
 from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, refuse_dashes, remote
-from kbroker.cli.output import heading, on_terminal, printable, table
+from kbroker.cli.output import (
+    JSON,
+    NUMBER,
+    PIPE,
+    PROSE,
+    TERMINAL,
+    Column,
+    Format,
+    Row,
+    Table,
+    heading,
+    json_field,
+    on_terminal,
+    printable,
+    prints,
+    show,
+)
 from kbroker.client.lag import Progress, progress_of, total_lag
 from kbroker.client.open_transactions import Hold, Status, holds
 from kbroker.client.position_text import AS_A_TIME, LIKE_A_TIME_FROM
@@ -27,32 +44,103 @@ if TYPE_CHECKING:
     from kbroker.client.retries import Retries
     from kbroker.protocol.messages.own import PartitionExpiredLocks, WaitingRetries
 
+_TOPIC = Column("topic", "topic", "The topic's name.")
+_PARTITION = Column("partition", "partition", "The partition's number.", NUMBER)
+GROUPS = Table(
+    "One row for each group.",
+    Column("group", "group", "The group id."),
+    Column("state", "state", "Its state, such as `Stable` or `Empty`."),
+    Column("type", "type", "`classic`, `consumer`, `share` or `streams`."),
+    Column("protocol_type", "protocol", "The protocol type of its members, such as `consumer` or `connect`."),
+)
+PROGRESS = Table(
+    "One row for each partition. Tables add a row for each member without partitions, and a pipe gets at least one row. "
+    "The JSON document also has `group`, `state`, `protocol`, `lag`, `members`, `missing_topics`, `type`, `epoch`, and "
+    "a share group's `dead_letters`, `retries` and `expired_locks`.",
+    _TOPIC,
+    _PARTITION,
+    Column("committed", "committed", "The group's committed offset.", NUMBER),
+    Column("end", "end", "The partition's log end offset.", NUMBER),
+    Column(
+        "lag", "lag", "Offsets that the group has yet to consume. Unknown if nothing was committed.", NUMBER
+    ),
+    Column("member", "member", "The id of the member that the partition is assigned to."),
+    Column("client", "client", "That member's client id."),
+    Column("host", "host", "That member's address."),
+    Column("state", "state", "The group's state.", forms=(PIPE,)),
+    Column(
+        "held_at",
+        "held at",
+        "The offset at which an open transaction stops `read_committed` consumers.",
+        forms=(PIPE,),
+    ),
+    Column(
+        "held_by",
+        "held by",
+        "That transaction's id. In JSON, an object with `offset`, `transactional_id`, `producer_id` and `status`.",
+        Format(in_pipe=itemgetter("transactional_id")),
+        (PIPE, JSON),
+    ),
+    under="partitions",
+)
+TASKS = Table(
+    "For a streams group, one row for each member.",
+    Column("client", "client", "The member's client id.", forms=(TERMINAL,)),
+    Column("active", "active tasks", "The tasks that it runs.", PROSE, (TERMINAL,)),
+    Column("standby", "standby tasks", "The tasks whose state it keeps a copy of.", PROSE, (TERMINAL,)),
+    Column("endpoint", "endpoint", "Its `application.server`.", forms=(TERMINAL,)),
+)
+RESETS = Table(
+    "One row for each partition. The JSON document also has `group`, `executed`, `obstacle` and `notices`.",
+    _TOPIC,
+    _PARTITION,
+    Column("from", "from", "The committed offset before the reset.", NUMBER),
+    Column("to", "to", "The new offset.", NUMBER),
+    json_field("asked", "The requested offset, which may lie outside the log."),
+    under="offsets",
+)
+DELETED_OFFSETS = Table(
+    "One row for each deleted offset. The JSON document also has `group`.",
+    _TOPIC,
+    _PARTITION,
+    Column("offset", "deleted offset", "The offset that was committed.", NUMBER),
+    under="deleted",
+)
+
 
 @click.group()
 def group() -> None:
-    """List and describe groups with their lag, move their offsets, delete them."""
+    """List and describe consumer groups, reset their offsets, and delete them."""
 
 
 @group.command("list")
-@click.option("--state", help="Only groups in this state: Stable, Empty, ...")
+@click.option("--state", help="List only groups in this state, such as Stable or Empty.")
 @remote
+@prints(GROUPS)
 async def list_(session: Session, state: str | None) -> None:
-    """List groups."""
+    """List consumer groups, share groups and streams groups.
+
+    \b
+    Examples:
+      kbroker group list
+      kbroker group list --state Empty
+    """
     from kbroker.client.groups import list_groups
 
     async with session.cluster() as cluster:
         found = await list_groups(cluster)
     name_silent_brokers(cluster)
     chosen = [each for each in found if state is None or each.group_state.lower() == state.lower()]
-    names = ("group", "state", "type", "protocol_type")
     rows = [
-        (each.group_id, each.group_state or None, each.group_type or None, each.protocol_type or None)
+        {
+            "group": each.group_id,
+            "state": each.group_state or None,
+            "type": each.group_type or None,
+            "protocol_type": each.protocol_type or None,
+        }
         for each in chosen
     ]
-    if session.json:
-        session.document([dict(zip(names, row, strict=True)) for row in rows])
-    else:
-        table(["group", "state", "type", "protocol"], rows)
+    session.show(GROUPS, rows)
     if cluster.silent:  # no row can show what is missing
         raise Failure("the list is incomplete: see kbroker cluster status")
 
@@ -60,10 +148,16 @@ async def list_(session: Session, state: str | None) -> None:
 @group.command()
 @group_argument
 @remote
+@prints(PROGRESS, TASKS)
 async def describe(session: Session, group: str) -> None:
-    """Show a group's members, offsets and lag, and the transactions, retries or dead letters that it waits for.
+    """Show a group's members, committed offsets and lag.
 
-    docs/stuck-group.md has the steps for a group that makes no progress.
+    The output also names open transactions, retries and dead letters that hold the group up. docs/stuck-group.md
+    has the steps for a group that makes no progress.
+
+    \b
+    Examples:
+      kbroker group describe billing
     """
     from kbroker.client.group_kinds import SHARE
     from kbroker.client.groups import describe_group
@@ -76,6 +170,10 @@ async def describe(session: Session, group: str) -> None:
         retries, expired = await _retries(cluster, group) if described.kind == SHARE else ([], [])
     name_silent_brokers(cluster)
     state = described.group_state
+
+    def with_holds(some: list[Progress]) -> list[Row]:
+        return [row._asdict() | {"state": state} | _hold_fields(held.get(_place(row))) for row in some]
+
     if session.json:
         session.document(
             {
@@ -95,9 +193,7 @@ async def describe(session: Session, group: str) -> None:
                     }
                     for member in described.members
                 ],
-                "partitions": [
-                    row._asdict() | {"held_by": _hold_as_json(held.get(_place(row)))} for row in rows
-                ],
+                "partitions": PROGRESS.objects(with_holds(rows)),
                 "missing_topics": described.missing_topics,
                 "type": described.kind or None,
                 "epoch": described.epoch,
@@ -114,9 +210,8 @@ async def describe(session: Session, group: str) -> None:
     for words in _why_no_task_runs(described):
         click.echo(printable(words), err=not on_terminal())
     rows += _without_partitions(described)
-    columns = ["topic", ">partition", ">committed", ">end", ">lag", "member", "client", "host"]
     if on_terminal():
-        table(columns, rows)
+        session.show(PROGRESS, with_holds(rows))
         _print_tasks(described)
         for (topic, partition), hold in sorted(held.items()):
             words = f"{topic}-{partition}: read_committed waits at offset {hold.offset} for {_hold_in_words(hold)}"
@@ -124,8 +219,7 @@ async def describe(session: Session, group: str) -> None:
         if letters is not None and letters.topic:
             click.echo(printable(f"dead letters go to {letters.topic}"))
     else:  # there is no heading: each row carries the state, and there is always one
-        cells = [(*row, state, *_hold_as_cells(held.get(_place(row)))) for row in rows or [NOTHING]]
-        table([*columns, "state", "held at", "held by"], cells)
+        session.show(PROGRESS, with_holds(rows or [NOTHING]))
     for words in (
         *map(_retries_in_words, retries),
         *map(_expired_in_words, expired),
@@ -141,6 +235,11 @@ _EXPIRED_FIELDS = ("topic", "partition", "records", "last_ago_ms")
 
 def _place(row: Progress) -> Place:
     return row.topic or "", row.partition or 0
+
+
+def _place_fields(place: Place) -> dict[str, Any]:
+    topic, partition = place
+    return {"topic": topic, "partition": partition}
 
 
 def _why_no_task_runs(described: Description) -> list[str]:
@@ -197,22 +296,17 @@ def _waiting_in_words(letters: DeadLetters | None) -> list[str]:
     ]
 
 
-def _hold_as_json(hold: Hold | None) -> dict[str, Any] | None:
+def _hold_fields(hold: Hold | None) -> dict[str, Any]:
     if hold is None:
-        return None
+        return {"held_at": None, "held_by": None}
     found = hold.transaction
-    return {
+    holder = {
         "offset": hold.offset,
         "transactional_id": None if found is None else found.transactional_id,
         "producer_id": None if found is None else found.producer_id,
         "status": Status.UNKNOWN if found is None else found.status,
     }
-
-
-def _hold_as_cells(hold: Hold | None) -> tuple[int | None, str | None]:
-    if hold is None:
-        return None, None
-    return hold.offset, None if hold.transaction is None else hold.transaction.transactional_id
+    return {"held_at": hold.offset, "held_by": holder}
 
 
 def _hold_in_words(hold: Hold) -> str:
@@ -228,17 +322,18 @@ def _hold_in_words(hold: Hold) -> str:
 def _print_tasks(described: Description) -> None:
     """Print the tasks of a streams group's members."""
     rows = [
-        (member.client_id, " ".join(tasks.active) or None, " ".join(tasks.standby) or None, tasks.endpoint)
+        {
+            "client": member.client_id,
+            "active": " ".join(tasks.active) or None,
+            "standby": " ".join(tasks.standby) or None,
+            "endpoint": tasks.endpoint,
+        }
         for member in described.members
         if (tasks := member.tasks) is not None
     ]
     if rows:
         click.echo()
-        table(
-            ["client", "active tasks", "standby tasks", "endpoint"],
-            rows,
-            folding=["active tasks", "standby tasks"],
-        )
+        show(TASKS, rows)
 
 
 def lag_in_words(rows: list[Progress]) -> str:
@@ -272,12 +367,13 @@ def _without_partitions(described: Description) -> list[Progress]:
     multiple=True,
     metavar="TOPIC[:P,P]",
     shell_complete=complete_topics,
-    help="Only of this topic, or of these partitions [default: all that the group committed]. Repeatable.",
+    help="Reset only this topic, or these partitions of it [default: all with a committed offset]. Repeatable.",
 )
-@positions.where_option("--to", help=f"Where to go: {positions.HELP}.")
-@click.option("--by", "shift", type=int, metavar="N", help="So many records on, or back where N is negative.")
-@click.option("--execute", is_flag=True, help="Do it; without this the plan is shown alone.")
+@positions.where_option("--to", help=f"The new position: {positions.HELP}.")
+@click.option("--by", "shift", type=int, metavar="N", help="Shift each offset by N. A negative N rewinds.")
+@click.option("--execute", is_flag=True, help="Apply the reset. Without it, only preview the new offsets.")
 @remote
+@prints(RESETS)
 async def reset_offsets(
     session: Session,
     group: str,
@@ -286,7 +382,16 @@ async def reset_offsets(
     shift: int | None,
     execute: bool,
 ) -> None:
-    """Move a group's offsets. It must have no members."""
+    """Reset a group's committed offsets, to replay or skip records.
+
+    Stop the group's consumers first: it must have no active members.
+
+    \b
+    Examples:
+      kbroker group reset-offsets billing --to 1h
+      kbroker group reset-offsets billing --to beginning --topic orders:0,1 --execute
+      kbroker group reset-offsets billing --by -100 --execute
+    """
     from kbroker.client import groups
 
     if (where is None) == (shift is None):
@@ -302,17 +407,15 @@ async def reset_offsets(
             if obstacle is not None:
                 raise Failure(obstacle)
             await groups.commit(cluster, group, new)
-    names = ("topic", "partition", "from", "to")
-    rows = [(*place, old.get(place), new[place]) for place in sorted(new)]
+    rows = [
+        _place_fields(place) | {"from": old.get(place), "to": new[place], "asked": asked.get(place)}
+        for place in sorted(new)
+    ]
+    session.show(
+        RESETS, rows, beside={"group": group, "executed": execute, "obstacle": obstacle, "notices": notices}
+    )
     if session.json:
-        moves = [dict(zip(names, row, strict=True)) for row in rows]
-        for move, place in zip(moves, sorted(new), strict=True):
-            move["asked"] = asked.get(place)
-        session.document(
-            {"group": group, "executed": execute, "obstacle": obstacle, "offsets": moves, "notices": notices}
-        )
         return
-    table(["topic", ">partition", ">from", ">to"], rows)
     for words in notices_of_moved_offsets(asked, new) + notices:
         click.echo(printable(words), err=True)
     if where is not None and where.offset is not None and where.offset >= LIKE_A_TIME_FROM:
@@ -362,7 +465,12 @@ async def requested_partitions(cluster: Cluster, topics: tuple[str, ...]) -> lis
 @asks_first("delete {} and all offsets it committed?", "groups")
 @remote
 async def delete(session: Session, groups: tuple[str, ...]) -> None:
-    """Delete groups and the offsets they committed."""
+    """Delete inactive groups and their committed offsets.
+
+    \b
+    Examples:
+      kbroker group delete billing
+    """
     from kbroker.cli.fixes import say
     from kbroker.client.groups import delete_group
     from kbroker.errors import KafkaError
@@ -392,12 +500,18 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
     required=True,
     metavar="TOPIC[:P,P]",
     shell_complete=complete_topics,
-    help="Of this topic, or of these partitions. Repeatable.",
+    help="Delete the offsets of this topic, or of these partitions of it. Repeatable.",
 )
 @asks_first("delete the group's offsets in {}?", "topics")
 @remote
+@prints(DELETED_OFFSETS)
 async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) -> None:
-    """Delete a group's offsets in topics that it no longer reads, and print them."""
+    """Delete a group's committed offsets for topics that it no longer consumes.
+
+    \b
+    Examples:
+      kbroker group delete-offsets billing --topic payments
+    """
     from kbroker.cli.fixes import say
     from kbroker.client import groups
 
@@ -409,11 +523,8 @@ async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) 
             named = ", ".join(word for word in topics if word.partition(":")[0] in unread)
             raise Failure(printable(f"group {group} has no offset in {named}: see kbroker group describe"))
         errors = await groups.delete_offsets(cluster, group, places)
-    rows = [(*place, old[place].offset) for place in places if errors[place] is None]
-    if session.json:
-        deleted = [dict(zip(("topic", "partition", "offset"), row, strict=True)) for row in rows]
-        session.document({"group": group, "deleted": deleted})
-    elif rows:
-        table(["topic", ">partition", ">deleted offset"], rows)
+    rows = [_place_fields(place) | {"offset": old[place].offset} for place in places if errors[place] is None]
+    if rows or session.json:
+        session.show(DELETED_OFFSETS, rows, beside={"group": group})
     if refusals := {f"{topic}: {say(error)}" for (topic, _), error in errors.items() if error is not None}:
         raise Failure(printable("; ".join(sorted(refusals))))

@@ -1,25 +1,128 @@
-"""Tables: with headings on a terminal, else tab-separated rows without headings, whose columns scripts may rely on.
+"""The output of commands: tables that are declared once and printed in three forms, and text that is safe to print.
 
-Text that comes from a cluster is made printable here: a record must not move the cursor of whoever looks at it.
+A command's rows go to a terminal (headings, units, fitted to the width), to a pipe (tab-separated, exact numbers, no
+headings) or into JSON. Scripts rely on the pipe's positions and on the JSON keys, so a `Table` lists its `Column`s, and
+`show` takes every cell from its row by the column's key. The order of a row's fields therefore moves no column.
+`@prints` names a command's tables, and `tools/commands.py` writes them into the command reference.
+
+Invariants: a new column comes after all that a pipe already gets. Text from a cluster passes `printable` or `json_text`,
+because a record must not move the reader's cursor.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import sys
-from collections.abc import Iterable, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, NamedTuple, TypeVar
 
 import click
 
-from kbroker.sizes import size_text
+from kbroker.sizes import duration_text, size_text
+
+F = TypeVar("F", bound=Callable[..., Any])
+Row = Mapping[str, Any]
 
 # C0 and C1 controls, and what turns text around (bidirectional overrides and isolates).
 _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]")
 # JSON escapes C0 controls itself; those between its tokens are line ends.
 _UNPRINTABLE_JSON = re.compile("[\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]")
 _NAMED = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
+
+# The forms of output.
+TERMINAL, PIPE, JSON = "terminal", "pipe", "JSON"
+
+
+class Format(NamedTuple):
+    """The look of a column's cells. JSON always has the value itself, and None is always printed as `-`."""
+
+    is_right: bool = False
+    folds: bool = False  # prose or a list, which may go on in the next line of a narrow terminal
+    in_pipe: Callable[[Any], Any] | None = None  # turns a value into its cell
+    on_terminal: Callable[[Any, Row], Any] | None = None  # the same for people; without it, as in a pipe
+
+
+TEXT = Format()
+PROSE = Format(folds=True)
+NUMBER = Format(is_right=True)
+SIZE = Format(is_right=True, on_terminal=lambda size_bytes, _: size_text(size_bytes))
+MILLISECONDS = Format(is_right=True, on_terminal=lambda duration_ms, _: duration_text(duration_ms))
+SECONDS = Format(is_right=True, on_terminal=lambda seconds, _: duration_text(1000 * seconds))
+
+
+class Column(NamedTuple):
+    """One field of a command's rows."""
+
+    key: str  # in a row, and in JSON
+    heading: str
+    description: str  # for the command reference
+    format: Format = TEXT
+    forms: tuple[str, ...] = (TERMINAL, PIPE, JSON)
+
+
+def json_field(key: str, description: str) -> Column:
+    """Return a field that no table shows."""
+    return Column(key, "", description, forms=(JSON,))
+
+
+class Table:
+    """The columns of one kind of row, in the order of a pipe.
+
+    `under` is the key of the rows in the command's JSON document; without it, the document is their list.
+    `label` is the first cell of each row in a pipe, for a command that prints several kinds of rows.
+    """
+
+    def __init__(
+        self, description: str, *columns: Column, under: str | None = None, label: str | None = None
+    ) -> None:
+        self.description = description
+        self.columns = columns
+        self.under = under
+        self.label = label
+
+    def in_form(self, form: str) -> list[Column]:
+        """Return the columns that a form of output has."""
+        return [column for column in self.columns if form in column.forms]
+
+    def objects(self, rows: Iterable[Row]) -> list[dict[str, Any]]:
+        """Return rows as JSON has them."""
+        keys = [column.key for column in self.in_form(JSON)]
+        return [{key: row[key] for key in keys} for row in rows]
+
+    def without(self, *keys: str) -> Table:
+        """Return the table without the last columns, which only some option adds."""
+        kept = (column for column in self.columns if column.key not in keys)
+        return Table(self.description, *kept, under=self.under, label=self.label)
+
+
+def prints(*tables: Table) -> Callable[[F], F]:
+    """Name the tables of a command's function, for the command reference."""
+
+    def decorate(function: F) -> F:
+        function.__dict__["tables"] = tables  # functools.wraps hands it on
+        return function
+
+    return decorate
+
+
+def show(table: Table, rows: Iterable[Row], *, as_json: bool = False, beside: Row | None = None) -> None:
+    """Print rows as JSON, or else in the form that suits stdout. `beside` has the JSON document's other fields."""
+    if as_json:
+        objects = table.objects(rows)
+        print_json(objects if table.under is None else {**(beside or {}), table.under: objects})
+    elif on_terminal():
+        _show_on_terminal(table.in_form(TERMINAL), list(rows))
+    else:
+        columns, label = table.in_form(PIPE), [table.label] if table.label else []
+        for row in rows:
+            click.echo("\t".join([*label, *(_cell_in_pipe(column, row) for column in columns)]))
+
+
+def print_json(value: Any) -> None:
+    """Print one JSON document."""
+    click.echo(json_text(json.dumps(value, indent=2, ensure_ascii=False)))
 
 
 def printable(text: str) -> str:
@@ -62,33 +165,34 @@ def text_of(value: Any) -> str:
     return printable(str(value))
 
 
-def size_cell(size_bytes: int | None) -> str | int | None:
-    """A number of bytes in a cell: with a unit on a terminal, exact elsewhere."""
-    return size_text(size_bytes) if size_bytes is not None and on_terminal() else size_bytes
-
-
 def on_terminal() -> bool:
     """Whether a person reads stdout."""
     return sys.stdout.isatty()
 
 
-def table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, folding: Sequence[str] = ()) -> None:
-    """Print rows. Columns whose name begins with '>' stand right.
+def _cell_in_pipe(column: Column, row: Row) -> str:
+    value, convert = row[column.key], column.format.in_pipe
+    return text_of(value if value is None or convert is None else convert(value))
 
-    Those named in `folding` have prose or lists, which may go on in the next line where a terminal is narrow.
-    """
-    cells = [[text_of(value) for value in row] for row in rows]
-    if not on_terminal():
-        for row in cells:
-            click.echo("\t".join(row))
-        return
-    from kbroker.cli.table_layout import Column, lay_out
+
+def _cell_on_terminal(column: Column, row: Row) -> str:
+    value, convert = row[column.key], column.format.on_terminal
+    return _cell_in_pipe(column, row) if value is None or convert is None else text_of(convert(value, row))
+
+
+def _show_on_terminal(columns: list[Column], rows: list[Row]) -> None:
+    from kbroker.cli import table_layout
 
     shown = [
-        Column(name.lstrip(">"), [row[index] for row in cells], name.startswith(">"), name in folding)
-        for index, name in enumerate(columns)
+        table_layout.Column(
+            each.heading,
+            [_cell_on_terminal(each, row) for row in rows],
+            each.format.is_right,
+            each.format.folds,
+        )
+        for each in columns
     ]
-    layout = lay_out(shown, _terminal_width())
+    layout = table_layout.lay_out(shown, _terminal_width())
     rule = "─" if (sys.stdout.encoding or "").lower().startswith("utf") else "-"
     headings = [styled(line, bold=True) for line in layout.headings]
     click.echo("\n".join([*headings, rule * layout.width, *layout.rows]))

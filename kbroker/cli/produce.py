@@ -114,7 +114,14 @@ def no_such_file(name: str, words: Sequence[str]) -> str:
 @click.option(
     "--acks", type=click.Choice(list(ACKS)), default="all", show_default=True, help="Whose word counts."
 )
-@click.option("-z", "--compression", type=click.Choice(CODECS), default="none", show_default=True)
+@click.option(
+    "-z",
+    "--compression",
+    type=click.Choice(CODECS),
+    default="none",
+    show_default=True,
+    help="Compression codec.",
+)
 @click.option(
     "--key-as",
     type=click.Choice(["text", *PLAIN_FORMATS]),
@@ -163,11 +170,12 @@ async def produce(
     """Send each line of stdin, or each FILE, as a record.
 
     \b
-    echo hello | kbroker produce greetings
-    kbroker produce orders -K : < key-and-value.txt
-    kbroker produce orders -k k1 order.json
-    echo k1: | kbroker produce orders -K : -Z
-    kbroker consume orders -e -o json | kbroker produce copy -i json --repartition
+    Examples:
+      echo hello | kbroker produce greetings
+      kbroker produce orders -K : < key-and-value.txt
+      kbroker produce orders -k k1 order.json
+      echo k1: | kbroker produce orders -K : -Z
+      kbroker consume orders -e -o json | kbroker produce copy -i json --repartition
     """
     from kbroker.cli.progress import Progress
     from kbroker.cli.records.sources import PairSource, RecordSource, ValueSource

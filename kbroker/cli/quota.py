@@ -11,7 +11,16 @@ import click
 
 from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
 from kbroker.cli.config import pairs
-from kbroker.cli.output import did_you_mean, printable, table
+from kbroker.cli.output import (
+    NUMBER,
+    PIPE,
+    TERMINAL,
+    Column,
+    Table,
+    did_you_mean,
+    printable,
+    prints,
+)
 
 # Kafka's entity types, which are also the flags.
 TYPES = {"user": "user", "client-id": "client id", "ip": "IP address"}
@@ -26,6 +35,17 @@ DEFAULT = "<default>"
 
 # The names by type. An empty name is the type's default.
 Entity = Mapping[str, str]
+
+LIMITS = Table(
+    "One row for each quota. JSON has one object for each entity, with `entity` and `limits`. "
+    "There, `null` names the default.",
+    *(
+        Column(kind, kind.replace("-", " "), f"The {noun}, or `{DEFAULT}`.", forms=(TERMINAL, PIPE))
+        for kind, noun in TYPES.items()
+    ),
+    Column("key", "key", "The quota's name, such as `producer_byte_rate`.", forms=(TERMINAL, PIPE)),
+    Column("limit", "limit", "Its value, which each broker enforces separately.", NUMBER, (TERMINAL, PIPE)),
+)
 
 
 def with_entity(command: Callable[..., None]) -> Callable[..., None]:
@@ -49,16 +69,18 @@ def with_entity(command: Callable[..., None]) -> Callable[..., None]:
     decorated: Callable[..., None] = naming
     for kind, noun in reversed(TYPES.items()):
         default = click.option(
-            f"--default-{kind}", is_flag=True, help=f"Each {noun} without a limit of its own."
+            f"--default-{kind}",
+            is_flag=True,
+            help=f"Select the default, which applies to each {noun} without its own quota.",
         )
-        named = click.option(f"--{kind}", metavar="NAME", help=f"This {noun}.")
+        named = click.option(f"--{kind}", metavar="NAME", help=f"Select this {noun}.")
         decorated = named(default(decorated))
     return decorated
 
 
 @click.group()
 def quota() -> None:
-    """Set, list and remove limits of users, client ids and addresses."""
+    """Set, list and remove client quotas of users, client ids and IP addresses."""
 
 
 @quota.command("set")
@@ -66,18 +88,21 @@ def quota() -> None:
 @with_entity
 @remote
 async def set_(session: Session, entity: Entity, assignments: dict[str, str]) -> None:
-    """Set limits of a user, a client id, both together, or an address. Its other limits stay.
+    """Set quotas of a user, a client id, both together, or an IP address.
+
+    Quotas that are not named stay as they are. Each broker enforces a quota separately.
 
     \b
-    Each broker counts for itself:
-      producer_byte_rate        bytes a second
-      consumer_byte_rate        bytes a second
-      request_percentage        percent of one thread's time
-      controller_mutation_rate  partitions created or deleted a second
-      connection_creation_rate  connections a second; only of an address
+    producer_byte_rate        bytes per second
+    consumer_byte_rate        bytes per second
+    request_percentage        percent of one thread's time
+    controller_mutation_rate  partitions created or deleted per second
+    connection_creation_rate  connections per second; only for an IP address
 
     \b
-    kbroker quota set --user ann producer_byte_rate=1048576
+    Examples:
+      kbroker quota set --user ann producer_byte_rate=1048576
+      kbroker quota set --default-client-id request_percentage=50
     """
     from kbroker.client.quotas import alter_quotas
 
@@ -95,8 +120,15 @@ async def set_(session: Session, entity: Entity, assignments: dict[str, str]) ->
 @quota.command("list")
 @with_entity
 @remote
+@prints(LIMITS)
 async def list_(session: Session, entity: Entity) -> None:
-    """List all limits, or those that are set for this user, client id or address."""
+    """List all quotas, or those of a user, a client id or an IP address.
+
+    \b
+    Examples:
+      kbroker quota list
+      kbroker quota list --user ann
+    """
     from kbroker.client.quotas import describe_quotas
 
     async with session.cluster() as cluster:
@@ -113,11 +145,12 @@ async def list_(session: Session, entity: Entity) -> None:
         session.document([{"entity": _as_json(names), "limits": limits} for names, limits in found])
         return
     rows = [
-        (*((names[kind] or DEFAULT) if kind in names else None for kind in TYPES), key, limit)
+        {kind: (names[kind] or DEFAULT) if kind in names else None for kind in TYPES}
+        | {"key": key, "limit": limit}
         for names, limits in found
         for key, limit in limits.items()
     ]
-    table(["user", "client id", "ip", "key", ">limit"], rows)
+    session.show(LIMITS, rows)
 
 
 @quota.command()
@@ -126,7 +159,15 @@ async def list_(session: Session, entity: Entity) -> None:
 @asks_first("Remove the limits?", "keys")
 @remote
 async def remove(session: Session, entity: Entity, keys: tuple[str, ...]) -> None:
-    """Remove these limits, or all, of exactly this user, client id, pair or address."""
+    """Remove quotas of a user, a client id, both together, or an IP address.
+
+    Without a KEY, all quotas of exactly this entity are removed.
+
+    \b
+    Examples:
+      kbroker quota remove --user ann producer_byte_rate
+      kbroker quota remove --default-client-id
+    """
     from kbroker.client.quotas import alter_quotas, describe_quotas
 
     _check_keys(entity, keys)

@@ -60,30 +60,37 @@ Give all of them listeners and voters of their own, since an empty broker joins 
     help="The data directory of a stopped broker.",
 )
 @click.option(
-    "--dry-run", is_flag=True, help="Say what the directory holds and what may be lost; change nothing."
+    "--dry-run", is_flag=True, help="Show what the directory holds and what may be lost, without changing it."
 )
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option(
     "--drill",
     is_flag=True,
-    help="Recover a copy beside the living cluster. It stops no broker, calls no address from its log, and writes no "
+    help="Rehearse on a copy while the cluster runs. The copy stops no broker, contacts no old address, and writes no "
     "backup (docs/drills.md).",
 )
 @click.option(
     "--force",
     is_flag=True,
-    help="Do not ask the old brokers for a controller. Those that run stop when they meet the recovered one.",
+    help="Skip the check for an active controller. Old brokers that still run stop when they reach the recovered one.",
 )
 @login_options
 def recover(data_dir: Path, dry_run: bool, yes: bool, drill: bool, force: bool, **login: Any) -> None:
-    """Let a cluster go on from one data directory when most voters' disks are gone.
+    """Recover the controller quorum after most voters have lost their disks.
 
-    Stop all brokers first. The directory of any broker will do, with or without a vote. Take the one whose log ends
-    in the highest term, and then at the highest entry: --dry-run shows both. While a majority of the voters has its
-    disks this is not needed: start the others on empty directories. docs/lost-majority.md has all steps.
+    Stop all brokers first. The cluster continues from the metadata log in one data directory, of a voter or of any
+    other broker. Choose the log that ends in the highest term, and then at the highest entry: --dry-run shows both.
 
-    The command asks the brokers that the log names, with the options for TLS and SASL. It refuses if they have a
-    controller, or if one takes connections and cannot be asked.
+    If a majority of the voters still has its disks, start the others on empty directories instead.
+    docs/lost-majority.md has all steps.
+
+    The command first contacts the brokers in the log, with the options for TLS and SASL. It refuses if they have a
+    controller, or if one accepts connections but cannot be queried.
+
+    \b
+    Examples:
+      kbroker recover --data-dir /var/lib/kbroker --dry-run
+      kbroker recover --data-dir /var/lib/kbroker
     """
     path = str(data_dir.absolute())
     folder = f"{path}/{CLUSTER_FOLDER}"

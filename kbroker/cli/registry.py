@@ -76,6 +76,10 @@ async def registry(
     """Serve Avro, Protobuf and JSON schemas by Confluent's REST API.
 
     Keeps them in a topic, so several instances may run at once. Needs, in kbroker's clone: pip install '.[registry]'
+
+    \b
+    Examples:
+      kbroker registry
     """
     from kbroker.observe.logs import to_stderr
     from kbroker.registry.server import serve

@@ -14,7 +14,17 @@ import click
 
 from kbroker.cli.arguments import complete_subjects
 from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
-from kbroker.cli.output import did_you_mean, heading, on_terminal, printable, styled, table
+from kbroker.cli.output import (
+    NUMBER,
+    Column,
+    Table,
+    did_you_mean,
+    heading,
+    on_terminal,
+    printable,
+    prints,
+    styled,
+)
 from kbroker.cli.registry_option import registry_option, required_registry
 from kbroker.client.errors import RegistryRefusal
 
@@ -24,6 +34,14 @@ if TYPE_CHECKING:
 
 _LEVELS = ("none", *(each + how for each in ("backward", "forward", "full") for how in ("", "_transitive")))
 _COLOURS = {"-": "red", "+": "green", "@": "cyan"}
+
+VERSIONS = Table(
+    "One row for each listed version.",
+    Column("subject", "subject", "The subject's name."),
+    Column("version", "version", "The version's number in that subject.", NUMBER),
+    Column("id", "id", "The schema id, which records carry.", NUMBER),
+    Column("type", "type", "`AVRO`, `PROTOBUF` or `JSON`."),
+)
 
 
 def _subject(ctx: click.Context, param: click.Parameter, value: str | None) -> Any:
@@ -43,7 +61,7 @@ def with_registry(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..
         with closing(required_registry(session.reach, schema_registry)) as registry:
             await verb(session, registry, **given)
 
-    command: Callable[..., None] = registry_option("The registry; by default localhost:8081")(
+    command: Callable[..., None] = registry_option("The schema registry; by default localhost:8081")(
         remote(connected)
     )
     return command
@@ -59,7 +77,7 @@ def with_file(command: Callable[..., None]) -> Callable[..., None]:
             "--type",
             "schema_type",
             type=click.Choice(["avro", "protobuf", "json"], case_sensitive=False),
-            help="The schema's type [default: by the file's suffix or content].",
+            help="The schema's type [default: detected from the file's extension or content].",
         ),
         click.option(
             "-r",
@@ -67,10 +85,12 @@ def with_file(command: Callable[..., None]) -> Callable[..., None]:
             "references",
             multiple=True,
             metavar="NAME=SUBJECT[@VERSION]",
-            help="A schema that the file uses: by its full name, import path or $ref. Repeatable.",
+            help="Add a schema reference. NAME is the full name, import path or $ref in the file. Repeatable.",
         ),
         click.option(
-            "--normalize", is_flag=True, help="Have the registry sort the parts whose order means nothing."
+            "--normalize",
+            is_flag=True,
+            help="Normalize the schema, so that equivalent spellings get the same id.",
         ),
     )
     for part in reversed(parts):
@@ -86,8 +106,17 @@ def schema() -> None:
 @schema.command("list")
 @click.argument("prefix", default="", callback=refuse_dashes, shell_complete=complete_subjects)
 @with_registry
+@prints(VERSIONS)
 async def list_(session: Session, registry: Registry, prefix: str) -> None:
-    """List subjects with their latest versions, or those that begin with PREFIX."""
+    """List subjects with their latest versions.
+
+    With PREFIX, only the subjects that begin with it are listed.
+
+    \b
+    Examples:
+      kbroker schema list
+      kbroker schema list orders
+    """
     subjects = [each for each in await registry.subjects() if each.startswith(prefix)]
     await _print_versions(session, registry, [(each, None) for each in subjects])
 
@@ -95,10 +124,16 @@ async def list_(session: Session, registry: Registry, prefix: str) -> None:
 @schema.command()
 @subject_argument
 @with_registry
+@prints(VERSIONS)
 async def versions(session: Session, registry: Registry, subject: str) -> None:
-    """List the versions of a subject."""
+    """List the versions of a subject.
+
+    \b
+    Examples:
+      kbroker schema versions orders-value
+    """
     numbers = await registry.versions(subject)
-    if on_terminal() and not session.json and (level := await registry.level(subject)):
+    if session.is_for_people and (level := await registry.level(subject)):
         heading(f"compatibility {level}")
     await _print_versions(session, registry, [(subject, each) for each in numbers])
 
@@ -107,7 +142,15 @@ async def versions(session: Session, registry: Registry, subject: str) -> None:
 @click.argument("name", metavar="SCHEMA", shell_complete=complete_subjects, callback=refuse_dashes)
 @with_registry
 async def show(session: Session, registry: Registry, name: str) -> None:
-    """Print a schema: SUBJECT, SUBJECT@VERSION, an id or a GUID."""
+    """Print a schema.
+
+    SCHEMA is a subject, SUBJECT@VERSION, a schema id or a GUID.
+
+    \b
+    Examples:
+      kbroker schema show orders-value
+      kbroker schema show orders-value@2
+    """
     from kbroker.client.schemas.names import schema_name
     from kbroker.client.schemas.texts import readable
 
@@ -126,7 +169,13 @@ async def show(session: Session, registry: Registry, name: str) -> None:
 @click.argument("new", metavar="[SCHEMA]", required=False, shell_complete=complete_subjects)
 @with_registry
 async def diff(session: Session, registry: Registry, old: str, new: str | None) -> None:
-    """Print the difference between two schemas, or between a version and the one before it."""
+    """Compare two schemas, or a version with the previous one.
+
+    \b
+    Examples:
+      kbroker schema diff orders-value
+      kbroker schema diff orders-value@1 orders-value@3
+    """
     from kbroker.client.schemas.names import schema_name
     from kbroker.client.schemas.texts import difference
 
@@ -151,11 +200,14 @@ async def diff(session: Session, registry: Registry, old: str, new: str | None) 
 @with_file
 @with_registry
 async def register(session: Session, registry: Registry, subject: str, normalize: bool, **given: Any) -> None:
-    """Register FILE, or - for stdin, as the next version of a subject.
+    """Register a schema as the next version of a subject.
+
+    FILE may be - for stdin.
 
     \b
-    kbroker schema register orders-value order.avsc
-    kbroker schema register orders-value order.proto -r money.proto=money@1
+    Examples:
+      kbroker schema register orders-value order.avsc
+      kbroker schema register orders-value order.proto -r money.proto=money@1
     """
     id, version = await registry.register(
         subject, await _new_schema(registry, subject, **given), normalize=normalize
@@ -169,12 +221,19 @@ async def register(session: Session, registry: Registry, subject: str, normalize
 
 @schema.command()
 @with_file
-@click.option("--allow-new", is_flag=True, help="Pass if the subject has no version yet.")
+@click.option("--allow-new", is_flag=True, help="Succeed if the subject has no version yet.")
 @with_registry
 async def check(
     session: Session, registry: Registry, subject: str, normalize: bool, allow_new: bool, **given: Any
 ) -> None:
-    """Tell whether FILE could be the next version of a subject. Ends with 1 if it could not."""
+    """Check a schema's compatibility with a subject, without registering it.
+
+    The exit status is 1 if FILE is not compatible.
+
+    \b
+    Examples:
+      kbroker schema check orders-value order.avsc
+    """
     from kbroker.client.schemas.registry import NO_SUBJECT, Verdict
 
     new = await _new_schema(registry, subject, **given)
@@ -214,12 +273,22 @@ async def check(
 @schema.command()
 @click.argument("name", metavar="SUBJECT[@VERSION]", shell_complete=complete_subjects, callback=_subject)
 @click.option(
-    "--permanent", is_flag=True, help="Delete for good: records with these schemas become unreadable."
+    "--permanent",
+    is_flag=True,
+    help="Hard-delete the versions. Records that use these schemas become unreadable.",
 )
 @asks_first("Delete {}?", "name")
 @with_registry
 async def delete(session: Session, registry: Registry, name: str, permanent: bool) -> None:
-    """Delete all versions of a subject, or one. Their ids still resolve, unless --permanent is given."""
+    """Delete a subject, or one of its versions.
+
+    This is a soft delete unless --permanent is given: consumers can still look the schemas up by id.
+
+    \b
+    Examples:
+      kbroker schema delete orders-value@1
+      kbroker schema delete orders-value --permanent
+    """
     from kbroker.client.schemas.names import schema_name
     from kbroker.client.schemas.registry import SOFT_DELETED
 
@@ -253,7 +322,7 @@ async def delete(session: Session, registry: Registry, name: str, permanent: boo
 @click.option(
     "--reset",
     is_flag=True,
-    help="Remove the whole config first, so that the global or the default one holds.",
+    help="Remove the existing config first, so that the global or default one applies.",
 )
 @with_registry
 async def compatibility(
@@ -264,7 +333,13 @@ async def compatibility(
     policy: str | None,
     reset: bool,
 ) -> None:
-    """Print or set the compatibility level of a subject, or the global one."""
+    """Show or set the compatibility level of a subject, or the global level.
+
+    \b
+    Examples:
+      kbroker schema compatibility
+      kbroker schema compatibility orders-value --level full_transitive
+    """
     from kbroker.client.schemas.registry import Compatibility
 
     if reset:
@@ -289,9 +364,15 @@ async def compatibility(
 @click.argument("number", type=click.IntRange(0), required=False)
 @with_registry
 async def id_floor(session: Session, registry: Registry, number: int | None) -> None:
-    """Print the highest id that is taken, or have new ids begin above NUMBER.
+    """Show the highest schema id in use, or make new ids start above NUMBER.
 
-    After a loss in its topic, kbroker's registry gives out no new id until it has a NUMBER that no record's id exceeds.
+    If the registry's topic has lost records, kbroker's registry assigns no new ids. It resumes once you give a
+    NUMBER that is at least as high as every id that producers have used.
+
+    \b
+    Examples:
+      kbroker schema id-floor
+      kbroker schema id-floor 10000
     """
     from kbroker.client.schemas.registry import NO_ROUTE
 
@@ -314,13 +395,15 @@ async def id_floor(session: Session, registry: Registry, number: int | None) -> 
 
 async def _print_versions(session: Session, registry: Registry, wanted: list[tuple[str, int | None]]) -> None:
     rows = [
-        (subject, stored.version, stored.id, stored.type) if stored else (subject, version, None, None)
+        {
+            "subject": subject,
+            "version": stored.version if stored else version,
+            "id": stored.id if stored else None,
+            "type": stored.type if stored else None,
+        }
         for (subject, version), stored in zip(wanted, await registry.several(wanted), strict=True)
     ]
-    if session.json:
-        session.document([dict(zip(("subject", "version", "id", "type"), row, strict=True)) for row in rows])
-    else:
-        table(["subject", ">version", ">id", "type"], rows)
+    session.show(VERSIONS, rows)
 
 
 def _document(stored: Stored) -> dict[str, Any]:

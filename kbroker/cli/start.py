@@ -27,28 +27,32 @@ if TYPE_CHECKING:
     "--data-dir",
     type=GivenPath(file_okay=False),
     metavar="DIR",
-    help="Where the logs are kept [default: $XDG_DATA_HOME/kbroker].",
+    help="The directory of the partition logs, as log.dirs [default: $XDG_DATA_HOME/kbroker].",
 )
 @click.option(
     "--config",
     type=GivenPath(dir_okay=False),
     metavar="FILE",
-    help="Settings in the syntax and with the names of Kafka's server.properties.",
+    help="Read broker configs from this server.properties file.",
 )
 @click.option(
-    "--set", "assignments", multiple=True, metavar="NAME=VALUE", help="One setting, above FILE. Repeatable."
+    "--set",
+    "assignments",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Set a broker config, overriding FILE. Repeatable.",
 )
 @click.option(
     "--seed",
     "seeds",
     multiple=True,
     metavar="HOST:PORT",
-    help="Join the cluster of the broker at this address. Needs an id of its own: --set node.id=N. Repeatable.",
+    help="Join the cluster of the broker at this address. Needs a unique id: --set node.id=N. Repeatable.",
 )
 @click.option(
     "--voters",
     metavar="N",
-    help="The founders of a new cluster. With --seed: the ids 0 to N-1. Without: ID@HOST:PORT,... of each.",
+    help="The controller quorum of a new cluster, as ID@HOST:PORT,... With --seed, a number N for the ids 0 to N-1.",
 )
 @click.option(
     "--restore",
@@ -57,10 +61,12 @@ if TYPE_CHECKING:
     "(docs/restore.md).",
 )
 @click.option(
-    "--at", metavar="TIME", help="Restore the newest whole point up to this time [default: the newest]."
+    "--at", metavar="TIME", help="Use the newest whole restore point up to this time [default: the newest]."
 )
 @click.option(
-    "--allow-partial", is_flag=True, help="Restore all that a partial point or a damaged backup has."
+    "--allow-partial",
+    is_flag=True,
+    help="Restore what is readable from a partial restore point or a damaged backup.",
 )
 @click.option("--suspend-retention", is_flag=True, help="Delete no records by age or size in this run.")
 @click.option(
@@ -70,7 +76,7 @@ if TYPE_CHECKING:
     "--check",
     "only_checks",
     is_flag=True,
-    help="Start nothing: end with 1 if the options, or the files that they name, would stop the broker.",
+    help="Only validate the configs and the files that they name. Exit with 1 if the broker would not start.",
 )
 def start(
     *,
@@ -87,7 +93,14 @@ def start(
     insecure: bool,
     only_checks: bool,
 ) -> None:
-    """Start a broker and serve until SIGTERM or Ctrl-C."""
+    """Start a broker and serve until SIGTERM or Ctrl-C.
+
+    \b
+    Examples:
+      kbroker start
+      kbroker start --config server.properties --set num.partitions=6
+      kbroker start --config server.properties --check
+    """
     gc.disable()  # until it serves: imports and recovery make no garbage worth a collection
     with failures_reported():
         log_lines(os.environ)

@@ -8,12 +8,44 @@ from kbroker.cli import topic_data
 from kbroker.cli.arguments import complete_topics, topic_argument
 from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, refuse_dashes, remote
 from kbroker.cli.config import change, must_be_known, pairs, refuse_set_and_unset
-from kbroker.cli.output import heading, on_terminal, printable, table
+from kbroker.cli.output import (
+    NUMBER,
+    PIPE,
+    PROSE,
+    TERMINAL,
+    Column,
+    Table,
+    heading,
+    printable,
+    prints,
+)
 from kbroker.client.config_sources import OF_THE_TOPIC
 
 # What requests have room for.
 PARTITIONS, REPLICAS = click.IntRange(1, (1 << 31) - 1), click.IntRange(1, (1 << 15) - 1)
 
+TOPICS = Table(
+    "One row for each topic.",
+    Column("topic", "topic", "The topic's name."),
+    Column("partitions", "partitions", "The number of partitions.", NUMBER),
+    Column("replication_factor", "replicas", "The number of replicas of its first partition.", NUMBER),
+)
+TOPIC_PARTITIONS = Table(
+    "One row for each partition. The JSON document also has `topic`, `id`, `internal` and `configs`.",
+    Column("partition", "partition", "The partition's number.", NUMBER),
+    Column("leader", "leader", "The broker that leads it.", NUMBER),
+    Column("replicas", "replicas", "The brokers that have a replica. The first is the preferred leader."),
+    Column("in_sync", "in sync", "The in-sync replicas (ISR)."),
+    Column("earliest", "earliest", "The log start offset.", NUMBER),
+    Column("latest", "latest", "The high watermark: the offset after the last readable record.", NUMBER),
+    Column("configs", "configs", "The topic's configs as NAME=VALUE, separated by spaces.", forms=(PIPE,)),
+    under="partitions",
+)
+TOPIC_CONFIGS = Table(
+    "One row for each config that is set on the topic.",
+    Column("config", "config", "The config's name.", forms=(TERMINAL,)),
+    Column("value", "value", "Its value.", PROSE, forms=(TERMINAL,)),
+)
 
 config_option = click.option(
     "-c",
@@ -22,7 +54,7 @@ config_option = click.option(
     multiple=True,
     metavar="NAME=VALUE",
     callback=pairs,
-    help="Set a config. Repeatable.",
+    help="Set a topic config, such as cleanup.policy=compact. Repeatable.",
 )
 
 
@@ -33,10 +65,18 @@ def topic() -> None:
 
 @topic.command()
 @topic_argument
-@click.option("-p", "--partitions", type=PARTITIONS, help="How many [default: the broker's num.partitions].")
-@click.option("-r", "--replication-factor", "replicas", type=REPLICAS, help="[default: the broker's].")
+@click.option(
+    "-p", "--partitions", type=PARTITIONS, help="Number of partitions [default: the broker's num.partitions]."
+)
+@click.option(
+    "-r",
+    "--replication-factor",
+    "replicas",
+    type=REPLICAS,
+    help="Number of replicas of each partition [default: the broker's default.replication.factor].",
+)
 @config_option
-@click.option("--if-not-exists", is_flag=True, help="It is no failure when the topic is there.")
+@click.option("--if-not-exists", is_flag=True, help="Succeed without a change if the topic already exists.")
 @remote
 async def create(
     session: Session,
@@ -46,7 +86,13 @@ async def create(
     configs: dict[str, str],
     if_not_exists: bool,
 ) -> None:
-    """Create a topic."""
+    """Create a topic.
+
+    \b
+    Examples:
+      kbroker topic create orders --partitions 6 --replication-factor 3
+      kbroker topic create customers -c cleanup.policy=compact
+    """
     from kbroker.client import admin
     from kbroker.client.topics import id_of
     from kbroker.config.hints import with_cure
@@ -81,10 +127,17 @@ async def create(
 
 
 @topic.command("list")
-@click.option("-a", "--all", "internal", is_flag=True, help="Internal topics too.")
+@click.option("-a", "--all", "internal", is_flag=True, help="Include internal topics.")
 @remote
+@prints(TOPICS)
 async def list_(session: Session, internal: bool) -> None:
-    """List topics."""
+    """List topics.
+
+    \b
+    Examples:
+      kbroker topic list
+      kbroker topic list --all -o json
+    """
     async with session.cluster() as cluster:
         answer = await cluster.metadata(None)
     topics = sorted(
@@ -92,22 +145,28 @@ async def list_(session: Session, internal: bool) -> None:
         key=lambda topic: topic.name or "",
     )
     rows = [
-        (topic.name, len(topic.partitions), len(topic.partitions[0].replica_nodes) if topic.partitions else 0)
+        {
+            "topic": topic.name,
+            "partitions": len(topic.partitions),
+            "replication_factor": len(topic.partitions[0].replica_nodes) if topic.partitions else 0,
+        }
         for topic in topics
     ]
-    if session.json:
-        names = ("topic", "partitions", "replication_factor")
-        session.document([dict(zip(names, row, strict=True)) for row in rows])
-    else:
-        table(["topic", ">partitions", ">replicas"], rows)
+    session.show(TOPICS, rows)
 
 
 @topic.command()
 @topic_argument
-@click.option("--all-configs", is_flag=True, help="Also configs that nobody set.")
+@click.option("--all-configs", is_flag=True, help="Include configs that have their default value.")
 @remote
+@prints(TOPIC_PARTITIONS, TOPIC_CONFIGS)
 async def describe(session: Session, topic: str, all_configs: bool) -> None:
-    """Show a topic's partitions, offsets and configs."""
+    """Show a topic's partitions, replicas, offsets and configs.
+
+    \b
+    Examples:
+      kbroker topic describe orders
+    """
     from kbroker.client import admin
     from kbroker.client.topics import id_of, mirroring_of, partitions_of
     from kbroker.errors import ErrorCode, KafkaError
@@ -125,30 +184,18 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
             configs = []
         if configs and (mirroring := await mirroring_of(cluster, topic)):
             click.echo(printable(mirroring), err=True)
-    shown = [config for config in configs if all_configs or config.config_source == OF_THE_TOPIC]
-    if session.json:
-        values = {config.name: config.value for config in shown}
-        session.document(
-            {
-                "topic": topic,
-                "id": id_of(there),
-                "internal": there.is_internal,
-                "partitions": partitions,
-                "configs": values,
-            }
-        )
-        return
-    columns = [">partition", ">leader", "replicas", "in sync", ">earliest", ">latest"]
-    rows = [tuple(part.values()) for part in partitions]
-    if not on_terminal():  # one table, for scripts: the configs stand in each row
-        words = " ".join(f"{config.name}={config.value}" for config in shown)
-        return table([*columns, "configs"], [(*row, words or None) for row in rows])
-    heading(f"{topic}  id {id_of(there)}")
-    table(columns, rows)
-    if shown:
+    values = {each.name: each.value for each in configs if all_configs or each.config_source == OF_THE_TOPIC}
+    words = " ".join(f"{name}={value}" for name, value in values.items())
+    if session.is_for_people:
+        heading(f"{topic}  id {id_of(there)}")
+    session.show(
+        TOPIC_PARTITIONS,
+        [part | {"configs": words or None} for part in partitions],
+        beside={"topic": topic, "id": id_of(there), "internal": there.is_internal, "configs": values},
+    )
+    if values and session.is_for_people:
         click.echo()
-        table(["config", "value"], [(config.name, config.value) for config in shown], folding=("value",))
-    return None
+        session.show(TOPIC_CONFIGS, [{"config": name, "value": value} for name, value in values.items()])
 
 
 @topic.command()
@@ -160,11 +207,17 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
     shell_complete=complete_topics,
     callback=refuse_dashes,
 )
-@click.option("--if-exists", is_flag=True, help="It is no failure when a topic is not there.")
+@click.option("--if-exists", is_flag=True, help="Ignore topics that do not exist.")
 @asks_first("delete {} and all records in it?", "topics")
 @remote
 async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> None:
-    """Delete topics and their records."""
+    """Delete topics and all their records.
+
+    \b
+    Examples:
+      kbroker topic delete orders
+      kbroker topic delete test-1 test-2 --if-exists --yes
+    """
     from kbroker.cli.fixes import say
     from kbroker.client import admin
     from kbroker.client.errors import error_of
@@ -187,18 +240,22 @@ async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> 
 
 @topic.command()
 @topic_argument
-@click.option("-p", "--partitions", type=PARTITIONS, help="Grow to this many partitions.")
+@click.option("-p", "--partitions", type=PARTITIONS, help="Increase the number of partitions to this total.")
 @click.option(
     "-r",
     "--replication-factor",
     "replicas",
     type=REPLICAS,
-    help="Add or remove replicas; of all topics for '*'.",
+    help="Change the number of replicas. With the TOPIC '*', change it for all topics.",
 )
 @click.option("--no-wait", is_flag=True, help="Do not wait until new replicas are in sync.")
 @config_option
 @click.option(
-    "-u", "--unset", multiple=True, metavar="NAME", help="Take a config back to its default. Repeatable."
+    "-u",
+    "--unset",
+    multiple=True,
+    metavar="NAME",
+    help="Remove a config, so that the broker's default applies. Repeatable.",
 )
 @remote
 async def alter(
@@ -210,7 +267,17 @@ async def alter(
     configs: dict[str, str],
     unset: tuple[str, ...],
 ) -> None:
-    """Add partitions, change the number of replicas, set and unset configs."""
+    """Change a topic's configs, partition count or replication factor.
+
+    Partitions can be added, but not removed. After that, new records of a key may go to another partition than its
+    old ones.
+
+    \b
+    Examples:
+      kbroker topic alter orders --partitions 12
+      kbroker topic alter orders -c max.message.bytes=2097152 --unset segment.ms
+      kbroker topic alter '*' --replication-factor 3
+    """
     from kbroker.cli.replication_factor import change_replication_factor
     from kbroker.client import admin
 

@@ -10,7 +10,14 @@ import click
 
 from kbroker.cli.arguments import topic_argument, topics_argument
 from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, remote
-from kbroker.cli.output import size_cell, table
+from kbroker.cli.output import (
+    NUMBER,
+    SIZE,
+    Column,
+    Table,
+    json_field,
+    prints,
+)
 from kbroker.sizes import size_text
 
 if TYPE_CHECKING:
@@ -20,16 +27,46 @@ if TYPE_CHECKING:
     from kbroker.client.segments import TopicSegments
     from kbroker.protocol.messages.metadata import MetadataResponsePartition
 
+_TOPIC = Column("topic", "topic", "The topic's name.")
+_PARTITION = Column("partition", "partition", "The partition's number.", NUMBER)
+_SIZES = (
+    Column("size_bytes", "size", "Bytes of one copy: the largest replica of each partition.", SIZE),
+    Column("disk_bytes", "on disks", "Bytes of all replicas on the brokers that respond.", SIZE),
+)
+TOPIC_SIZES = Table(
+    "One row for each topic.",
+    _TOPIC,
+    Column("partitions", "partitions", "The number of partitions.", NUMBER),
+    *_SIZES,
+)
+PARTITION_SIZES = Table("With --by-partition, one row for each partition.", _TOPIC, _PARTITION, *_SIZES)
+DELETIONS = Table(
+    "One row for each partition. The JSON document also has `topic` and `dry_run`.",
+    _PARTITION,
+    Column("from", "first offset was", "The log start offset before the deletion.", NUMBER),
+    Column("to", "is", "The log start offset after it.", NUMBER),
+    Column("freed_bytes", "frees", "Bytes freed on the disks of all replicas.", SIZE),
+    json_field("frees_more_at", "The next value of --before that would remove another segment."),
+    under="partitions",
+)
+
 
 @click.command()
 @topics_argument
-@click.option("-a", "--all", "internal", is_flag=True, help="Internal topics too.")
-@click.option("--by-partition", is_flag=True, help="A row for each partition.")
+@click.option("-a", "--all", "internal", is_flag=True, help="Include internal topics.")
+@click.option("--by-partition", is_flag=True, help="Print one row for each partition.")
 @remote
+@prints(TOPIC_SIZES, PARTITION_SIZES)
 async def size(session: Session, topics: tuple[str, ...], internal: bool, by_partition: bool) -> None:
-    """Show the bytes that topics take on disk.
+    """Show the disk usage of topics.
 
-    "size" is one copy: the largest replica of each partition. "on disks" counts all replicas of the brokers that answer.
+    "size" is one copy of the data: the largest replica of each partition. "on disks" counts all replicas on the
+    brokers that respond.
+
+    \b
+    Examples:
+      kbroker topic size
+      kbroker topic size orders --by-partition
     """
     from kbroker.client.log_dirs import disk_use
 
@@ -50,14 +87,7 @@ async def size(session: Session, topics: tuple[str, ...], internal: bool, by_par
             ]
         else:
             rows.append({"topic": topic.name, "partitions": len(parts)} | _summed(sizes))
-    if session.json:
-        session.document(rows)
-    else:
-        cells = [list(row.values()) for row in rows]
-        table(
-            ["topic", ">partition" if by_partition else ">partitions", ">size", ">on disks"],
-            [(*row[:2], *map(size_cell, row[2:])) for row in cells],
-        )
+    session.show(PARTITION_SIZES if by_partition else TOPIC_SIZES, rows)
 
 
 def _replica_sizes(topic: str, part: MetadataResponsePartition, disks: Mapping[int, DiskUse]) -> list[int]:
@@ -89,7 +119,8 @@ def _parsed(ctx: click.Context, param: click.Parameter, value: str | None) -> Po
     metavar="WHERE",
     required=True,
     callback=_parsed,
-    help="An OFFSET, a time (2026-11-24T10:00:00Z), 7d (ago), -N (keeps the last N), or end (keeps none).",
+    help="The first record to keep: an offset, a time (2026-11-24T10:00:00Z), an age (7d), -N to keep the last N, "
+    "or end to keep none.",
 )
 @click.option(
     "-p",
@@ -97,17 +128,24 @@ def _parsed(ctx: click.Context, param: click.Parameter, value: str | None) -> Po
     "partitions",
     type=click.IntRange(0),
     multiple=True,
-    help="Only of this partition. Repeatable.",
+    help="Delete only from this partition. Repeatable.",
 )
-@click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
+@click.option("--dry-run", is_flag=True, help="Preview the new start offsets without deleting anything.")
 @asks_first("delete records of {} for good?", "topic")
 @remote
+@prints(DELETIONS)
 async def delete_records(
     session: Session, topic: str, where: Position, partitions: tuple[int, ...], dry_run: bool
 ) -> None:
     """Delete the records before an offset or a time.
 
-    "frees" is the space on the disks of all replicas. A segment file is removed only when all its records are deleted.
+    This advances the log start offset of each partition. "frees" is the disk space of all replicas. A segment file
+    is removed only when all its records are deleted.
+
+    \b
+    Examples:
+      kbroker topic delete-records orders --before 7d --dry-run
+      kbroker topic delete-records orders --partition 0 --before 1500
     """
     from kbroker.cli.fixes import say
     from kbroker.client import maintenance
@@ -127,15 +165,9 @@ async def delete_records(
     after = wanted | {index: each if isinstance(each, int) else None for index, each in results.items()}
     rows = [{"partition": index, "from": starts.get(index), "to": after.get(index)} for index in indexes]
     rows = [row | _space(row, segments) for row in rows]
-    if session.json:
-        session.document({"topic": topic, "dry_run": dry_run, "partitions": rows})
-    else:
-        table(
-            [">partition", ">first offset was", ">is", ">frees"],
-            [(row["partition"], row["from"], row["to"], size_cell(row["freed_bytes"])) for row in rows],
-        )
-        if segments is not None and not errors:
-            click.echo(_space_in_words(rows, segments, dry_run=dry_run), err=True)
+    session.show(DELETIONS, rows, beside={"topic": topic, "dry_run": dry_run})
+    if segments is not None and not errors and not session.json:
+        click.echo(_space_in_words(rows, segments, dry_run=dry_run), err=True)
     if errors and errors[0].code == ErrorCode.POLICY_VIOLATION:
         raise Failure(
             f"{topic} is only compacted: its cleanup.policy must include delete. Or a mirror or a restore "

@@ -11,7 +11,16 @@ import click
 
 from kbroker.cli.arguments import complete_topics
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote
-from kbroker.cli.output import printable, table
+from kbroker.cli.output import (
+    MILLISECONDS,
+    NUMBER,
+    Column,
+    Format,
+    Table,
+    json_field,
+    printable,
+    prints,
+)
 from kbroker.client import transactions
 from kbroker.client.open_transactions import (
     OpenTransaction,
@@ -29,9 +38,63 @@ UNKNOWN_WHY = "a coordinator is missing, or you lack DESCRIBE on some transactio
 INT32_MAX = (1 << 31) - 1
 
 
+def _time_of(timestamp_ms: int) -> str | int | None:
+    if timestamp_ms < 0:
+        return None
+    try:
+        return datetime.fromtimestamp(timestamp_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    except (ValueError, OverflowError, OSError):  # producers choose timestamps freely
+        return timestamp_ms
+
+
+_ID = Column("transactional_id", "transactional id", "The producer's `transactional.id`.")
+_PRODUCER = Column("producer_id", "producer", "The producer id.", NUMBER)
+_EPOCH = Column("producer_epoch", "epoch", "The producer epoch.", NUMBER)
+TRANSACTIONS = Table(
+    "One row for each transactional id.",
+    _ID,
+    Column("state", "state", "The state of its current or last transaction, such as `Ongoing`."),
+    _PRODUCER,
+    Column("coordinator", "coordinator", "The broker that coordinates it.", NUMBER),
+)
+TRANSACTION = Table(
+    "One row. The JSON document is one object.",
+    *TRANSACTIONS.columns,
+    _EPOCH,
+    Column("timeout_ms", "timeout", "The producer's `transaction.timeout.ms`.", MILLISECONDS),
+    json_field("start_ms", "The start of the open transaction, in milliseconds since 1970."),
+    Column("open_ms", "open for", "Milliseconds since then.", MILLISECONDS),
+    Column(
+        "partitions",
+        "partitions",
+        "The partitions that still need a commit or abort marker.",
+        Format(folds=True, in_pipe=lambda some: ["{topic}-{partition}".format_map(each) for each in some]),
+    ),
+)
+HANGING = Table(
+    "One row for each transaction and partition.",
+    Column("topic", "topic", "The topic's name."),
+    Column("partition", "partition", "The partition's number.", NUMBER),
+    Column(
+        "start_offset", "start offset", "The transaction's first offset, for `abort --start-offset`.", NUMBER
+    ),
+    _PRODUCER,
+    _EPOCH,
+    json_field("coordinator_epoch", "The coordinator epoch of the producer's last marker, or -1."),
+    Column(
+        "last_timestamp",
+        "last record",
+        "The time of the producer's last record. In JSON, milliseconds since 1970.",
+        Format(in_pipe=_time_of),
+    ),
+    _ID,
+    Column("status", "status", "`hanging`, or `unknown` if it may be live."),
+)
+
+
 @click.group()
 def transaction() -> None:
-    """List, describe and abort transactions, and find those that hang."""
+    """List, describe and abort transactions, and find hanging ones."""
 
 
 @transaction.command("list")
@@ -40,47 +103,54 @@ def transaction() -> None:
     "states",
     type=click.Choice(transactions.STATES, case_sensitive=False),
     multiple=True,
-    help="Only ids in this state. Repeatable.",
+    help="List only transactional ids in this state. Repeatable.",
 )
 @click.option(
     "--older-than",
     type=click.IntRange(0, INT32_MAX),
     metavar="SECONDS",
-    help="Only transactions that began so long ago and, without --state, have not ended.",
+    help="List only transactions that began more than SECONDS ago. Without --state, only open ones.",
 )
 @remote
+@prints(TRANSACTIONS)
 async def list_(session: Session, states: tuple[str, ...], older_than: int | None) -> None:
-    """List transactional ids with their states."""
+    """List transactional ids with their states.
+
+    \b
+    Examples:
+      kbroker transaction list
+      kbroker transaction list --older-than 60
+    """
     async with session.cluster() as cluster:
         found = await transactions.list_transactions(
             cluster,
             states=states or (() if older_than is None else transactions.UNFINISHED),
             older_than_ms=None if older_than is None else older_than * 1000,
         )
-    if session.json:
-        session.document([each._asdict() for each in found])
-    else:
-        table(["transactional id", "state", ">producer", ">coordinator"], found)
+    session.show(TRANSACTIONS, [each._asdict() for each in found])
 
 
 @transaction.command()
 @click.argument("transactional_id", callback=refuse_dashes)
 @remote
+@prints(TRANSACTION)
 async def describe(session: Session, transactional_id: str) -> None:
-    """Show the state of a transactional id, and the partitions of its open transaction."""
+    """Show the state of a transactional id, and the partitions of its open transaction.
+
+    \b
+    Examples:
+      kbroker transaction describe payments-1
+    """
     async with session.cluster() as cluster:
         found = await transactions.describe_transaction(cluster, _not_empty(transactional_id))
     start_ms = found.start_ms if found.state in transactions.UNFINISHED else None
     open_ms = None if start_ms is None else max(time.time_ns() // 1_000_000 - start_ms, 0)
+    partitions = [{"topic": topic, "partition": partition} for topic, partition in found.partitions]
+    row = found._asdict() | {"start_ms": start_ms, "open_ms": open_ms, "partitions": partitions}
     if session.json:
-        partitions = [{"topic": topic, "partition": partition} for topic, partition in found.partitions]
-        session.document(
-            found._asdict() | {"start_ms": start_ms, "open_ms": open_ms, "partitions": partitions}
-        )
-        return
-    row = (*found[:6], open_ms, [f"{topic}-{partition}" for topic, partition in found.partitions])
-    columns = ["transactional id", "state", ">producer", ">coordinator", ">epoch", ">timeout ms", ">open ms"]
-    table([*columns, "partitions"], [row], folding=["partitions"])
+        session.document(*TRANSACTION.objects([row]))
+    else:
+        session.show(TRANSACTION, [row])
 
 
 @transaction.command("find-hanging")
@@ -91,23 +161,26 @@ async def describe(session: Session, transactional_id: str) -> None:
     multiple=True,
     shell_complete=complete_topics,
     metavar="TOPIC",
-    help="Only in this topic [default: all, the internal ones too]. Repeatable.",
+    help="Search only this topic [default: all, including internal topics]. Repeatable.",
 )
 @remote
+@prints(HANGING)
 async def find_hanging(session: Session, topics: tuple[str, ...]) -> None:
-    """List transactions that are open in a partition, and that no coordinator will end."""
+    """Find hanging transactions, which block read_committed consumers.
+
+    A transaction hangs if it is open in a partition, but no coordinator will commit or abort it.
+
+    \b
+    Examples:
+      kbroker transaction find-hanging
+      kbroker transaction find-hanging --topic orders
+    """
     async with session.cluster() as cluster:
         led, leaderless = await _partitions(cluster, topics)
         found = [each for each in await open_transactions(cluster, led) if each.status != Status.LIVE]
-    if session.json:
-        session.document([each._asdict() for each in found])
-    elif found:
-        columns = ["topic", ">partition", ">start offset", ">producer", ">epoch", "last record"]
-        rows = [
-            (*each[:5], _time_of(each.last_timestamp), each.transactional_id, each.status) for each in found
-        ]
-        table([*columns, "transactional id", "status"], rows)
-        if any(each.status == Status.UNKNOWN for each in found):
+    if found or session.json:
+        session.show(HANGING, [each._asdict() for each in found])
+        if not session.json and any(each.status == Status.UNKNOWN for each in found):
             click.echo(f"those with the status unknown may be live: {UNKNOWN_WHY}", err=True)
     elif not leaderless:
         click.echo("no transaction hangs", err=True)
@@ -130,15 +203,6 @@ async def _partitions(cluster: Cluster, names: tuple[str, ...]) -> tuple[list[Pl
     ]
 
 
-def _time_of(timestamp_ms: int) -> str | int | None:
-    if timestamp_ms < 0:
-        return None
-    try:
-        return datetime.fromtimestamp(timestamp_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    except (ValueError, OverflowError, OSError):  # producers choose timestamps freely
-        return timestamp_ms
-
-
 @transaction.command()
 @click.argument("transactional_id", required=False, callback=refuse_dashes)
 @click.option(
@@ -148,10 +212,23 @@ def _time_of(timestamp_ms: int) -> str | int | None:
     shell_complete=complete_topics,
     help="The topic of a hanging transaction.",
 )
-@click.option("-p", "--partition", type=click.IntRange(0, INT32_MAX), metavar="N", help="Its partition.")
-@click.option("--start-offset", type=click.IntRange(0), metavar="OFFSET", help="Its first offset there.")
 @click.option(
-    "--force", is_flag=True, help="Abort it in this partition even if it may be live, which tears it."
+    "-p",
+    "--partition",
+    type=click.IntRange(0, INT32_MAX),
+    metavar="N",
+    help="The partition of a hanging transaction.",
+)
+@click.option(
+    "--start-offset",
+    type=click.IntRange(0),
+    metavar="OFFSET",
+    help="Its first offset in that partition, as find-hanging prints it.",
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Abort it in this partition even if it may be live. This breaks its atomicity.",
 )
 @remote
 async def abort(
@@ -162,11 +239,15 @@ async def abort(
     start_offset: int | None,
     force: bool,
 ) -> None:
-    """Abort a live transaction by its id, which fences its producer, or a hanging one in its partition.
+    """Abort a live or a hanging transaction.
+
+    With a transactional id, the transaction is aborted in all its partitions, and its producer is fenced. A hanging
+    transaction is named by its topic, partition and start offset.
 
     \b
-    kbroker transaction abort payments-1
-    kbroker transaction abort --topic orders --partition 0 --start-offset 42
+    Examples:
+      kbroker transaction abort payments-1
+      kbroker transaction abort --topic orders --partition 0 --start-offset 42
     """
     if transactional_id is not None and (topic, partition, start_offset, force) == (None, None, None, False):
         await _abort_by_id(session, _not_empty(transactional_id))

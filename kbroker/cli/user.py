@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
-from kbroker.cli.output import printable, table
+from kbroker.cli.output import (
+    NUMBER,
+    Column,
+    Table,
+    printable,
+    prints,
+)
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
@@ -18,6 +24,13 @@ if TYPE_CHECKING:
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 ITERATIONS = click.IntRange(4096, 16384)
 PASSWORD_BYTES_MAX = 4096
+
+USERS = Table(
+    "One row for each user and mechanism.",
+    Column("user", "user", "The user's name."),
+    Column("mechanism", "mechanism", "`SCRAM-SHA-256` or `SCRAM-SHA-512`."),
+    Column("iterations", "iterations", "The iteration count of the password's hash.", NUMBER),
+)
 
 name_argument = click.argument("name", callback=refuse_dashes)
 
@@ -70,18 +83,26 @@ def user() -> None:
 @user.command()
 @name_argument
 @click.option(
-    "--mechanism", type=click.Choice(MECHANISMS, case_sensitive=False), help="Only this one [default: both]."
+    "--mechanism",
+    type=click.Choice(MECHANISMS, case_sensitive=False),
+    help="Create a credential only for this mechanism [default: both].",
 )
 @click.option(
-    "--iterations", type=ITERATIONS, default=ITERATIONS.min, show_default=True, help="Rounds of the hash."
+    "--iterations", type=ITERATIONS, default=ITERATIONS.min, show_default=True, help="SCRAM iteration count."
 )
-@click.option("--if-not-exists", is_flag=True, help="Leave an existing user as it is, without failing.")
+@click.option("--if-not-exists", is_flag=True, help="Succeed without a change if the user already exists.")
 @with_password
 @remote
 async def create(
     session: Session, name: str, password: str, mechanism: str | None, iterations: int, if_not_exists: bool
 ) -> None:
-    """Create a user."""
+    """Create a SASL/SCRAM user.
+
+    \b
+    Examples:
+      kbroker user create ann
+      kbroker user create billing --password-file billing.password
+    """
     from kbroker.client import users
 
     shown = printable(name)
@@ -99,11 +120,16 @@ async def create(
 
 @user.command("password")
 @name_argument
-@click.option("--iterations", type=ITERATIONS, help="Rounds of the hash [default: as before].")
+@click.option("--iterations", type=ITERATIONS, help="SCRAM iteration count [default: unchanged].")
 @with_password
 @remote
 async def change_password(session: Session, name: str, password: str, iterations: int | None) -> None:
-    """Change a user's password, for all its mechanisms."""
+    """Change a user's password, for all its SCRAM mechanisms.
+
+    \b
+    Examples:
+      kbroker user password ann
+    """
     from kbroker.client import users
 
     async with session.cluster() as cluster:
@@ -114,17 +140,24 @@ async def change_password(session: Session, name: str, password: str, iterations
 
 @user.command("list")
 @remote
+@prints(USERS)
 async def list_(session: Session) -> None:
-    """List users, one row for each mechanism."""
+    """List SCRAM users with their mechanisms.
+
+    \b
+    Examples:
+      kbroker user list
+    """
     from kbroker.client import users
 
     async with session.cluster() as cluster:
         found = await users.describe_users(cluster)
-    rows = [(name, *credential) for name, credentials in found.items() for credential in credentials.items()]
-    if session.json:
-        session.document([dict(zip(("user", "mechanism", "iterations"), row, strict=True)) for row in rows])
-    else:
-        table(["user", "mechanism", ">iterations"], rows)
+    rows = [
+        {"user": name, "mechanism": mechanism, "iterations": iterations}
+        for name, credentials in found.items()
+        for mechanism, iterations in credentials.items()
+    ]
+    session.show(USERS, rows)
 
 
 @user.command()
@@ -132,7 +165,14 @@ async def list_(session: Session) -> None:
 @asks_first("Delete the user {}?", "names")
 @remote
 async def delete(session: Session, names: tuple[str, ...]) -> None:
-    """Delete users. Their ACLs stay, and their open connections until the sessions end."""
+    """Delete SCRAM users.
+
+    Their ACLs remain. Their open connections work until the sessions end.
+
+    \b
+    Examples:
+      kbroker user delete ann
+    """
     from kbroker.client import users
 
     async with session.cluster() as cluster:

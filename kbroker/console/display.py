@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from urllib.parse import quote, urlencode
 
 from kbroker.client.decoding.decoded import visible as visible
-from kbroker.sizes import size_text
+from kbroker.sizes import duration_text, size_text
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _FIRST_WORDS = (
@@ -24,7 +24,6 @@ _FIRST_WORDS = (
     "without",
     "you",
 )
-_SPANS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
 def moment(time_ms: int) -> str:
@@ -41,13 +40,7 @@ def moment(time_ms: int) -> str:
 
 def duration(seconds: float) -> str:
     """Return a time span in its two largest units: 3 h 5 min."""
-    left = max(round(seconds), 0)
-    parts: list[tuple[int, str]] = []
-    for length, unit in _SPANS:
-        if left >= length or parts:
-            parts.append((left // length, unit))
-            left %= length
-    return " ".join(f"{count:,} {unit}" for count, unit in parts[:2] if count) or "0 s"
+    return duration_text(1000 * round(seconds))
 
 
 def number(value: float | None) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import sys
 from importlib import import_module
 from pathlib import Path
@@ -20,6 +19,7 @@ from kbroker.cli.cluster import plans
 from kbroker.cli.mirror import printing
 from kbroker.cli.table_layout import Column, lay_out
 from kbroker.mirror.promotion import Torn
+from kbroker.mirror.reports import TopicReport
 from kbroker.testing import Broker, SchemaRegistry
 from tests.cli.conftest import LIMIT_S
 from tests.support.acls import AUTHORIZER, PASSWORD
@@ -28,6 +28,7 @@ from tests.support.points import HandMade, batch_at
 from tests.support.raw_streams import RawStreamer, StreamsScene, word_count
 from tests.support.transactions import leave_hanging
 from tests.support.waiting import eventually
+from tools.commands import commands, tables_of
 
 CLI = Path(output.__file__).parent
 
@@ -90,12 +91,12 @@ def test_no_cell_is_lost_no_name_is_broken_and_only_a_name_alone_is_too_wide(col
 
 @pytest.fixture
 def screen(monkeypatch):
-    """Make `is_terminal` decide for all verbs, and note in `places` the calls of `table`."""
-    state = SimpleNamespace(is_terminal=True, places=set())
+    """Make `is_terminal` decide for all verbs, and note in `tables` each table that is printed."""
+    state = SimpleNamespace(is_terminal=True, tables=set())
 
     def on_terminal():
-        if (frame := sys._getframe(1)).f_code is output.table.__code__:
-            state.places.add((frame.f_back.f_code.co_filename, frame.f_back.f_lineno))
+        if (frame := sys._getframe(1)).f_code is output.show.__code__:
+            state.tables.add(name_of(frame.f_locals["table"]))
         return state.is_terminal
 
     paths = [
@@ -107,14 +108,9 @@ def screen(monkeypatch):
     return state
 
 
-def calls_of_table():
-    return {
-        (str(path), node.lineno)
-        for path in CLI.rglob("*.py")
-        if "table(" in (text := path.read_text())
-        for node in ast.walk(ast.parse(text))
-        if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "table"
-    }
+def name_of(table):
+    """Return a name that a table shares with its shorter forms."""
+    return table.description, table.columns[0].description
 
 
 def dry_run_with_a_move(name):
@@ -133,7 +129,7 @@ def dry_run_with_a_move(name):
 def tables_of_a_mirror(name):
     """Return the output for a stopped copy and a torn transaction, which would need a second cluster."""
     session = SimpleNamespace(json=False)
-    topic = SimpleNamespace(
+    topic = TopicReport(
         topic=name,
         state="stopped",
         lag=1 << 40,
@@ -195,7 +191,7 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
             shown.append(cli("backup", "restore", backup.url, *copy).out)
         consumer.close()
 
-    assert calls_of_table() == screen.places
+    assert {name_of(table) for _, each in commands() for table in tables_of(each)} == screen.tables
     assert all("───" in text for text in shown)
     lines = [line for text in shown for line in text.splitlines() if "read_committed waits" not in line]
     assert [] == [line for line in lines if cell_len(line) > 80 and " " in line]
@@ -212,6 +208,7 @@ SET_UP = [
 TABLES = [
     "topic list",
     "topic describe NAME --all-configs",
+    "topic size",
     "topic size --by-partition",
     "topic delete-records NAME --before end --dry-run",
     "config get broker 0 --all --docs",

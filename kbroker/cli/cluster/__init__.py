@@ -12,4 +12,4 @@ from kbroker.cli.cluster.status import status
 
 @click.group(commands=[status, balance, remove, elect_leaders, accept_loss])
 def cluster() -> None:
-    """Show a cluster's state, balance it, remove brokers, elect leaders."""
+    """Check cluster health, rebalance, decommission brokers, and elect leaders."""

@@ -13,14 +13,19 @@ from kbroker.cli.common import Failure, Session, remote
 @click.option(
     "--unclean",
     is_flag=True,
-    help="Instead, let any running replica lead a partition that has no leader, even an empty one. Records may be "
-    "lost. The topic needs unclean.leader.election.enable=true.",
+    help="Run an unclean election instead: any running replica, even an empty one, may lead a partition without a "
+    "leader. Records may be lost. The topic needs unclean.leader.election.enable=true.",
 )
 @remote
 async def elect_leaders(session: Session, topics: tuple[str, ...], unclean: bool) -> None:
-    """Give partitions back to their preferred leaders.
+    """Run a preferred leader election.
 
-    The preferred leader is the first replica. Without a TOPIC all topics are meant.
+    The preferred leader of a partition is its first replica. Without a TOPIC, the election covers all topics.
+
+    \b
+    Examples:
+      kbroker cluster elect-leaders
+      kbroker cluster elect-leaders orders --unclean
     """
     from kbroker.cli.fixes import say
     from kbroker.client.health import some

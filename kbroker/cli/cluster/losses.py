@@ -12,10 +12,15 @@ from kbroker.cli.common import Session, remote
 @topics_argument
 @remote
 async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
-    """End the alert for lost partitions.
+    """Acknowledge lost partitions, which clears their alert.
 
-    Their only replica came back empty. Run the restore commands of `kbroker cluster status` first, because it then
-    shows them no more. Changes no records. Without a TOPIC all topics are meant.
+    A partition is lost if its only replica came back empty. First run the restore commands that `kbroker cluster
+    status` prints, because it no longer shows them afterwards. No records are changed. Without a TOPIC, all losses
+    are accepted.
+
+    \b
+    Examples:
+      kbroker cluster accept-loss orders
     """
     from kbroker.client import maintenance
     from kbroker.client.health import some

@@ -10,6 +10,9 @@ import click
 
 from kbroker.cli.cluster import plans
 from kbroker.cli.common import Failure, Session, remote
+from kbroker.cli.output import (
+    prints,
+)
 
 if TYPE_CHECKING:
     from kbroker.protocol.messages.own import DescribeMovesResponse
@@ -17,18 +20,20 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 
 _OPTIONS = (
-    click.option("--dry-run", is_flag=True, help="Only show the moves."),
+    click.option("--dry-run", is_flag=True, help="Preview the reassignments without starting them."),
     click.option(
-        "--cancel", is_flag=True, help="Stop it. Moves under way are taken back; finished ones stay."
+        "--cancel",
+        is_flag=True,
+        help="Cancel the operation. Running reassignments are reverted, and finished ones stay.",
     ),
     click.option(
-        "--no-wait", is_flag=True, help="Return at once; kbroker cluster status shows the progress."
+        "--no-wait", is_flag=True, help="Return at once. `kbroker cluster status` shows the progress."
     ),
     click.option(
         "--timeout",
         type=click.IntRange(1, 10**9),
         metavar="SECONDS",
-        help="End with 1 if it takes longer. The cluster goes on.",
+        help="Stop waiting after this time, and exit with 1. The reassignments continue.",
     ),
 )
 
@@ -42,10 +47,16 @@ def _options(command: F) -> F:
 @click.command()
 @_options
 @remote
+@prints(plans.MOVES, plans.LOADS)
 async def balance(session: Session, dry_run: bool, cancel: bool, no_wait: bool, timeout: int | None) -> None:
-    """Even out replicas and leaders over brokers and racks.
+    """Rebalance replicas and leaders across brokers and racks.
 
-    The controller does the work, throttled by kbroker.move.bytes.per.second, and goes on after Ctrl-C.
+    The controller reassigns the partitions, throttled by kbroker.move.bytes.per.second. It continues after Ctrl-C.
+
+    \b
+    Examples:
+      kbroker cluster balance --dry-run
+      kbroker cluster balance
     """
     from kbroker.cli.cluster.waiting import Report, wait_for_moves
     from kbroker.client.moves import alter_moves, describe_moves
@@ -70,8 +81,9 @@ async def balance(session: Session, dry_run: bool, cancel: bool, no_wait: bool, 
 @click.command()
 @click.argument("brokers", nargs=-1, required=True, metavar="ID...", type=click.IntRange(0, (1 << 31) - 1))
 @_options
-@click.option("--if-exists", is_flag=True, help="It is no failure when a broker is not registered.")
+@click.option("--if-exists", is_flag=True, help="Ignore brokers that are not registered.")
 @remote
+@prints(plans.MOVES, plans.LOADS)
 async def remove(
     session: Session,
     brokers: Sequence[int],
@@ -81,9 +93,15 @@ async def remove(
     timeout: int | None,
     if_exists: bool,
 ) -> None:
-    """Move all replicas and votes off brokers, so that they can be stopped for good.
+    """Decommission brokers.
 
-    The controller does the work, and goes on after Ctrl-C. It unregisters each broker once that is empty and has stopped.
+    The controller moves their replicas and their votes in the controller quorum to other brokers, and continues
+    after Ctrl-C. It unregisters each broker once that is empty and has stopped.
+
+    \b
+    Examples:
+      kbroker cluster remove 3
+      kbroker cluster remove 3 --cancel
     """
     from kbroker.cli.cluster.waiting import wait_for_moves
     from kbroker.client.moves import alter_moves, describe_moves

@@ -6,11 +6,46 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kbroker.cli.output import on_terminal, size_cell, table
+from kbroker.cli.output import (
+    JSON,
+    NUMBER,
+    SIZE,
+    TERMINAL,
+    Column,
+    Table,
+    on_terminal,
+    show,
+)
 from kbroker.sizes import size_text
 
 if TYPE_CHECKING:
     from kbroker.protocol.messages.own import DescribeMovesResponse, Obstacle
+
+MOVES = Table(
+    "With --dry-run, one row for each partition to move. The JSON document also has `balancing`, `leaving`, "
+    "`partitions_left`, `bytes_left` and `obstacles`.",
+    Column("topic", "topic", "The topic's name."),
+    Column("partition", "partition", "The partition's number.", NUMBER),
+    Column("replicas", "from", "The brokers that have its replicas now."),
+    Column("target", "to", "The brokers that will have them."),
+    Column("bytes_left", "copies", "Bytes to copy.", SIZE),
+    under="moves",
+)
+LOADS = Table(
+    "With --dry-run, one row for each broker.",
+    Column("id", "broker", "The broker's id.", NUMBER, (TERMINAL, JSON)),
+    Column("replicas", "replicas", "Its replicas now.", NUMBER, (TERMINAL, JSON)),
+    Column("replicas_after", "then", "Its replicas after the moves.", NUMBER, (TERMINAL, JSON)),
+    Column(
+        "preferred_leaders",
+        "preferred leaders",
+        "The partitions that prefer it as leader now.",
+        NUMBER,
+        (TERMINAL, JSON),
+    ),
+    Column("preferred_leaders_after", "then", "Those after the moves.", NUMBER, (TERMINAL, JSON)),
+    under="brokers",
+)
 
 
 def summary(plan: DescribeMovesResponse) -> dict[str, Any]:
@@ -55,20 +90,12 @@ def document(plan: DescribeMovesResponse) -> dict[str, Any]:
 
 def show_dry_run(plan: DescribeMovesResponse) -> None:
     """Print a row for each move; for a person also the brokers' loads. Totals and obstacles go to stderr."""
+    rows = document(plan)
     if plan.moves:
-        table(
-            ["topic", ">partition", "from", "to", ">copies"],
-            [
-                (each.topic, each.partition, each.replicas, each.target, size_cell(each.bytes_left))
-                for each in plan.moves
-            ],
-        )
+        show(MOVES, rows["moves"])
     if on_terminal():
         click.echo()
-        table(
-            [">broker", ">replicas", ">then", ">preferred leaders", ">then"],
-            [tuple(each.values()) for each in document(plan)["brokers"]],
-        )
+        show(LOADS, rows["brokers"])
     for each in plan.obstacles:
         click.echo(obstacle_line(each), err=True)
     click.echo(f"nothing is changed yet; to move: {amount(plan)}", err=True)

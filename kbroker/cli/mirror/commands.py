@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kbroker.cli.common import F, Session, remote
-from kbroker.cli.output import printable
+from kbroker.cli.mirror.tables import STATES, TORN
+from kbroker.cli.output import printable, prints
 from kbroker.times import parse_time
 
 if TYPE_CHECKING:
@@ -54,7 +55,7 @@ def _selecting(*, needs_source: bool = True) -> Callable[[F], F]:
         "origin",
         required=needs_source,
         metavar="FILE|HOST:PORT",
-        help="The source: a client.properties with bootstrap.servers, or an address in plain text.",
+        help="The source cluster: a client.properties with bootstrap.servers, or the address of a PLAINTEXT listener.",
     )
     included = click.option(
         "-t",
@@ -63,8 +64,8 @@ def _selecting(*, needs_source: bool = True) -> Callable[[F], F]:
         multiple=True,
         callback=_topic_patterns,
         metavar="PATTERN",
-        help="Only these topics, such as 'app-*,audit', where * is any text; may be repeated "
-        "[default: all but internal ones].",
+        help="Include only these topics, such as 'app-*,audit', where * matches any text "
+        "[default: all but internal topics]. Repeatable.",
     )
     excluded = click.option(
         "--exclude",
@@ -72,14 +73,14 @@ def _selecting(*, needs_source: bool = True) -> Callable[[F], F]:
         multiple=True,
         callback=_topic_patterns,
         metavar="PATTERN",
-        help="Not these topics; may be repeated.",
+        help="Exclude these topics. Repeatable.",
     )
     excluded_groups = click.option(
         "--exclude-group",
         "excluded_groups",
         multiple=True,
         metavar="PATTERN",
-        help="Neither copy nor compare these groups; may be repeated.",
+        help="Neither copy nor compare the offsets of these groups. Repeatable.",
     )
     return lambda command: source(included(excluded(excluded_groups(command))))
 
@@ -90,7 +91,7 @@ def _copying(command: F) -> F:
         "since_ms",
         callback=_time_ms,
         metavar="TIME",
-        help="Begin new copies at this time, such as 1h for an hour ago. Compacted topics are copied whole.",
+        help="Start new copies at this time, such as 1h for an hour ago. Compacted topics are copied completely.",
     )
     replicas = click.option(
         "-r",
@@ -98,7 +99,7 @@ def _copying(command: F) -> F:
         "replicas",
         type=click.IntRange(1, 32_767),
         metavar="N",
-        help="Replicas of new topics [default: the target's].",
+        help="Replication factor of new topics [default: the target's default].",
     )
     rate = click.option(
         "--max-rate",
@@ -106,34 +107,49 @@ def _copying(command: F) -> F:
         type=click.FloatRange(0.001),
         callback=_a_number,
         metavar="MB",
-        help="Fetch at most so many megabytes a second.",
+        help="Throttle fetching to this many megabytes per second.",
     )
     return since(replicas(rate(command)))
 
 
 @click.group()
 def mirror() -> None:
-    """Copy another cluster's topics and groups, offset for offset.
+    """Replicate another cluster's topics and groups, with the same offsets.
 
-    The usual connection options name the target. Nothing is written to the source.
+    The connection options name the target cluster, and --from names the source. Nothing is written to the source.
     """
 
 
 @mirror.command()
 @_selecting()
 @_copying
-@click.option("--once", is_flag=True, help="End at the source's present ends. The copies stay read-only.")
 @click.option(
-    "--metrics-port", type=click.IntRange(1, 65_535), metavar="PORT", help="Serve /metrics on this port."
+    "--once", is_flag=True, help="Exit at the source's current end offsets. The copies stay read-only."
 )
 @click.option(
-    "--metrics-host", default="127.0.0.1", metavar="ADDRESS", help="Its address [default: 127.0.0.1]."
+    "--metrics-port",
+    type=click.IntRange(1, 65_535),
+    metavar="PORT",
+    help="Serve Prometheus metrics at /metrics on this port.",
+)
+@click.option(
+    "--metrics-host",
+    default="127.0.0.1",
+    metavar="ADDRESS",
+    help="The address of the metrics port [default: 127.0.0.1].",
 )
 @remote
+@prints(STATES)
 async def follow(
     session: Session, once: bool, metrics_port: int | None, metrics_host: str, **options: Any
 ) -> None:
-    """Keep read-only copies up to date, until SIGTERM or Ctrl-C."""
+    """Replicate continuously into read-only topics, until SIGTERM or Ctrl-C.
+
+    \b
+    Examples:
+      kbroker mirror follow --from source.properties
+      kbroker mirror follow --from old:9092 --topic 'shop.*' --max-rate 50
+    """
     from kbroker.cli.mirror import connecting, printing
 
     selection = _selection(options)
@@ -158,12 +174,17 @@ async def follow(
 
 @mirror.command()
 @_selecting(needs_source=False)
-@click.option("--check", is_flag=True, help="End with 1 if a topic or a group does not follow its source.")
+@click.option("--check", is_flag=True, help="Exit with 1 if a topic or a group does not follow its source.")
 @remote
+@prints(STATES)
 async def status(session: Session, origin: str | None, check: bool, **options: Any) -> None:
-    """Show the state and lag of each topic and group.
+    """Show the state and lag of each mirrored topic and group.
 
-    Without --from, or if the source does not answer, show what the target knows: how old each copy is.
+    Without --from, or if the source does not respond, the target alone reports the age of each copy.
+
+    \b
+    Examples:
+      kbroker mirror status --from source.properties --check
     """
     from kbroker.cli.mirror import connecting, printing
     from kbroker.mirror import target_only
@@ -197,14 +218,23 @@ async def status(session: Session, origin: str | None, check: bool, **options: A
 @mirror.command()
 @_selecting(needs_source=False)
 @click.option(
-    "--force", is_flag=True, help="Open the copies as they are, without the source. Transactions may tear."
+    "--force",
+    is_flag=True,
+    help="Fail over without the source, and open the copies as they are. Transactions may lose their atomicity.",
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask on a terminal.")
 @remote
+@prints(TORN)
 async def promote(session: Session, origin: str | None, force: bool, yes: bool, **options: Any) -> None:
-    """Copy the rest, and open the copies for writing.
+    """Cut over: copy the remaining records, and make the topics writable.
 
-    Refuses while producers or groups use the topics at the source, and unless all topics and groups equal the source's.
+    The command refuses while producers or consumers still use the topics at the source, or if a topic or group
+    differs from the source.
+
+    \b
+    Examples:
+      kbroker mirror promote --from source.properties
+      kbroker mirror promote --force
     """
     from kbroker.cli.mirror import connecting, printing
     from kbroker.mirror import promotion
@@ -234,8 +264,14 @@ async def promote(session: Session, origin: str | None, force: bool, yes: bool, 
 @_selecting()
 @_copying
 @remote
+@prints(TORN)
 async def copy(session: Session, **options: Any) -> None:
-    """Copy once, and open the copies for writing while the source lives on."""
+    """Copy topics once and make them writable, while the source stays in use.
+
+    \b
+    Examples:
+      kbroker mirror copy --from production.properties --topic orders --since 1h
+    """
     from kbroker.cli.mirror import connecting, printing
     from kbroker.mirror.promotion import copy_and_open
     from kbroker.mirror.topics import ONE_TIME

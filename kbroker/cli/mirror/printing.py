@@ -12,7 +12,11 @@ from contextlib import asynccontextmanager
 import click
 
 from kbroker.cli.common import Failure, Session, ask
-from kbroker.cli.output import printable, table
+from kbroker.cli.mirror.tables import STATES, TORN
+from kbroker.cli.output import (
+    printable,
+    show,
+)
 from kbroker.cli.progress import Progress
 from kbroker.mirror.following import Mirror
 from kbroker.mirror.promotion import Promotion, Torn
@@ -57,15 +61,9 @@ def report(session: Session, found: Report) -> None:
     if session.json:
         session.document({name: [each._asdict() for each in rows] for name, rows in found._asdict().items()})
         return
-    rows = [
-        ("topic", each.topic, each.state, each.lag, each.reason or None, each.age_seconds)
-        for each in found.topics
-    ]
-    rows += [
-        ("group", each.group, each.state, None, each.reason or None, each.age_seconds)
-        for each in found.groups
-    ]
-    table(["kind", "name", "state", ">lag", "reason", ">age s"], rows, folding=("reason",))
+    rows = [each._asdict() | {"kind": "topic", "name": each.topic} for each in found.topics]
+    rows += [each._asdict() | {"kind": "group", "name": each.group, "lag": None} for each in found.groups]
+    show(STATES, [row | {"reason": row["reason"] or None} for row in rows])
 
 
 def promotion(session: Session, result: Promotion, *, is_forced: bool = False) -> None:
@@ -128,4 +126,4 @@ def _torn(torn: Sequence[Torn], verb: str) -> None:
         click.echo(
             f"These open transactions {verb} aborted. They are torn if other partitions have their commit:"
         )
-        table([">producer", "topic", ">partition", ">first offset"], torn)
+        show(TORN, [each._asdict() for each in torn])

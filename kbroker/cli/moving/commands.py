@@ -25,7 +25,7 @@ SECTIONS = Definitions.__slots__
 FILE_BYTES_MAX = 64 << 20
 
 _without = click.option(
-    "--without", type=click.Choice(SECTIONS), multiple=True, help="Leave out this section. Repeatable."
+    "--without", type=click.Choice(SECTIONS), multiple=True, help="Skip this section of the file. Repeatable."
 )
 
 
@@ -37,8 +37,14 @@ _without = click.option(
 async def export(session: Session, file: Path | None, force: bool, without: tuple[str, ...]) -> None:
     """Write a cluster's topics, ACLs and quotas to a file.
 
-    FILE [default: stdout] is JSON for `kbroker import`. It has the configs that were set on topics and groups, and the
-    names of SCRAM users, but no passwords, records or offsets. Log in as a super user: a cluster hides topics from others.
+    FILE [default: stdout] is JSON for `kbroker import`. It has the configs that were set on topics and groups, and
+    the names of SCRAM users, but no passwords, records or offsets. Log in as a super user, because a cluster hides
+    topics from other users.
+
+    \b
+    Examples:
+      kbroker export cluster.json
+      kbroker export --without acls --without users
     """
     sections = [each for each in SECTIONS if each not in without]
     async with session.cluster() as cluster:
@@ -67,9 +73,11 @@ async def export(session: Session, file: Path | None, force: bool, without: tupl
 
 @click.command("import")
 @click.argument("file", type=GivenPath(dir_okay=False, allow_dash=True))
-@click.option("--dry-run", is_flag=True, help="Check the file and print the changes, without making them.")
 @click.option(
-    "--alter-existing", is_flag=True, help="Change topics that exist, and replace configs of groups."
+    "--dry-run", is_flag=True, help="Validate the file and preview the changes without applying them."
+)
+@click.option(
+    "--alter-existing", is_flag=True, help="Also alter existing topics, and overwrite group configs."
 )
 @click.option(
     "--allow-low-min-isr", is_flag=True, help=f"Accept a {MIN_ISR} below a majority of the replicas."
@@ -79,21 +87,27 @@ async def export(session: Session, file: Path | None, force: bool, without: tupl
     "--replication-factor",
     type=click.IntRange(1, REPLICAS_MAX),
     metavar="N",
-    help="Replicas of new topics [default: as in the file].",
+    help="Replication factor of new topics [default: as in the file].",
 )
 @click.option(
     "--skip-config",
     multiple=True,
     metavar="NAME",
-    help="Leave out this config of topics or groups, or 'PREFIX*'. Repeatable.",
+    help="Skip this topic or group config, or all that match 'PREFIX*'. Repeatable.",
 )
 @_without
 @remote
 async def import_(session: Session, file: str, dry_run: bool, without: tuple[str, ...], **flags: Any) -> None:
     """Apply a file of `kbroker export` to a cluster.
 
-    The whole FILE (-: stdin) is checked first. Then come denying ACLs, allowing ACLs, configs of groups, topics and
-    quotas, in this order. Nothing is deleted, and the command can be repeated.
+    FILE may be - for stdin. It is validated completely before the first change. Then DENY ACLs, ALLOW ACLs, group
+    configs, topics and quotas are applied, in this order. No topic, ACL or quota is deleted, and the command is
+    safe to repeat.
+
+    \b
+    Examples:
+      kbroker import cluster.json --dry-run
+      kbroker import cluster.json --alter-existing
     """
     try:
         whole = decode(_read(file))

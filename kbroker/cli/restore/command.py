@@ -10,7 +10,11 @@ import click
 from kbroker.bucket.store import Bucket
 from kbroker.cli.buckets import time_of, url_argument
 from kbroker.cli.common import Session, remote
+from kbroker.cli.output import (
+    prints,
+)
 from kbroker.cli.proposals import connection_words
+from kbroker.cli.restore.gaps import GAPS
 from kbroker.cli.restore.wish import Wish
 from kbroker.cluster.names import INTERNAL_TOPICS, check_topic_name
 from kbroker.errors import KafkaError
@@ -38,45 +42,64 @@ def _topic_id(ctx: click.Context, param: click.Parameter, text: str | None) -> U
 @click.command()
 @url_argument
 @click.option(
-    "-t", "--topic", required=True, metavar="TOPIC", callback=_topic_name, help="The topic in the backup."
+    "-t",
+    "--topic",
+    required=True,
+    metavar="TOPIC",
+    callback=_topic_name,
+    help="The topic's name in the backup.",
 )
-@click.option("--as", "target", metavar="NAME", callback=_topic_name, help="Restore it under another name.")
+@click.option(
+    "--as", "target", metavar="NAME", callback=_topic_name, help="Restore the topic under this name."
+)
 @click.option(
     "--id",
     "topic_id",
     metavar="ID",
     callback=_topic_id,
-    help="Choose among several topics that have had the name.",
+    help="Select the topic by its id, if several topics have had this name.",
 )
 @click.option(
     "--at",
     "at_ms",
     metavar="TIME",
     callback=time_of,
-    help="Take the topic as it was at this time [default: its newest saved records].",
+    help="Restore the topic as it was at this time [default: its newest backup].",
 )
-@click.option("--point", type=click.IntRange(1), metavar="NUMBER", help="Take the topic from this point.")
-@click.option("--offsets", is_flag=True, help="Restore the offsets of all groups in the topic too.")
+@click.option(
+    "--point",
+    type=click.IntRange(1),
+    metavar="NUMBER",
+    help="Restore from the restore point with this number.",
+)
+@click.option("--offsets", is_flag=True, help="Also restore all groups' committed offsets for the topic.")
 @click.option(
     "-g",
     "--group",
     "groups",
     multiple=True,
     metavar="GROUP",
-    help="Restore this group's offsets. Repeatable.",
+    help="Also restore this group's committed offsets. Repeatable.",
 )
 @click.option(
     "-r",
     "--replication-factor",
     type=click.IntRange(1, 32767),
     metavar="N",
-    help="Replicas [default: as in the backup].",
+    help="Number of replicas [default: as in the backup].",
 )
-@click.option("--suspend-retention", is_flag=True, help="Let retention delete nothing of the restored topic.")
 @click.option(
-    "--allow-partial", is_flag=True, help="Restore all that a partial point or a damaged backup has."
+    "--suspend-retention",
+    is_flag=True,
+    help="Suspend retention on the restored topic, so that old records are kept.",
+)
+@click.option(
+    "--allow-partial",
+    is_flag=True,
+    help="Restore what is readable from a partial restore point or a damaged backup.",
 )
 @remote
+@prints(GAPS)
 async def restore(
     session: Session,
     bucket: Bucket,
@@ -86,10 +109,15 @@ async def restore(
     groups: tuple[str, ...],
     **options: Any,
 ) -> None:
-    """Bring a topic back from the backup at URL into a running cluster, with its offsets and configs.
+    """Restore one topic from a backup into a running cluster.
 
-    A topic that has records is never overwritten. After an interruption, run the same command again.
-    docs/deleted-topic.md has an example.
+    Records keep their offsets, and the topic keeps its configs. A topic that has records is never overwritten.
+    After an interruption, run the same command again. docs/deleted-topic.md has the steps.
+
+    \b
+    Examples:
+      kbroker backup restore s3://backups/production --topic orders --offsets
+      kbroker backup restore s3://backups/production --topic orders --as orders-old --at 2h
     """
     from kbroker.cli.restore.run import run
 

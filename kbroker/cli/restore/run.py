@@ -20,12 +20,13 @@ from kbroker.bucket.restore.reads import Fault, Plan
 from kbroker.bucket.restore.source import Source
 from kbroker.bucket.store import Bucket, BucketError
 from kbroker.cli.common import Failure, Session
-from kbroker.cli.output import printable, table
+from kbroker.cli.output import printable
 from kbroker.cli.progress import Progress
 from kbroker.cli.restore import origin as origins
 from kbroker.cli.restore import rights
 from kbroker.cli.restore import target as targets
 from kbroker.cli.restore.copying import Copying
+from kbroker.cli.restore.gaps import show_gaps
 from kbroker.cli.restore.origin import Origin
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import groups, share_offsets
@@ -280,9 +281,4 @@ def _print(result: dict[str, Any], wish: Wish) -> None:
         resume = wish.on_target("config set topic", "--unset", RETENTION_SUSPENDED)
         click.echo(f"retention is suspended until: {resume}")
     if missing:
-        table([">PARTITION", "MISSING OFFSETS", "TRANSACTIONS ABORTED IN"], map(_cells, missing))
-
-
-def _cells(gap: dict[str, Any]) -> list[Any]:
-    last = "" if gap["last"] is None else gap["last"]
-    return [gap["partition"], f"{gap['first']}-{last}", gap["aborted"] and "{}-{}".format(*gap["aborted"])]
+        show_gaps(missing)

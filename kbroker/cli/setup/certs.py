@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -11,7 +10,16 @@ import click
 
 from kbroker.cli import GivenPath
 from kbroker.cli.common import Failure, stdout_written
-from kbroker.cli.output import json_text, printable, table
+from kbroker.cli.output import (
+    PROSE,
+    Column,
+    Format,
+    Table,
+    json_field,
+    printable,
+    prints,
+    show,
+)
 from kbroker.cli.setup.inspection import USABLE, describe
 from kbroker.cli.setup.store import AUTHORITY, Store, create_authority, opened, revocation_lists
 from kbroker.security.authority import AUTHORITY_DAYS, CERTIFICATE_DAYS, alternative_name, broker_name
@@ -21,16 +29,38 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 _RESERVED = re.compile(r"ca|broker(-\d+)?", re.IGNORECASE)
 _DAYS = click.IntRange(1, 36_500)
 
+CERTIFICATES = Table(
+    "One row for each certificate.",
+    Column("file", "file", "The file that holds it."),
+    Column("kind", "kind", "`authority`, `broker`, `server` or `client`."),
+    Column("subject", "subject", "Its distinguished name."),
+    Column("hosts", "hosts", "The names and addresses that it is valid for.", PROSE),
+    json_field("issuer", "The distinguished name of its CA."),
+    json_field("not_before", "The start of its validity."),
+    Column(
+        "not_after",
+        "expires",
+        "The last day of its validity. In JSON, with the time.",
+        Format(in_pipe=lambda time: time[: len("2026-11-24")]),
+    ),
+    json_field("days_left", "The days until then."),
+    Column("status", "status", "`valid`, `expires soon`, or the reason why it cannot be used."),
+    json_field("serial", "Its serial number."),
+    json_field("sha256", "Its fingerprint."),
+)
+
 _folder = click.option(
     "--dir",
     "folder",
     type=GivenPath(path_type=Path, file_okay=False),
     default="certs",
     metavar="DIR",
-    help="The authority's folder [default: certs].",
+    help="The CA's directory [default: certs].",
 )
-_days = click.option("--days", type=_DAYS, default=CERTIFICATE_DAYS, show_default=True, help="Validity.")
-_force = click.option("--force", is_flag=True, help="Replace the key and certificate of this name.")
+_days = click.option(
+    "--days", type=_DAYS, default=CERTIFICATE_DAYS, show_default=True, help="Validity in days."
+)
+_force = click.option("--force", is_flag=True, help="Replace an existing key and certificate of this name.")
 
 
 def parse_hosts(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> list[str]:
@@ -48,9 +78,14 @@ def certs() -> None:
 
 @certs.command()
 @_folder
-@click.option("--days", type=_DAYS, default=AUTHORITY_DAYS, show_default=True, help="Validity.")
+@click.option("--days", type=_DAYS, default=AUTHORITY_DAYS, show_default=True, help="Validity in days.")
 def authority(folder: Path, days: int) -> None:
-    """Create a certificate authority."""
+    """Create a certificate authority (CA).
+
+    \b
+    Examples:
+      kbroker certs authority
+    """
     create_authority(folder, datetime.now(UTC), days)
     click.echo(f"wrote {folder / 'ca.pem'}: the truststore of all brokers and clients")
     click.echo(f"wrote {folder / 'ca.key'}: it signs certificates, and no broker or client needs it")
@@ -61,7 +96,7 @@ def authority(folder: Path, days: int) -> None:
 @click.option(
     "--node-id",
     type=click.IntRange(0, 2**31 - 1),
-    help="Valid for this broker only [default: for any node.id].",
+    help="Bind the certificate to this node.id [default: valid for any broker].",
 )
 @_folder
 @_days
@@ -69,7 +104,12 @@ def authority(folder: Path, days: int) -> None:
 def broker(hosts: list[str], node_id: int | None, folder: Path, days: int, force: bool) -> None:
     """Issue a broker's certificate.
 
-    HOSTS are all names and addresses that clients connect to: those of advertised.listeners and of bootstrap.servers.
+    HOSTS are all names and addresses that clients connect to: those in advertised.listeners and in
+    bootstrap.servers.
+
+    \b
+    Examples:
+      kbroker certs broker kafka-0.example.com kafka.example.com --node-id 0
     """
     now, name = datetime.now(UTC), broker_name(node_id)
     with opened(folder, now) as store:
@@ -87,7 +127,12 @@ def broker(hosts: list[str], node_id: int | None, folder: Path, days: int, force
 @_days
 @_force
 def client(name: str, folder: Path, days: int, force: bool) -> None:
-    """Issue a client's certificate, for the principal User:CN=NAME."""
+    """Issue a client certificate for mutual TLS, for the principal User:CN=NAME.
+
+    \b
+    Examples:
+      kbroker certs client billing
+    """
     if not _NAME.fullmatch(name):
         raise click.UsageError(
             f"{name!r} is no name: use up to 64 ASCII letters, digits and ._@-, as in billing"
@@ -103,15 +148,18 @@ def client(name: str, folder: Path, days: int, force: bool) -> None:
 @certs.command()
 @click.argument("names", nargs=-1)
 @_folder
-@click.option("--days", type=_DAYS, help="Validity [default: as long as before].")
-@click.option(
-    "--within", type=_DAYS, metavar="DAYS", help="Renew only those that expire within so many days."
-)
+@click.option("--days", type=_DAYS, help="Validity in days [default: unchanged].")
+@click.option("--within", type=_DAYS, metavar="DAYS", help="Renew only certificates that expire within DAYS.")
 def renew(names: tuple[str, ...], folder: Path, days: int | None, within: int | None) -> None:
-    """Replace certificates by new ones with new keys.
+    """Renew certificates, with new keys.
 
-    Without NAMES, all brokers and clients in the folder are renewed. The name `ca` prolongs the authority, which keeps
-    its key. A broker takes a replaced file by itself.
+    Without NAMES, all broker and client certificates in the directory are renewed. The name `ca` extends the CA,
+    which keeps its key. Brokers reload a replaced file without a restart.
+
+    \b
+    Examples:
+      kbroker certs renew --within 30
+      kbroker certs renew billing
     """
     now = datetime.now(UTC)
     with opened(folder, now) as store:
@@ -132,7 +180,12 @@ def renew(names: tuple[str, ...], folder: Path, days: int | None, within: int | 
 @click.argument("name")
 @_folder
 def revoke(name: str, folder: Path) -> None:
-    """Revoke all certificates that were issued for a name."""
+    """Revoke all certificates that were issued for a name.
+
+    \b
+    Examples:
+      kbroker certs revoke billing
+    """
     with opened(folder, datetime.now(UTC)) as store:
         count = store.revoke(name)
         click.echo(
@@ -144,19 +197,36 @@ def revoke(name: str, folder: Path) -> None:
 @certs.command()
 @_folder
 def crl(folder: Path) -> None:
-    """Print the authority's revocation list, also an empty one."""
+    """Print the CA's certificate revocation list (CRL), even if it is empty.
+
+    \b
+    Examples:
+      kbroker certs crl > crl.pem
+    """
     with opened(folder, datetime.now(UTC)) as store, stdout_written():
         click.echo(store.revocation_list(), nl=False)
 
 
-@certs.command()
+@certs.command("show")
 @click.argument("files", nargs=-1, type=GivenPath(path_type=Path, dir_okay=False))
 @_folder
-@click.option("-o", "--output", type=click.Choice(["text", "json"], case_sensitive=False), default="text")
-def show(files: tuple[Path, ...], folder: Path, output: str) -> None:
-    """Show the certificates of FILES, or of the folder.
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["text", "json"], case_sensitive=False),
+    default="text",
+    help="Output format. text is a table on a terminal, and tab-separated in a pipe.",
+)
+@prints(CERTIFICATES)
+def show_certificates(files: tuple[Path, ...], folder: Path, output: str) -> None:
+    """Show the certificates in FILES, or all in the CA's directory.
 
-    The exit code is 1 if one is expired, not yet valid, or revoked in the folder's ca.pem.
+    The exit status is 1 if one is expired, not yet valid, or revoked in the directory's ca.pem.
+
+    \b
+    Examples:
+      kbroker certs show
+      kbroker certs show /etc/kbroker/broker.pem
     """
     paths = files or sorted(folder.glob("*.pem"))
     if not paths:
@@ -164,15 +234,7 @@ def show(files: tuple[Path, ...], folder: Path, output: str) -> None:
     lists = [each for path in folder.glob("ca.pem") for each in revocation_lists(path)]
     found = [each for path in paths for each in describe(path, lists, datetime.now(UTC))]
     with stdout_written():
-        if output == "json":
-            click.echo(
-                json_text(json.dumps([each._asdict() for each in found], indent=2, ensure_ascii=False))
-            )
-        else:
-            rows = [
-                (one.file, one.kind, one.subject, one.hosts, one.not_after[:10], one.status) for one in found
-            ]
-            table(("file", "kind", "subject", "hosts", "expires", "status"), rows, folding=("hosts",))
+        show(CERTIFICATES, [each._asdict() for each in found], as_json=output == "json")
     if any(each.status not in USABLE for each in found):
         raise click.exceptions.Exit(1)
 

@@ -47,6 +47,10 @@ def init(folder: Path, secure: bool, hosts: list[str], port: int) -> None:
     """Write ready settings for brokers and their clients.
 
     They go to DIR [default: kafka]. No file is overwritten.
+
+    \b
+    Examples:
+      kbroker init --secure
     """
     layout = Layout(Path(os.path.abspath(folder)), members_of(hosts, port), secure)
     _check(layout)

@@ -1,0 +1,180 @@
+"""The tables of `kbroker cluster status`. In a pipe, each row begins with its table's label."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from kbroker.cli.output import (
+    JSON,
+    NUMBER,
+    PIPE,
+    PROSE,
+    SECONDS,
+    SIZE,
+    TERMINAL,
+    Column,
+    Format,
+    Table,
+    json_field,
+)
+
+_TABLES = (TERMINAL, PIPE)
+_TIME = Format(in_pipe=lambda time_ms: f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}")
+_PARTITION = Column("partition", "partition", "The partition's number.", NUMBER)
+
+CLUSTER = Table(
+    "The cluster. In JSON these are fields of the document itself.",
+    Column("cluster_id", "cluster", "The cluster id."),
+    Column("controller", "controller", "The active controller.", NUMBER),
+    Column("voters", "voters", "The members of the controller quorum."),
+    Column("partition_count", "partitions", "The number of partitions.", NUMBER),
+    json_field("ok", "Whether the exit status is 0."),
+    label="cluster",
+)
+BROKERS = Table(
+    "One row for each broker.",
+    Column("id", "broker", "The broker's id.", NUMBER),
+    Column("address", "address", "Its advertised address."),
+    Column("rack", "rack", "Its `broker.rack`."),
+    Column("state", "state", "`serving`, `cordoned`, `leaving`, `silent` or `down`."),
+    Column("voter", "voter", "Whether it is in the controller quorum."),
+    Column("replicas", "replicas", "The number of its replicas.", NUMBER),
+    Column("leaders", "leaders", "The number of partitions that it leads.", NUMBER),
+    Column("log_bytes", "logs", "Bytes of its logs.", SIZE),
+    Column("disk_used", "disk used", "The share of its disk in use.", NUMBER, _TABLES),
+    json_field("disk_bytes", "The size of its disk."),
+    json_field("disk_free_bytes", "The free bytes there."),
+    Column("may_stop", "may stop", "Whether the quorum and its partitions keep working without it."),
+    Column("reason", "reason", "The reason why it may not stop.", PROSE),
+    under="brokers",
+    label="broker",
+)
+DEMOTED = Table(
+    "One row for each slow broker that has been demoted.",
+    Column("broker", "demoted broker", "The broker's id.", NUMBER),
+    Column("reason", "reason", "The evidence.", PROSE),
+    under="demoted_brokers",
+    label="demoted",
+)
+UNHEALTHY = Table(
+    "One row for each unhealthy partition.",
+    Column("topic", "topic", "The topic's name."),
+    _PARTITION,
+    Column("condition", "condition", "`offline`, `refuses-writes` or `under-replicated`."),
+    Column("leader", "leader", "The broker that leads it.", NUMBER),
+    Column("replicas", "replicas", "The brokers that have a replica."),
+    Column("in_sync", "in sync", "The in-sync replicas whose brokers respond."),
+    Column("min_in_sync", "needed", "Its `min.insync.replicas`.", NUMBER),
+    Column("reason", "reason", "The cause of the condition.", PROSE),
+    under="partitions",
+    label="partition",
+)
+FRAGILE = Table(
+    "One row for each topic that refuses writes as soon as one broker stops. JSON lists them in `fragile_topics`.",
+    Column("topic", "topics that can lose no broker", "The topic's name.", forms=_TABLES),
+    label="fragile",
+)
+RACKS = Table(
+    "One row, if the cluster has two racks or more. In JSON this is a field of the document itself.",
+    Column(
+        "survives_rack_loss",
+        "survives the loss of any one rack",
+        "Whether the cluster survives the loss of any one rack.",
+    ),
+    label="racks",
+)
+RACK_RISKS = Table(
+    "One row for each reason why the cluster cannot lose a rack; see docs/resizing.md.",
+    Column("rack", "rack at risk", "The rack."),
+    Column("cause", "cause", "A code for the cause, such as `voters`."),
+    Column("reason_and_fix", "reason", "An explanation with the fix.", PROSE, _TABLES),
+    json_field("partition_count", "The number of partitions at risk, or 0 if the controller is."),
+    json_field("reason", "The explanation."),
+    json_field("fix", "The fix."),
+    under="rack_risks",
+    label="rack",
+)
+REASSIGNMENTS = Table(
+    "One row for each partition that is being reassigned.",
+    Column("topic", "moving topic", "The topic's name."),
+    _PARTITION,
+    Column("adding", "adding", "The replicas being added."),
+    Column("removing", "removing", "The replicas being removed."),
+    Column("bytes_left", "left", "Bytes left to copy.", SIZE),
+    under="moves",
+    label="move",
+)
+PLAN = Table(
+    "One row while the controller has partitions to move or brokers to remove.",
+    Column("balancing", "balancing", "Whether `kbroker cluster balance` is running."),
+    Column("leaving", "leaving", "The brokers being removed."),
+    Column("partitions_left", "partitions to move", "The number of partitions left to move.", NUMBER),
+    Column("bytes_left", "left", "Bytes left to move.", SIZE),
+    under="plan",
+    label="plan",
+)
+OBSTACLES = Table(
+    "One row for each reason why moves do not go on.",
+    Column("reason", "reason", "The reason.", PROSE),
+    Column("partition_count", "partitions stuck", "The number of partitions that it holds up.", NUMBER),
+    Column("partitions", "such as", "The first of them.", PROSE),
+    under="plan.obstacles",
+    label="stuck",
+)
+BACKUP = Table(
+    "One row, if the cluster has a backup.",
+    Column("url", "backup", "The bucket's URL."),
+    Column("point", "whole point", "The newest whole restore point.", NUMBER),
+    json_field("point_time_ms", "Its time in milliseconds since 1970."),
+    Column(
+        "unsaved_seconds", "unsaved for", "The age in seconds of the oldest change that it may lack.", SECONDS
+    ),
+    Column("problem", "reason", "The reason why no newer point is made.", PROSE),
+    under="backup",
+    label="backup",
+)
+LINEAGE = Table(
+    "One row for each recovery, drill and restore in the cluster's history; see docs/recovery.md.",
+    Column("kind", "continued by", "The kind of event."),
+    Column("time_ms", "time", "Its time. In JSON, milliseconds since 1970.", _TIME),
+    Column("from_cluster", "from cluster", "The cluster id before it."),
+    under="lineage",
+    label="lineage",
+)
+OTHER_HISTORIES = Table(
+    "One row for each running broker whose metadata log has diverged; see docs/recovery.md.",
+    Column("broker", "broker of another history", "The broker's id.", NUMBER),
+    Column("cluster_id", "cluster", "Its cluster id."),
+    Column("replaced", "replaced", "Whether `kbroker recover` has superseded its log."),
+    Column("met_by", "met by", "The brokers that report it."),
+    Column("reason", "reason", "An explanation with the fix.", PROSE),
+    under="other_histories",
+    label="other-history",
+)
+LOSSES = Table(
+    "One row for each topic with lost partitions; see docs/broker-down.md. The exit status ignores them.",
+    Column("topic", "topic", "The topic's name."),
+    Column("partitions", "lost partitions", "The partitions whose only replica came back empty."),
+    Column("broker", "broker", "The broker that had that replica.", NUMBER),
+    Column("backup", "backup", "The state of their backup."),
+    Column("restore_command", "restore command", "The command that restores them.", forms=(PIPE, JSON)),
+    under="lost_partitions",
+    label="lost",
+)
+
+ALL = (
+    CLUSTER,
+    BROKERS,
+    DEMOTED,
+    UNHEALTHY,
+    FRAGILE,
+    RACKS,
+    RACK_RISKS,
+    REASSIGNMENTS,
+    PLAN,
+    OBSTACLES,
+    BACKUP,
+    LINEAGE,
+    OTHER_HISTORIES,
+    LOSSES,
+)

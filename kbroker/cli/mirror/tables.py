@@ -1,0 +1,25 @@
+"""The tables of `kbroker mirror`. They stand apart from their printing, so that --help does not import the mirror."""
+
+from __future__ import annotations
+
+from kbroker.cli.output import NUMBER, PIPE, PROSE, SECONDS, TERMINAL, Column, Table
+
+_TABLES = (TERMINAL, PIPE)
+
+STATES = Table(
+    "One row for each topic and group. The JSON document has the lists `topics` and `groups`.",
+    Column("kind", "kind", "`topic` or `group`.", forms=_TABLES),
+    Column("name", "name", "The topic's name or the group id.", forms=_TABLES),
+    Column("state", "state", "Its state; docs/mirror.md explains each.", forms=_TABLES),
+    Column("lag", "lag", "Offsets that a topic's copy lacks.", NUMBER, _TABLES),
+    Column("reason", "reason", "The reason why it does not follow its source.", PROSE, _TABLES),
+    Column("age_seconds", "age", "Seconds since the copy last had all of its source.", SECONDS, _TABLES),
+)
+TORN = Table(
+    "One row for each open transaction that is aborted. The JSON document also has `promoted`, `topics` and `groups`.",
+    Column("producer_id", "producer", "The producer id at the source.", NUMBER),
+    Column("topic", "topic", "The topic's name."),
+    Column("partition", "partition", "The partition's number.", NUMBER),
+    Column("first_offset", "first offset", "The transaction's first offset.", NUMBER),
+    under="torn",
+)

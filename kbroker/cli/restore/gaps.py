@@ -1,0 +1,32 @@
+"""The table of offsets that a restore with --allow-partial has left out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kbroker.cli.output import NUMBER, PIPE, TERMINAL, Column, Format, Row, Table, json_field, show
+
+GAPS = Table(
+    "After --allow-partial, one row for each range of offsets that the backup lacks.",
+    Column("partition", "PARTITION", "The partition's number.", NUMBER),
+    Column(
+        "range", "MISSING OFFSETS", "FIRST-LAST, or FIRST- if the end is missing.", forms=(TERMINAL, PIPE)
+    ),
+    json_field("first", "The first missing offset."),
+    json_field("last", "The last one."),
+    Column(
+        "aborted",
+        "TRANSACTIONS ABORTED IN",
+        "The offsets in which transactions are aborted because of the gap.",
+        Format(in_pipe=lambda offsets: "-".join(map(str, offsets))),
+    ),
+    under="missing",
+)
+
+
+def show_gaps(gaps: Iterable[Row]) -> None:
+    """Print the `missing` of a restore's result."""
+    show(
+        GAPS,
+        [{**gap, "range": f"{gap['first']}-{'' if gap['last'] is None else gap['last']}"} for gap in gaps],
+    )
