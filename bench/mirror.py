@@ -15,6 +15,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -29,7 +30,8 @@ RECORD_BYTES, BATCH_BYTES = 1000, 256 << 10
 PARTITIONS, MANY_PARTITIONS = 6, 2000
 MANY_TOPICS = 100  # each with PARTITIONS, and a group of its own
 ROUNDS = 3  # the first ones warm the JVM up, and the best of each copier counts
-LIMIT_S, IDLE_S = 300, 5
+LIMIT_S = 300
+IDLE_S = 30  # several rounds of the mirror, which may be ten seconds apart
 MAKERS_TOPICS = (
     "checkpoints.topic heartbeats.topic offset-syncs.topic offset.storage status.storage config.storage"
 )
@@ -206,7 +208,8 @@ def many_topics(stage: Stage) -> None:
                 Consumer({"bootstrap.servers": stage.source, "group.id": name, "log_level": 0})
             ) as consumer:
                 offsets = [TopicPartition(name, index, offset) for index in range(PARTITIONS)]
-                consumer.committed(offsets, LIMIT_S)
+                # A busy Kafka names a coordinator that has not loaded its partition yet.
+                eventually(partial(consumer.committed, offsets, LIMIT_S), despite=KafkaException)
                 consumer.commit(offsets=offsets, asynchronous=False)
 
     work(1)
