@@ -5,14 +5,13 @@ from __future__ import annotations
 import functools
 import re
 import shlex
-import sys
 from collections.abc import Callable, Sequence
 from ipaddress import ip_interface
 from typing import Any
 
 import click
 
-from kbroker.cli.common import Failure, Session, ask, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
 from kbroker.cli.output import (
     Column,
     Table,
@@ -290,7 +289,7 @@ async def list_(session: Session, user: str | None, resources: list[Named]) -> N
 @host_option
 @click.option("--deny", is_flag=True, help="Remove DENY ACLs instead of ALLOW ACLs.")
 @click.option("--if-exists", is_flag=True, help="Succeed even if no ACL matches.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask on a terminal.")
+@yes_option
 @remote
 @prints(ACLS)
 async def remove(
@@ -301,7 +300,6 @@ async def remove(
     hosts: tuple[str, ...],
     deny: bool,
     if_exists: bool,
-    yes: bool,
 ) -> None:
     """Remove a user's ACLs.
 
@@ -332,7 +330,6 @@ async def remove(
                 f"no {permission.name} ACL of {printable(user)} matches: kbroker acl list shows them all"
             )
         if found:
-            if not yes and sys.stdin.isatty() and sys.stdout.isatty():
-                ask(f"remove {len(found)} ACL{'s' * (len(found) != 1)} of {printable(user)}?")
+            session.confirm(f"remove {len(found)} ACL{'s' * (len(found) != 1)} of {user}?")
             await acls.delete(cluster, found)
     session.show(ACLS, map(Acl.in_words, found))

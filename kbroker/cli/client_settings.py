@@ -89,6 +89,11 @@ def reach(
         typed=typed,
         sasl=_credentials(properties, sasl_user, sasl_mechanism, password, environment) if has_sasl else None,
         notice=_notice(servers, properties, file) if by_variable else "",
+        origin=VARIABLE
+        if by_variable
+        else str(file)
+        if bootstrap is None and BOOTSTRAP in properties and file
+        else "",
         registry_options={
             name: value for name, value in properties.items() if name.startswith(REGISTRY_FAMILIES)
         },

@@ -1,7 +1,13 @@
-"""Options, start and exit codes of the verbs (subcommands) that talk to a cluster. Imports the client only to run one.
+"""Options, start, questions and exit codes of the subcommands that talk to a cluster.
 
-A verb is a coroutine that gets a Session. A failure is one sentence on stderr and exit code 1; Ctrl-C ends with 130, a
-closed pipe with 141, as a shell counts signals, both without a message.
+A subcommand is a coroutine that gets a `Session`. `remote` gives it the connection options, and runs it in stages:
+
+1. The options, variables and files become `ClientSettings`. A notice on stderr reports an override.
+2. The coroutine runs. It may ask with `session.confirm`, whose question names the cluster.
+3. If it has changed something, a last line on stderr names the cluster again. Stdout stays as scripts know it.
+
+A failure is one sentence on stderr and exit code 1. Ctrl-C ends with 130 and a closed pipe with 141, as a shell counts
+signals, both without a message. The client is imported only when a subcommand runs.
 """
 
 from __future__ import annotations
@@ -11,9 +17,9 @@ import functools
 import os
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import click
 
@@ -42,19 +48,39 @@ class Failure(click.ClickException):
 
 
 class Session:
-    """One run of a verb: the cluster to connect to, and the output format for its results."""
+    """One run of a subcommand: the cluster to connect to, its questions, and the output format for its results."""
 
-    def __init__(self, reach: ClientSettings, output: str) -> None:
+    def __init__(self, reach: ClientSettings, output: str, *, yes: bool = False) -> None:
         self.reach = reach
         self.json = output == "json"
+        self.yes = yes
+        servers = ",".join(map(str, reach.bootstrap))
+        # The subject of questions and results. A subcommand that talks to a schema registry puts that here.
+        self.target = f"cluster {servers} (from {reach.origin})" if reach.origin else f"cluster {servers}"
 
     def cluster(self) -> Cluster:
         """The cluster; use it with `async with`."""
         from kbroker.client.cluster import Cluster
 
+        reach = self.reach
         return Cluster(
-            self.reach.bootstrap, self.reach.context(), sasl=self.reach.sasl, client_id=self.reach.client_id
+            reach.bootstrap,
+            reach.context(),
+            sasl=reach.sasl,
+            client_id=reach.client_id,
+            changes=reach.changes,
         )
+
+    @property
+    def will_ask(self) -> bool:
+        """Whether `confirm` asks: only on a terminal, and not after --yes."""
+        return not self.yes and sys.stdin.isatty() and sys.stdout.isatty()
+
+    def confirm(self, question: str) -> None:
+        """Ask before a change, if `will_ask`. Any answer but yes ends the subcommand. Needs `yes_option`."""
+        self.reach.changes.require_writable("nothing was changed")
+        if self.will_ask:
+            ask(self.target, question)
 
     def document(self, value: Any) -> None:
         """One JSON document on stdout."""
@@ -133,9 +159,11 @@ _CONNECTION = (
         help="text: tables on a terminal, tab-separated lines elsewhere; json: one document, or a line for each record.",
     ),
 )
+# For a subcommand that calls `session.confirm`. The value goes to the session, not to the subcommand.
+yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 TEXT_BYTES_MAX = 32_767  # of a string in a request
-# Arguments that may be any bytes; and the password, which comes from no command line and is checked where it is read.
-NOT_CHECKED = ("key_separator", "form", "files", "record_key", "password")
+# Arguments that may be any bytes.
+NOT_CHECKED = ("key_separator", "form", "files", "record_key")
 CONNECTION_OPTIONS = (
     "bootstrap",
     "command_config",
@@ -169,7 +197,8 @@ def remote(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None
         check_text([value for name, value in given.items() if name not in NOT_CHECKED])
         source = click.get_current_context().get_parameter_source("bootstrap")
         connection["by_variable"] = source is click.core.ParameterSource.ENVIRONMENT
-        run(functools.partial(verb, **given), connection, output)
+        yes = given.pop("yes", False)
+        run(functools.partial(verb, **given), connection, output, yes=yes)
 
     for option in reversed(_CONNECTION):
         command = option(command)
@@ -213,44 +242,92 @@ def check_text(given: Any) -> None:
         raise click.UsageError(f"'{given[:20]}...' is longer than {TEXT_BYTES_MAX:,} bytes, Kafka's limit")
 
 
-def asks_first(question: str, names: str) -> Callable[[F], F]:
-    """Around a command: on a terminal nothing is done before somebody said yes. `names` is the argument put into it.
-
-    It asks before there is an event loop, which would take Ctrl-C for itself and leave the question standing.
-    """
-
-    def decorate(command: F) -> F:
-        @click.option("-y", "--yes", is_flag=True, help="Do not ask on a terminal.")
-        @functools.wraps(command)
-        def asking(yes: bool, **given: Any) -> None:
-            if not (yes or given.get("dry_run")) and sys.stdin.isatty() and sys.stdout.isatty():
-                named = given[names] if isinstance(given[names], tuple) else (given[names],)
-                ask(question.format(", ".join(map(printable, named))))
-            command(**given)
-
-        return cast(F, asking)
-
-    return decorate
-
-
-def ask(question: str) -> None:
-    """Go on after a yes; anything else ends the verb."""
-    try:
-        click.echo(f"{question} [y/N]: ", nl=False, err=True)
-        answer = sys.stdin.readline()
-    except KeyboardInterrupt:
-        click.echo(err=True)
-        leave(INTERRUPTED)
-    if answer.strip().lower() not in ("y", "yes"):
+def ask(target: str, question: str) -> None:
+    """Ask about a change of `target`. Any answer but yes ends the subcommand."""
+    if not agrees(f"{target}: {question}"):
         raise click.Abort
 
 
+def agrees(question: str) -> bool:
+    """Ask on stderr, and tell whether the answer is yes."""
+    with awaiting_input():
+        click.echo(f"{printable(question)} [y/N]: ", nl=False, err=True)
+        return sys.stdin.readline().strip().lower() in ("y", "yes")
+
+
+def ask_password(question: str, **options: Any) -> str:
+    """Ask on stderr for a password, which is not echoed. `options` are those of click.prompt."""
+    with awaiting_input():
+        return str(click.prompt(printable(question), hide_input=True, err=True, **options))
+
+
+@contextmanager
+def awaiting_input() -> Iterator[None]:
+    """Let Ctrl-C and SIGTERM end a blocking read. The event loop's handlers only cancel a task, which cannot run then."""
+    import signal
+
+    def end(number: int, _: object) -> None:
+        os.write(sys.stderr.fileno(), b"\n")  # the signal may have interrupted a write to the buffer
+        leave(INTERRUPTED if number == signal.SIGINT else TERMINATED)
+
+    handlers = {}
+    with suppress(ValueError):  # not the main thread: an embedding program has signals of its own
+        handlers = {number: signal.signal(number, end) for number in (signal.SIGINT, signal.SIGTERM)}
+    try:
+        yield
+    finally:
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
+
+
 def run(
-    verb: Callable[[Session], Coroutine[Any, Any, None]], connection: dict[str, Any], output: str
+    verb: Callable[[Session], Coroutine[Any, Any, None]],
+    connection: dict[str, Any],
+    output: str,
+    *,
+    yes: bool = False,
+    is_kafka_tool: bool = False,
 ) -> None:
     """Run a verb to its end."""
+    import asyncio
+
+    from kbroker.cli.fixes import say
+    from kbroker.client.errors import ClientError
+    from kbroker.errors import KafkaError
+
     with stdout_written():
-        _run(verb, connection, output)
+        try:
+            reach = reach_of(connection | {"password": _ask_password(connection.get("sasl_user"))})
+            if reach.notice:
+                click.echo(printable(reach.notice), err=True)
+            session = Session(reach, output, yes=yes)
+            with _naming_target(session, is_kafka_tool=is_kafka_tool):
+                asyncio.run(_run_until_sigterm(verb(session)))
+        except asyncio.CancelledError:
+            leave(TERMINATED)
+        except (KafkaError, ClientError) as error:
+            raise Failure(printable(say(error))) from None
+
+
+@contextmanager
+def _naming_target(session: Session, *, is_kafka_tool: bool) -> Iterator[None]:
+    """Name the cluster after the result of a change, also after a Failure: a part may have succeeded."""
+    from kbroker.client.changes import Effect
+
+    def line() -> str:
+        # In a script, produce and consume print no result, and Kafka's tools print only what Kafka's own do.
+        effect = session.reach.changes.strongest
+        is_due = effect > Effect.READ if sys.stderr.isatty() else effect is Effect.ADMIN and not is_kafka_tool
+        return printable(f"on {session.target}") if is_due else ""
+
+    try:
+        yield
+    except Failure as failure:
+        if line() and not is_kafka_tool:  # a tool's failure is one line
+            raise Failure(f"{failure.message}\n{line()}") from None
+        raise
+    if line():
+        click.echo(line(), err=True)
 
 
 @contextmanager
@@ -268,26 +345,6 @@ def stdout_written() -> Iterator[None]:
             raise
         discard_stdout()
         raise Failure(f"stdout cannot be written: {error.strerror}") from None
-
-
-def _run(
-    verb: Callable[[Session], Coroutine[Any, Any, None]], connection: dict[str, Any], output: str
-) -> None:
-    import asyncio
-
-    from kbroker.cli.fixes import say
-    from kbroker.client.errors import ClientError
-    from kbroker.errors import KafkaError
-
-    try:
-        reach = reach_of(connection | {"password": _ask_password(connection.get("sasl_user"))})
-        if reach.notice:
-            click.echo(printable(reach.notice), err=True)
-        asyncio.run(_run_until_sigterm(verb(Session(reach, output))))
-    except asyncio.CancelledError:
-        leave(TERMINATED)
-    except (KafkaError, ClientError) as error:
-        raise Failure(printable(say(error))) from None
 
 
 def _ask_password(user: str | None) -> str | None:

@@ -12,7 +12,7 @@ import click
 
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, complete_topics, group_argument
-from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, name_silent_brokers, refuse_dashes, remote, yes_option
 from kbroker.cli.output import (
     JSON,
     NUMBER,
@@ -462,7 +462,7 @@ async def requested_partitions(cluster: Cluster, topics: tuple[str, ...]) -> lis
     shell_complete=complete_groups,
     callback=refuse_dashes,
 )
-@asks_first("delete {} and all offsets it committed?", "groups")
+@yes_option
 @remote
 async def delete(session: Session, groups: tuple[str, ...]) -> None:
     """Delete inactive groups and their committed offsets.
@@ -476,6 +476,7 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
     from kbroker.errors import KafkaError
 
     async with session.cluster() as cluster:
+        session.confirm(f"delete {', '.join(groups)} with all committed offsets?")
         results = await asyncio.gather(
             *(delete_group(cluster, each) for each in groups), return_exceptions=True
         )
@@ -502,7 +503,7 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
     shell_complete=complete_topics,
     help="Delete the offsets of this topic, or of these partitions of it. Repeatable.",
 )
-@asks_first("delete the group's offsets in {}?", "topics")
+@yes_option
 @remote
 @prints(DELETED_OFFSETS)
 async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) -> None:
@@ -522,6 +523,7 @@ async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) 
         if unread := sorted({topic for topic, _ in wanted} - {topic for topic, _ in places}):
             named = ", ".join(word for word in topics if word.partition(":")[0] in unread)
             raise Failure(printable(f"group {group} has no offset in {named}: see kbroker group describe"))
+        session.confirm(f"delete the offsets of {group} in {', '.join(topics)}?")
         errors = await groups.delete_offsets(cluster, group, places)
     rows = [_place_fields(place) | {"offset": old[place].offset} for place in places if errors[place] is None]
     if rows or session.json:

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
 from kbroker.cli.config import pairs
 from kbroker.cli.output import (
     NUMBER,
@@ -156,7 +156,7 @@ async def list_(session: Session, entity: Entity) -> None:
 @quota.command()
 @click.argument("keys", nargs=-1, metavar="[KEY]...", callback=refuse_dashes)
 @with_entity
-@asks_first("Remove the limits?", "keys")
+@yes_option
 @remote
 async def remove(session: Session, entity: Entity, keys: tuple[str, ...]) -> None:
     """Remove quotas of a user, a client id, both together, or an IP address.
@@ -179,6 +179,7 @@ async def remove(session: Session, entity: Entity, keys: tuple[str, ...]) -> Non
                 f"{_in_words(entity)} has no {' or '.join(missing) or 'limit'}: `kbroker quota list` shows all"
             )
         removed = sorted(set(keys) or present)
+        session.confirm(f"remove {', '.join(removed)} of {_in_words(entity)}?")
         await alter_quotas(cluster, entity, setting={}, deleting=removed)
     session.done(
         f"removed {', '.join(removed)} of {_in_words(entity)}",

@@ -107,7 +107,10 @@ def recover(data_dir: Path, dry_run: bool, yes: bool, drill: bool, force: bool, 
         if not yes:
             if not sys.stdin.isatty():
                 raise click.ClickException("nothing was changed: add --yes to recover")
-            ask("Turn this copy into a drill?" if drill else "Let the cluster go on from this directory?")
+            question = (
+                "turn this copy into a drill?" if drill else "let the cluster go on from this directory?"
+            )
+            ask(f"cluster {found.state.cluster_id} in {path}", question)
         now_ms = time.time_ns() // 1_000_000
         recovery.carry_out(disk, folder, found, SystemRandom(), time_ms=now_ms, is_drill=drill)
     with stdout_written():

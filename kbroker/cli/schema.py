@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kbroker.cli.arguments import complete_subjects
-from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
 from kbroker.cli.output import (
     NUMBER,
     Column,
@@ -59,6 +59,7 @@ def with_registry(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..
     @functools.wraps(verb)
     async def connected(session: Session, schema_registry: str | None, **given: Any) -> None:
         with closing(required_registry(session.reach, schema_registry)) as registry:
+            session.target = f"schema registry {registry.settings}"
             await verb(session, registry, **given)
 
     command: Callable[..., None] = registry_option("The schema registry; by default localhost:8081")(
@@ -277,7 +278,7 @@ async def check(
     is_flag=True,
     help="Hard-delete the versions. Records that use these schemas become unreadable.",
 )
-@asks_first("Delete {}?", "name")
+@yes_option
 @with_registry
 async def delete(session: Session, registry: Registry, name: str, permanent: bool) -> None:
     """Delete a subject, or one of its versions.
@@ -292,6 +293,7 @@ async def delete(session: Session, registry: Registry, name: str, permanent: boo
     from kbroker.client.schemas.names import schema_name
     from kbroker.client.schemas.registry import SOFT_DELETED
 
+    session.confirm(f"delete {name}{' for good' if permanent else ''}?")
     subject, version = name, None
     if re.search(r".@([0-9]+|latest)$", name):
         named = schema_name(name)

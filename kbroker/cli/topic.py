@@ -6,7 +6,7 @@ import click
 
 from kbroker.cli import topic_data
 from kbroker.cli.arguments import complete_topics, topic_argument
-from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, name_silent_brokers, refuse_dashes, remote, yes_option
 from kbroker.cli.config import change, must_be_known, pairs, refuse_set_and_unset
 from kbroker.cli.output import (
     NUMBER,
@@ -208,7 +208,7 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
     callback=refuse_dashes,
 )
 @click.option("--if-exists", is_flag=True, help="Ignore topics that do not exist.")
-@asks_first("delete {} and all records in it?", "topics")
+@yes_option
 @remote
 async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> None:
     """Delete topics and all their records.
@@ -224,6 +224,9 @@ async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> 
     from kbroker.errors import ErrorCode
 
     async with session.cluster() as cluster:
+        session.confirm(
+            f"delete {', '.join(topics)} and all records in {'it' if len(topics) == 1 else 'them'}?"
+        )
         results = await admin.delete_topics(cluster, list(topics))
     deleted, failed = [], []
     for result in results:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kbroker.cli.arguments import topic_argument, topics_argument
-from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, remote
+from kbroker.cli.common import Failure, Session, name_silent_brokers, remote, yes_option
 from kbroker.cli.output import (
     NUMBER,
     SIZE,
@@ -131,7 +131,7 @@ def _parsed(ctx: click.Context, param: click.Parameter, value: str | None) -> Po
     help="Delete only from this partition. Repeatable.",
 )
 @click.option("--dry-run", is_flag=True, help="Preview the new start offsets without deleting anything.")
-@asks_first("delete records of {} for good?", "topic")
+@yes_option
 @remote
 @prints(DELETIONS)
 async def delete_records(
@@ -154,6 +154,8 @@ async def delete_records(
 
     async with session.cluster() as cluster:
         indexes = await _chosen(cluster, topic, partitions)
+        if not dry_run:
+            session.confirm(f"delete records of {topic} for good?")
         starts, wanted = await _cuts(cluster, topic, indexes, where)
         cuts = {index: offset for index, offset in wanted.items() if offset > starts[index]}
         segments = await segments_of(cluster, topic)

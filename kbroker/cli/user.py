@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-import functools
 import sys
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
-from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
+from kbroker.cli.common import (
+    Failure,
+    Session,
+    ask_password,
+    awaiting_input,
+    refuse_dashes,
+    remote,
+    yes_option,
+)
 from kbroker.cli.output import (
     NUMBER,
     Column,
@@ -35,26 +41,22 @@ USERS = Table(
 name_argument = click.argument("name", callback=refuse_dashes)
 
 
-def with_password(command: Callable[..., None]) -> Callable[..., None]:
-    """Give a command the argument `password`. No flag takes it: other users of the machine can read command lines."""
+# No flag takes the password itself: other users of the machine can read command lines.
+password_option = click.option(
+    "--password-file",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="Read the user's new password from this file [default: ask on a terminal, else read stdin].",
+)
 
-    @click.option(
-        "--password-file",
-        type=click.File("rb"),
-        metavar="FILE",
-        help="Read the user's new password from this file [default: ask on a terminal, else read stdin].",
-    )
-    @functools.wraps(command)
-    def reading(password_file: BinaryIO | None, **given: Any) -> None:
-        if password_file is None and sys.stdin.isatty():
-            question = f"New password of {printable(given['name'])}"
-            typed = click.prompt(question, hide_input=True, confirmation_prompt=True, err=True)
-            data = typed.encode("utf-8", "surrogateescape")
-        else:
-            data = (password_file or sys.stdin.buffer).read(PASSWORD_BYTES_MAX + 1)
-        command(password=_password_in(data), **given)
 
-    return reading
+def _new_password(session: Session, name: str, file: BinaryIO | None) -> str:
+    session.reach.changes.require_writable("nothing was changed")
+    if file is not None or not sys.stdin.isatty():
+        with awaiting_input():
+            return _password_in((file or sys.stdin.buffer).read(PASSWORD_BYTES_MAX + 1))
+    typed = ask_password(f"{session.target}: new password of {name}", confirmation_prompt=True)
+    return _password_in(typed.encode("utf-8", "surrogateescape"))
 
 
 def _password_in(data: bytes) -> str:
@@ -91,10 +93,15 @@ def user() -> None:
     "--iterations", type=ITERATIONS, default=ITERATIONS.min, show_default=True, help="SCRAM iteration count."
 )
 @click.option("--if-not-exists", is_flag=True, help="Succeed without a change if the user already exists.")
-@with_password
+@password_option
 @remote
 async def create(
-    session: Session, name: str, password: str, mechanism: str | None, iterations: int, if_not_exists: bool
+    session: Session,
+    name: str,
+    password_file: BinaryIO | None,
+    mechanism: str | None,
+    iterations: int,
+    if_not_exists: bool,
 ) -> None:
     """Create a SASL/SCRAM user.
 
@@ -105,7 +112,7 @@ async def create(
     """
     from kbroker.client import users
 
-    shown = printable(name)
+    shown, password = printable(name), _new_password(session, name, password_file)
     async with session.cluster() as cluster:
         if await users.describe_users(cluster, name):
             if not if_not_exists:
@@ -121,9 +128,11 @@ async def create(
 @user.command("password")
 @name_argument
 @click.option("--iterations", type=ITERATIONS, help="SCRAM iteration count [default: unchanged].")
-@with_password
+@password_option
 @remote
-async def change_password(session: Session, name: str, password: str, iterations: int | None) -> None:
+async def change_password(
+    session: Session, name: str, password_file: BinaryIO | None, iterations: int | None
+) -> None:
     """Change a user's password, for all its SCRAM mechanisms.
 
     \b
@@ -132,6 +141,7 @@ async def change_password(session: Session, name: str, password: str, iterations
     """
     from kbroker.client import users
 
+    password = _new_password(session, name, password_file)
     async with session.cluster() as cluster:
         for mechanism, before in (await _credentials(cluster, name)).items():
             await users.set_password(cluster, name, mechanism, password, iterations or before)
@@ -162,7 +172,7 @@ async def list_(session: Session) -> None:
 
 @user.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=refuse_dashes)
-@asks_first("Delete the user {}?", "names")
+@yes_option
 @remote
 async def delete(session: Session, names: tuple[str, ...]) -> None:
     """Delete SCRAM users.
@@ -177,6 +187,7 @@ async def delete(session: Session, names: tuple[str, ...]) -> None:
 
     async with session.cluster() as cluster:
         found = {name: await _credentials(cluster, name) for name in names}
+        session.confirm(f"delete the user{'s' * (len(found) != 1)} {', '.join(found)}?")
         for name, credentials in found.items():
             for mechanism in credentials:
                 await users.delete_credential(cluster, name, mechanism)

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from kbroker.client.changes import Changes, api_of, effect_of
 from kbroker.client.connection import CLIENT_ID, Address, Connection, connect
 from kbroker.client.errors import (
     ClientError,
@@ -32,6 +33,7 @@ from kbroker.protocol.messages.metadata import (
 
 if TYPE_CHECKING:
     from kbroker.client.sasl import Credentials
+    from kbroker.protocol.wire import Message
 
 T = TypeVar("T")
 
@@ -75,6 +77,7 @@ class Cluster:
         retry_seconds: float = RETRY_SECONDS_MAX,
         impatient: bool = False,
         routes: Mapping[Address, Address] | None = None,
+        changes: Changes | None = None,
     ) -> None:
         self.bootstrap = list(bootstrap)
         self.tls = tls
@@ -85,6 +88,7 @@ class Cluster:
         self.cluster_id: str | None = None
         self.short_wait_seconds = SHORT_WAIT_SECONDS
         self.silent: dict[int, ClientError] = {}  # brokers that were given up, and why
+        self._changes = changes or Changes()
         self._client_id = client_id
         self._retry_seconds = retry_seconds
         self._impatient = impatient
@@ -131,7 +135,11 @@ class Cluster:
                 found = self._connections[which] = await connect(
                     address, self.tls, self._client_id, self.sasl, via=self.routes.get(address)
                 )
+                found.admit = self._admit
             return found
+
+    async def _admit(self, request: Message) -> None:
+        self._changes.admit(effect_of(request), api_of(request))
 
     async def any(self) -> Connection:
         """A connection to some broker: one that is open, else to the first that answers, bootstrap servers first."""

@@ -7,6 +7,7 @@ import socket
 import ssl
 import time
 from collections import deque
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
@@ -67,6 +68,9 @@ class Connection:
         self.address = address
         self.versions: dict[int, tuple[int, int]] = {}
         self.features: dict[str, int] = {}  # the cluster's finalized levels when the connection was opened
+        self.admit: Callable[[Message], Awaitable[None]] | None = (
+            None  # sees each request first, and may raise
+        )
         self._client_id = client_id
         self._reader, self._writer = reader, writer
         self._tls = writer.get_extra_info("sslcontext")
@@ -106,7 +110,7 @@ class Connection:
     ) -> Any:
         """The answer to a request. Disconnected when the connection ends first."""
         version = self.version(type(request), newest=newest, oldest=oldest)
-        await self._renew_session()
+        await self._prepare(request)
         is_first, self._asked = not self._asked, True
         try:
             return await self._ask(request, version, within)
@@ -117,7 +121,7 @@ class Connection:
 
     async def tell(self, request: Message, *, newest: int = 99) -> None:
         """Send a request that is not answered: Produce with acks=0."""
-        await self._renew_session()
+        await self._prepare(request)
         self._check()
         self._number += 1
         version = self.version(type(request), newest=newest)
@@ -261,7 +265,9 @@ class Connection:
             (await self._ask(SaslHandshakeRequest(mechanism=mechanism), 1, ANSWER_SECONDS_MAX)).mechanisms
         )
 
-    async def _renew_session(self) -> None:
+    async def _prepare(self, request: Message) -> None:
+        if self.admit is not None:
+            await self.admit(request)
         if self._sasl is not None:
             async with self._renewing:
                 if time.monotonic() >= self._renew_at:

@@ -77,6 +77,10 @@ class TooOld(ClientError):
     """The broker does not speak what is needed."""
 
 
+class ReadOnly(ClientError):
+    """A change that the client's own settings forbid. It has not been sent."""
+
+
 class BadLine(ClientError):
     """A line of the input that cannot become a record."""
 

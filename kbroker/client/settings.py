@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from kbroker.client.changes import Changes
 from kbroker.client.connection import CLIENT_ID, Address
 from kbroker.client.errors import ClientError
 
@@ -30,9 +31,13 @@ class ClientSettings:
     # Names in sentences about the options -> what the user typed in their place.
     typed: Mapping[str, str] = field(default_factory=dict)
     notice: str = ""  # what the user may not expect of the addresses
+    origin: str = ""  # of the addresses, where no flag gave them: a variable, a file or a profile
     sasl: Credentials | None = None
     # The properties of a schema registry, which only the subcommands that use one read.
     registry_options: Mapping[str, str] = field(default_factory=dict, repr=False)
+    changes: Changes = field(
+        default_factory=Changes, compare=False
+    )  # shared by all clients of these settings
 
     def context(self) -> ssl.SSLContext | None:
         """The TLS context, or None for plain text. ClientError where the files do not make one."""

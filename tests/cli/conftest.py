@@ -87,6 +87,12 @@ def cli(broker, monkeypatch):
 
 
 @pytest.fixture
+def on_cluster(broker):
+    """The last line on stderr after a change."""
+    return f"on cluster {broker.bootstrap_servers} (from KBROKER_BOOTSTRAP)\n"
+
+
+@pytest.fixture
 def nobody():
     """An address where nobody listens."""
     with reserve_port() as free:

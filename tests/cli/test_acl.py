@@ -100,7 +100,7 @@ def test_a_denial_says_what_was_denied_and_how_to_allow_it(cli, acl):
     assert "kbroker acl allow USER OPERATION --cluster" in cli("user", "list", *ANNE, code=1).err
 
 
-def test_allowing_a_consumer_only_its_topic_tells_of_the_group(acl):
+def test_allowing_a_consumer_only_its_topic_tells_of_the_group(acl, on_cluster):
     assert "kbroker acl allow zoe consume --group NAME" in acl("allow zoe consume --topic news").err
-    assert "" == acl("allow zoe consume --topic news --group zoe").err
+    assert on_cluster == acl("allow zoe consume --topic news --group zoe").err
     acl("remove zoe")

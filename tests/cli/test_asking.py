@@ -7,6 +7,7 @@ import fcntl
 import os
 import pty
 import select
+import signal
 import termios
 import time
 
@@ -17,7 +18,7 @@ from tests.cli.conftest import LIMIT_S
 
 @contextlib.contextmanager
 def asked(process, *args):
-    """A verb on a terminal that has asked: the process, and our end of the terminal."""
+    """A verb on a terminal that has asked: the process, our end of the terminal, and the screen so far."""
     ours, theirs = pty.openpty()
     try:
         # a session of its own, whose terminal this is: Ctrl-C is typed, not sent
@@ -28,7 +29,7 @@ def asked(process, *args):
         seen = b""
         while b"[y/N]: " not in seen:
             seen += read_some(ours)
-        yield one, ours
+        yield one, ours, seen.decode()
     finally:
         os.close(ours)
 
@@ -63,7 +64,7 @@ def deleting(request, broker, cli, topic):
 
 def test_ctrl_c_at_the_question_ends_it_at_once(process, deleting):
     verb, is_there = deleting
-    with asked(process, *verb) as (one, terminal):
+    with asked(process, *verb) as (one, terminal, _):
         os.write(terminal, b"\x03")
 
         assert 130 == ended(one, terminal)
@@ -76,7 +77,7 @@ def test_ctrl_c_at_the_question_ends_it_at_once(process, deleting):
 )
 def test_nothing_but_a_yes_deletes(process, deleting, typed, code, stays):
     verb, is_there = deleting
-    with asked(process, *verb) as (one, terminal):
+    with asked(process, *verb) as (one, terminal, _):
         os.write(terminal, typed)
 
         assert code == ended(one, terminal)
@@ -94,3 +95,47 @@ def ended(one, terminal):
 
 def test_yes_is_an_option_too(cli, topic, broker):
     assert f"deleted {topic}\n" == cli("topic", "delete", topic, "--yes").out
+
+
+def test_sigterm_at_the_question_ends_it_at_once(process, broker, topic):
+    with asked(process, "topic", "delete", topic) as (one, terminal, _):
+        one.send_signal(signal.SIGTERM)
+
+        assert 143 == ended(one, terminal)
+    assert topic in broker.topics()
+
+
+def test_a_question_names_its_cluster_and_an_override_before_the_answer(
+    process, broker, topic, nobody, tmp_path
+):
+    file, servers = tmp_path / "staging.properties", broker.bootstrap_servers
+    file.write_text(f"bootstrap.servers={nobody}\n")
+
+    with asked(process, "topic", "delete", topic, "--command-config", file) as (_, _, screen):
+        assert [
+            f"KBROKER_BOOTSTRAP overrides {file}: asking {servers}, not {nobody}",
+            f"cluster {servers} (from KBROKER_BOOTSTRAP): delete {topic} and all records in it? [y/N]: ",
+        ] == screen.splitlines()
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "topic delete {} -o json",
+        "topic alter {} -p 4",
+        "config set topic {} segment.ms=1000000",
+        "group reset-offsets named --topic {} --to 0 --execute",
+    ],
+)
+def test_the_result_of_a_change_names_its_cluster_on_stderr(cli, broker, topic, line):
+    done = cli(*line.format(topic).split(), "-b", broker.bootstrap_servers)
+
+    assert f"on cluster {broker.bootstrap_servers}" == done.err.splitlines()[-1]
+    assert broker.bootstrap_servers not in done.out
+
+
+@pytest.mark.parametrize(
+    "line", ["topic describe {}", "group reset-offsets named --topic {} --to 0", "produce {}"]
+)
+def test_reading_a_preview_and_a_producer_in_a_script_name_no_cluster(cli, topic, line):
+    assert "cluster" not in cli(*line.format(topic).split(), stdin=b"record\n").err

@@ -302,7 +302,9 @@ def test_a_streams_group_whose_source_has_grown_is_described_with_the_cause(cli,
     assert ("NotReady" in described.out, "do not fit the topology" in described.err) == (True, True)
 
 
-def test_a_reset_of_a_streams_group_moves_a_repartition_topic_only_if_it_is_named(cli, broker, group):
+def test_a_reset_of_a_streams_group_moves_a_repartition_topic_only_if_it_is_named(
+    cli, broker, group, on_cluster
+):
     repartition = f"{group}-repartition"
     with StreamsScene(Endpoint(broker.bootstrap_servers), group) as scene:
         member = RawStreamer(scene, "a", word_count(group)).join()
@@ -314,7 +316,9 @@ def test_a_reset_of_a_streams_group_moves_a_repartition_topic_only_if_it_is_name
 
     done = cli("group", "reset-offsets", group, "--to", "beginning", "--execute")
 
-    assert f"the repartition topic {repartition} keeps its offsets, unless you name it\n" == done.err
+    assert (
+        f"the repartition topic {repartition} keeps its offsets, unless you name it\n{on_cluster}" == done.err
+    )
     assert [(group, 0), (repartition, 1)] == [
         (each["topic"], each["committed"])
         for each in cli("group", "describe", group, "-o", "json").json["partitions"]

@@ -55,11 +55,11 @@ def test_a_malformed_host_that_an_older_version_stored_can_be_removed(cli, broke
     assert 1 == len(cli("acl", "remove", "*", "--host", "::/129").rows)
 
 
-def test_networks_are_imported_and_exported(cli, tmp_path):
+def test_networks_are_imported_and_exported(cli, tmp_path, on_cluster):
     text = encode(Definitions(acls=[PERMISSION, DENIAL]))
     (tmp_path / "cluster.json").write_text(text)
 
-    assert "" == cli("import", tmp_path / "cluster.json").err
+    assert on_cluster == cli("import", tmp_path / "cluster.json").err
     assert json.loads(text)["acls"] == cli("export", "--without", "topics").json["acls"]
 
 

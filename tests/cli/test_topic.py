@@ -54,11 +54,12 @@ def test_creating_a_topic_that_exists_fails_unless_that_is_said_to_be_fine(cli, 
     assert f"{topic} exists already\n" == cli("topic", "create", topic, "--if-not-exists").out
 
 
-def test_deleting_tells_of_each_what_became_of_it(cli, topic):
+def test_deleting_tells_of_each_what_became_of_it(cli, topic, on_cluster):
     done = cli("topic", "delete", topic, "never-was", code=1)
 
     assert f"deleted {topic}\n" == done.out
     assert done.err.startswith("Error: never-was: ")
+    assert done.err.endswith(on_cluster)
     assert {"deleted": []} == cli("topic", "delete", "never-was", "--if-exists", "-o", "json").json
 
 

@@ -90,7 +90,10 @@ def test_a_deletion_says_what_it_frees_or_which_deletion_would_free_space(cli, b
     ).json["partitions"]
 
 
-def test_a_deletion_in_small_partitions_says_why_it_frees_nothing(cli, filled):
+def test_a_deletion_in_small_partitions_says_why_it_frees_nothing(cli, filled, on_cluster):
     said = cli("topic", "delete-records", filled, "--before", "end").err
 
-    assert "this frees no space: only whole segments are removed, and a small last one stays\n" == said
+    assert (
+        f"this frees no space: only whole segments are removed, and a small last one stays\n{on_cluster}"
+        == said
+    )

@@ -104,12 +104,12 @@ def test_a_password_file_is_read_as_editors_save_it(user, log_in, encoding):
     log_in(f"sasl.username={encoding}", "sasl.password=grüß")
 
 
-def test_a_password_with_an_accent_is_read_in_an_ascii_locale(process, environment, log_in):
+def test_a_password_with_an_accent_is_read_in_an_ascii_locale(process, environment, log_in, on_cluster):
     environment |= {"LC_ALL": "C", "PYTHONUTF8": "0"}
 
     said = process("user", "create", "ascii", *ADMIN).communicate("café".encode(), LIMIT_S)
 
-    assert (b"created user ascii\n", b"") == said
+    assert (b"created user ascii\n", on_cluster.encode()) == said
     log_in("sasl.username=ascii", "sasl.password=café")
 
 

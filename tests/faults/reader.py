@@ -30,6 +30,8 @@ VARYING = {
     "RULE": r"─+",
 }
 LOG_LINES = "the log"
+# The last line after each change, which the manual leaves out.
+ON_CLUSTER = re.compile(r"^on cluster \S+( \(from \S+\))?\r?\n\Z", re.MULTILINE)
 
 
 class FiledCluster(Cluster):
@@ -142,6 +144,7 @@ class Reader:
         return type_into_terminal(command, self._folder, self._cluster.bootstrap_servers)
 
     def _fits(self, shown, printed):
+        printed = ON_CLUSTER.sub("", printed)
         shown, printed = (_comparable(text.replace(f"{self._folder}/", "")) for text in (shown, printed))
         pattern = ".*".join(map(as_pattern, re.split(r"(?m)^\.\.\.\n", shown)))  # such a line may be no line
         return re.fullmatch(pattern, printed, re.DOTALL) is not None

@@ -62,7 +62,8 @@ def run(
             await action(cluster, flags)
 
     connection = {name: getattr(flags, name) for name in common.CONNECTION_OPTIONS if name != "bootstrap"}
-    common.run(verb, {**connection, "bootstrap": flags.bootstrap_server, "properties": properties}, "text")
+    connection |= {"bootstrap": flags.bootstrap_server, "properties": properties}
+    common.run(verb, connection, "text", is_kafka_tool=True)
 
 
 def _timeout_ms(properties: Mapping[str, str]) -> int:

@@ -6,11 +6,12 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from kbroker.cli.common import F, Session, remote
+from kbroker.cli.common import F, Session, remote, yes_option
 from kbroker.cli.mirror.tables import STATES, TORN
 from kbroker.cli.output import printable, prints
 from kbroker.times import parse_time
@@ -222,10 +223,10 @@ async def status(session: Session, origin: str | None, check: bool, **options: A
     is_flag=True,
     help="Fail over without the source, and open the copies as they are. Transactions may lose their atomicity.",
 )
-@click.option("-y", "--yes", is_flag=True, help="Do not ask on a terminal.")
+@yes_option
 @remote
 @prints(TORN)
-async def promote(session: Session, origin: str | None, force: bool, yes: bool, **options: Any) -> None:
+async def promote(session: Session, origin: str | None, force: bool, **options: Any) -> None:
     """Cut over: copy the remaining records, and make the topics writable.
 
     The command refuses while producers or consumers still use the topics at the source, or if a topic or group
@@ -245,7 +246,7 @@ async def promote(session: Session, origin: str | None, force: bool, yes: bool, 
     try:
         if origin is None:
             async with connecting.target_of(session) as target:
-                confirm = (lambda prospect: None) if yes else printing.confirm
+                confirm = partial(printing.confirm, session)
                 result = await promotion.force(target, selection, confirm, clock=connecting.loop_clock())
         else:
             async with (

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 import sys
 import time
 from collections.abc import AsyncIterator, Sequence
@@ -11,7 +10,7 @@ from contextlib import asynccontextmanager
 
 import click
 
-from kbroker.cli.common import Failure, Session, ask
+from kbroker.cli.common import Failure, Session
 from kbroker.cli.mirror.tables import STATES, TORN
 from kbroker.cli.output import (
     printable,
@@ -90,19 +89,14 @@ def promotion(session: Session, result: Promotion, *, is_forced: bool = False) -
     _torn(result.torn, "are")
 
 
-def confirm(prospect: Promotion) -> None:
+def confirm(session: Session, prospect: Promotion) -> None:
     """Ask on a terminal before a forced promotion."""
-    if not (sys.stdin.isatty() and sys.stdout.isatty()):
-        return
-    _cost(prospect)
-    _torn(prospect.torn, "will be")
-    of_the_loop = signal.signal(
-        signal.SIGINT, signal.default_int_handler
-    )  # that one would leave the question standing
-    try:
-        ask(f"open {', '.join(prospect.promoted)} for good, without what the source has beyond the copies?")
-    finally:
-        signal.signal(signal.SIGINT, of_the_loop)
+    if session.will_ask:
+        _cost(prospect)
+        _torn(prospect.torn, "will be")
+    session.confirm(
+        f"open {', '.join(prospect.promoted)} for good, without what the source has beyond the copies?"
+    )
 
 
 def fail_on(heading: str, problems: Sequence[str]) -> None:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
+from kbroker.client.changes import Changes
 from kbroker.client.errors import ClientError
 from kbroker.client.settings import ClientSettings
 
@@ -48,6 +49,7 @@ class RegistrySettings:
     token: str = field(default="", repr=False)
     inherits_login: bool = False  # the user has asked that the SASL login go to the registry
     tls: ssl.SSLContext | None = None
+    changes: Changes = field(default_factory=Changes, compare=False)
 
     def __str__(self) -> str:
         return ",".join(map(str, self.endpoints))
@@ -80,7 +82,7 @@ def registry_settings(
     inherits = inherits and login is None
     login = login or (None if inherits else _login_of(user_info or option(USER_INFO)))
     tls = _context(settings) if any(each.is_https for each in endpoints) else None
-    return RegistrySettings(endpoints, login, option(TOKEN), inherits, tls)
+    return RegistrySettings(endpoints, login, option(TOKEN), inherits, tls, settings.changes)
 
 
 def _endpoint_of(text: str, by: str, *, may_be_secret: bool) -> tuple[Endpoint, Login | None]:
