@@ -6,7 +6,7 @@ import re
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
 
-_UNITS_MS = {
+UNITS_MS = {
     "ms": 1,
     **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1_000),
     **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), 60_000),
@@ -60,7 +60,7 @@ def _ago(word: str, now_ms: int) -> int | None:
     found = _AGO.fullmatch(word if iso is None else (iso[1] or "") + (iso[2] or ""))
     if found is None:
         return None
-    parts = [(part[1], _UNITS_MS.get(part[2])) for part in _PART.finditer(found[1])]
+    parts = [(part[1], UNITS_MS.get(part[2])) for part in _PART.finditer(found[1])]
     if any(unit is None for _, unit in parts):
         return None
     return now_ms - sum(round(float(count) * (unit or 0)) for count, unit in parts)

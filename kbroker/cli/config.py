@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
 from kbroker.cli.arguments import complete_topics
-from kbroker.cli.common import Failure, Session, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
 from kbroker.cli.output import (
     PIPE,
     PROSE,
     TERMINAL,
     Column,
+    Format,
+    Row,
     Table,
     did_you_mean,
     on_terminal,
+    printable,
     prints,
 )
 from kbroker.client.config_sources import SOURCES
@@ -31,11 +35,25 @@ OF_A_LISTENER = (
 )
 TYPES = ("unknown", "boolean", "string", "int", "short", "long", "double", "list", "class", "password")
 
+
+def _with_amount(value: str, row: Row) -> str:
+    from kbroker.config.units import with_amount
+
+    return with_amount(row["config"], value)
+
+
+CONFIG_VALUE = Format(folds=True, on_terminal=_with_amount)
 CONFIGS = Table(
     "One row for each config. JSON has an object for each config's name, with `value`, `source`, `type`, `read_only`, "
     "`sensitive`, `synonyms` and `documentation`.",
     Column("config", "config", "The config's name.", forms=(TERMINAL, PIPE)),
-    Column("value", "value", "Its value. A sensitive one is hidden.", PROSE, (TERMINAL, PIPE)),
+    Column(
+        "value",
+        "value",
+        "Its value. A sensitive one is hidden. A terminal adds the duration or size.",
+        CONFIG_VALUE,
+        (TERMINAL, PIPE),
+    ),
     Column(
         "source",
         "source",
@@ -61,6 +79,13 @@ def pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -
             raise click.BadParameter(f"{name} is given twice: leave one of them out", ctx, param)
         found[name] = rest
     return found
+
+
+def config_pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """NAME=VALUE options as a dict, with durations and sizes as plain numbers."""
+    from kbroker.config.units import without_units
+
+    return without_units(pairs(ctx, param, values))
 
 
 def refuse_set_and_unset(configs: Iterable[str], unset: Iterable[str]) -> None:
@@ -120,7 +145,7 @@ async def get(
 @config.command("set")
 @click.argument("kind", type=KIND)
 @name_argument
-@click.argument("assignments", nargs=-1, metavar="KEY=VALUE...", callback=pairs)
+@click.argument("assignments", nargs=-1, metavar="KEY=VALUE...", callback=config_pairs)
 @click.option(
     "-u",
     "--unset",
@@ -128,18 +153,22 @@ async def get(
     metavar="KEY",
     help="Remove a config, so that its default applies. Repeatable.",
 )
+@yes_option
 @remote
 async def set_(
     session: Session, kind: str, name: str, assignments: dict[str, str], unset: tuple[str, ...]
 ) -> None:
     """Change dynamic configs of a topic, a broker or a group, without a restart.
 
-    NAME is a topic, a group id or a broker id. An empty broker id ("") sets the cluster-wide default.
+    NAME is a topic, a group id or a broker id. An empty broker id ("") sets the cluster-wide default. Durations and
+    sizes take units, such as 7d and 10GiB.
+
+    Before a change that deletes records, the command shows about how many, and asks on a terminal.
 
     \b
     Examples:
       kbroker config set topic orders min.insync.replicas=2
-      kbroker config set broker "" log.cleaner.threads=2
+      kbroker config set broker "" log.retention.ms=30d
       kbroker config set topic orders --unset segment.bytes
     """
     if not assignments and not unset:
@@ -148,7 +177,7 @@ async def set_(
     async with session.cluster() as cluster:
         resource = await _resource(cluster, kind, name)
         await must_be_known(cluster, resource, name, unset)
-        await change(cluster, resource, name, assignments, unset)
+        await change(session, cluster, resource, name, assignments, unset)
     # a value may be a secret: what was changed is named, not repeated
     changed = [*assignments, *unset]
     who = f"{kind} {name}" if name else "all brokers"
@@ -157,17 +186,35 @@ async def set_(
 
 
 async def change(
-    cluster: Cluster, resource: int, name: str, setting: Mapping[str, str], unset: Iterable[str]
+    session: Session,
+    cluster: Cluster,
+    resource: int,
+    name: str,
+    setting: Mapping[str, str],
+    unset: Sequence[str],
 ) -> None:
-    """Set and unset them; a refusal names what helps."""
+    """Set and unset configs, after a question if that deletes records. A refusal names what helps."""
     from kbroker.client import admin
+    from kbroker.client.retention import losses_of
     from kbroker.config.hints import with_cure
     from kbroker.errors import KafkaError
 
+    alter = partial(admin.alter_configs, cluster, resource, name, setting=setting, deleting=unset)
+    changes = {name: {**setting, **dict.fromkeys(unset)}}
     try:
-        await admin.alter_configs(cluster, resource, name, setting=setting, deleting=unset)
+        if not session.yes and (losses := await losses_of(cluster, resource, changes)):
+            await alter(validate_only=True)  # a change that the broker refuses deletes nothing
+            confirm_losses(session, losses)
+        await alter()
     except KafkaError as error:
         raise with_cure(error, setting, clearing="to have its default say --unset {}") from None
+
+
+def confirm_losses(session: Session, losses: Iterable[str]) -> None:
+    """Warn on stderr of the records that a change of configs deletes, and ask on a terminal."""
+    for loss in losses:
+        click.echo(printable(f"warning: {loss}"), err=True)
+    session.confirm("apply this change?")
 
 
 async def must_be_known(cluster: Cluster, resource: int, name: str, keys: Iterable[str]) -> None:

@@ -79,10 +79,7 @@ ELSEWHERE = {
         "-s": "--value-as int decodes values, and --key-as int keys; --help lists the other formats",
         "-m": _NEEDLESS,
     },
-    **{
-        verb: {"--retention": "say -c retention.ms=MILLISECONDS, a day being 86400000"}
-        for verb in ("topic create", "topic alter")
-    },
+    **{verb: {"--retention": "say -c retention.ms=7d"} for verb in ("topic create", "topic alter")},
     "start": {
         **dict.fromkeys(("--node-id", "--broker-id"), "say --set node.id=N"),
         "--override": "say --set NAME=VALUE",

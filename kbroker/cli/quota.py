@@ -12,15 +12,16 @@ import click
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
 from kbroker.cli.config import pairs
 from kbroker.cli.output import (
-    NUMBER,
     PIPE,
     TERMINAL,
     Column,
+    Format,
     Table,
     did_you_mean,
     printable,
     prints,
 )
+from kbroker.config.units import is_ambiguous, number_of, unit_of, with_amount
 
 # Kafka's entity types, which are also the flags.
 TYPES = {"user": "user", "client-id": "client id", "ip": "IP address"}
@@ -44,7 +45,13 @@ LIMITS = Table(
         for kind, noun in TYPES.items()
     ),
     Column("key", "key", "The quota's name, such as `producer_byte_rate`.", forms=(TERMINAL, PIPE)),
-    Column("limit", "limit", "Its value, which each broker enforces separately.", NUMBER, (TERMINAL, PIPE)),
+    Column(
+        "limit",
+        "limit",
+        "Its value, which each broker enforces separately. A terminal adds a byte rate's unit.",
+        Format(is_right=True, on_terminal=lambda limit, row: with_amount(row["key"], limit)),
+        (TERMINAL, PIPE),
+    ),
 )
 
 
@@ -84,13 +91,13 @@ def quota() -> None:
 
 
 @quota.command("set")
-@click.argument("assignments", nargs=-1, required=True, metavar="KEY=NUMBER...", callback=pairs)
+@click.argument("assignments", nargs=-1, required=True, metavar="KEY=VALUE...", callback=pairs)
 @with_entity
 @remote
 async def set_(session: Session, entity: Entity, assignments: dict[str, str]) -> None:
     """Set quotas of a user, a client id, both together, or an IP address.
 
-    Quotas that are not named stay as they are. Each broker enforces a quota separately.
+    Quotas that are not named stay as they are. Each broker enforces a quota separately. Byte rates take units.
 
     \b
     producer_byte_rate        bytes per second
@@ -101,7 +108,7 @@ async def set_(session: Session, entity: Entity, assignments: dict[str, str]) ->
 
     \b
     Examples:
-      kbroker quota set --user ann producer_byte_rate=1048576
+      kbroker quota set --user ann producer_byte_rate=10MiB
       kbroker quota set --default-client-id request_percentage=50
     """
     from kbroker.client.quotas import alter_quotas
@@ -109,12 +116,20 @@ async def set_(session: Session, entity: Entity, assignments: dict[str, str]) ->
     _check_keys(entity, assignments)
     if entity.get("user", "").startswith("User:"):
         raise click.UsageError("a quota names its user without User:, unlike an ACL: leave that out")
+    for kind, name in entity.items():
+        if name == "*":
+            raise click.UsageError(f"a quota has no wildcard: --default-{kind} limits each {TYPES[kind]}")
     limits = {key: _limit_in(key, text) for key, text in assignments.items()}
     async with session.cluster() as cluster:
         await alter_quotas(cluster, entity, setting=limits, deleting=())
-    session.done(
-        f"set {', '.join(limits)} of {_in_words(entity)}", {"entity": _as_json(entity), "limits": limits}
-    )
+    values = ", ".join(f"{key}={with_amount(key, limit)}" for key, limit in limits.items())
+    session.done(f"set {values} of {_in_words(entity)}", {"entity": _as_json(entity), "limits": limits})
+    for name in entity.values():
+        if "*" in name:  # a certificate's name may have one
+            click.echo(
+                printable(f"warning: {name} is no pattern: the quota applies only to exactly this name"),
+                err=True,
+            )
 
 
 @quota.command("list")
@@ -202,13 +217,19 @@ def _check_keys(entity: Entity, keys: Iterable[str]) -> None:
 
 
 def _limit_in(key: str, text: str) -> float:
+    unit = unit_of(key)
+    if is_ambiguous(text) and (unit or key in KEYS_OF_ADDRESSES):  # the others may be fractions
+        raise click.UsageError(
+            f"{key}={text} is ambiguous: write the number without a separator of thousands"
+        )
     try:
-        limit = float(text)
+        limit = float(number_of(key, text) or text)
     except ValueError:
         limit = math.nan
     if not 0 < limit < math.inf:
+        form = f", or {unit.example}" if unit else " without a unit"
         raise click.UsageError(
-            f"{key} needs a number above 0 without a unit, not {text!r}; `kbroker quota remove` lifts a limit"
+            f"{key} needs a number above 0{form}, not {text!r}; `kbroker quota remove` lifts a limit"
         )
     return _whole_if_it_is(limit)
 

@@ -7,11 +7,10 @@ import click
 from kbroker.cli import topic_data
 from kbroker.cli.arguments import complete_topics, topic_argument
 from kbroker.cli.common import Failure, Session, name_silent_brokers, refuse_dashes, remote, yes_option
-from kbroker.cli.config import change, must_be_known, pairs, refuse_set_and_unset
+from kbroker.cli.config import CONFIG_VALUE, change, config_pairs, must_be_known, refuse_set_and_unset
 from kbroker.cli.output import (
     NUMBER,
     PIPE,
-    PROSE,
     TERMINAL,
     Column,
     Table,
@@ -44,7 +43,7 @@ TOPIC_PARTITIONS = Table(
 TOPIC_CONFIGS = Table(
     "One row for each config that is set on the topic.",
     Column("config", "config", "The config's name.", forms=(TERMINAL,)),
-    Column("value", "value", "Its value.", PROSE, forms=(TERMINAL,)),
+    Column("value", "value", "Its value, with the duration or size.", CONFIG_VALUE, forms=(TERMINAL,)),
 )
 
 config_option = click.option(
@@ -53,8 +52,8 @@ config_option = click.option(
     "configs",
     multiple=True,
     metavar="NAME=VALUE",
-    callback=pairs,
-    help="Set a topic config, such as cleanup.policy=compact. Repeatable.",
+    callback=config_pairs,
+    help="Set a topic config, such as retention.ms=7d or retention.bytes=10GiB. Repeatable.",
 )
 
 
@@ -91,6 +90,7 @@ async def create(
     \b
     Examples:
       kbroker topic create orders --partitions 6 --replication-factor 3
+      kbroker topic create clicks -c retention.ms=3d -c retention.bytes=10GiB
       kbroker topic create customers -c cleanup.policy=compact
     """
     from kbroker.client import admin
@@ -260,6 +260,7 @@ async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> 
     metavar="NAME",
     help="Remove a config, so that the broker's default applies. Repeatable.",
 )
+@yes_option
 @remote
 async def alter(
     session: Session,
@@ -272,13 +273,15 @@ async def alter(
 ) -> None:
     """Change a topic's configs, partition count or replication factor.
 
+    Before a config change that deletes records, the command shows about how many, and asks on a terminal.
+
     Partitions can be added, but not removed. After that, new records of a key may go to another partition than its
     old ones.
 
     \b
     Examples:
+      kbroker topic alter orders -c retention.ms=30d --unset retention.bytes
       kbroker topic alter orders --partitions 12
-      kbroker topic alter orders -c max.message.bytes=2097152 --unset segment.ms
       kbroker topic alter '*' --replication-factor 3
     """
     from kbroker.cli.replication_factor import change_replication_factor
@@ -296,7 +299,7 @@ async def alter(
             await cluster.topic(topic)
         if configs or unset:
             await must_be_known(cluster, admin.TOPIC, topic, unset)
-            await change(cluster, admin.TOPIC, topic, configs, unset)
+            await change(session, cluster, admin.TOPIC, topic, configs, unset)
         if partitions is not None:
             await admin.add_partitions(cluster, topic, partitions)
         words = "altered all topics" if every else f"altered {topic}"

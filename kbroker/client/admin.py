@@ -151,12 +151,20 @@ async def configured_groups(cluster: Cluster) -> list[str]:
 
 
 async def alter_configs(
-    cluster: Cluster, kind: int, name: str, *, setting: Mapping[str, str], deleting: Iterable[str]
+    cluster: Cluster,
+    kind: int,
+    name: str,
+    *,
+    setting: Mapping[str, str],
+    deleting: Iterable[str],
+    validate_only: bool = False,
 ) -> None:
     """Set some configs of a topic or a broker, and take others back to their defaults."""
     resource = _altered(kind, name, [*setting.items(), *((key, None) for key in deleting)])
     connection = await cluster.broker(int(name)) if kind == BROKER and name else await cluster.controller()
-    answer = await connection.ask(IncrementalAlterConfigsRequest(resources=[resource]))
+    answer = await connection.ask(
+        IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only)
+    )
     raise_error(answer.responses[0])
 
 

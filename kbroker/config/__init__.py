@@ -1,6 +1,6 @@
 """Configuration: Kafka's names, types, bounds and defaults, and the values of one broker and its topics.
 
-Importing it reads no table of what has no effect here. May not import anything but errors and model.
+Importing it reads no table of what has no effect here. May not import anything but errors, model, sizes and times.
 """
 
 from kbroker.config.alter import ConfigOp

@@ -9,32 +9,8 @@ import re
 from collections.abc import Mapping
 
 from kbroker.config.options import INT_MAX
+from kbroker.config.units import number_of, unit_of
 from kbroker.errors import KafkaError
-
-_MINUTE_MS, _HOUR_MS, _DAY_MS = 60_000, 3_600_000, 86_400_000
-# What people write behind a number, and how much it is of the unit that an option's name ends with.
-_TIMES_MS = {
-    "ms": 1,
-    **dict.fromkeys(("s", "sec", "second", "seconds"), 1_000),
-    **dict.fromkeys(("m", "min", "minute", "minutes"), _MINUTE_MS),
-    **dict.fromkeys(("h", "hour", "hours"), _HOUR_MS),
-    **dict.fromkeys(("d", "day", "days"), _DAY_MS),
-    **dict.fromkeys(("w", "week", "weeks"), 7 * _DAY_MS),
-}
-_SIZES = {
-    f"{letter}{rest}": 1 << 10 * power
-    for power, letter in enumerate(("", "k", "m", "g", "t"))
-    for rest in ("", "b", "ib")
-}
-# the end of a name -> its unit, what it is in the finer one of the table, the table
-_UNITS: dict[str, tuple[str, int, Mapping[str, int]]] = {
-    "ms": ("milliseconds", 1, _TIMES_MS),
-    "seconds": ("seconds", 1_000, _TIMES_MS),
-    "minutes": ("minutes", _MINUTE_MS, _TIMES_MS),
-    "hours": ("hours", _HOUR_MS, _TIMES_MS),
-    "bytes": ("bytes", 1, _SIZES),
-}
-_AMOUNT = re.compile(r"(\d+)\s*([a-z]+)")
 
 AT_START_ALONE = (
     "a broker takes that at its start alone: from its server.properties, or as kbroker start --set NAME=VALUE"
@@ -43,10 +19,13 @@ OF_A_LISTENER = "put the listener's name before it, as in listener.name.ssl.ssl.
 LISTED = "kbroker config get topic NAME --all has them all, NAME being any topic"
 
 
-def with_cure(error: KafkaError, configs: Mapping[str, str], *, clearing: str) -> KafkaError:
+def with_cure(
+    error: KafkaError, configs: Mapping[str, str], *, clearing: str, takes_units: bool = True
+) -> KafkaError:
     """The refusal of `configs` (name -> value as given) with what helps, where we know it.
 
-    `clearing` says how a config gets its default in this verb, {} being its name.
+    `clearing` says how a config gets its default in this verb, {} being its name. `takes_units`: the verb converts
+    values such as 7d, which Kafka's tools do not.
     """
     words = error.message or ""
     if "Cannot update these configs dynamically" in words:
@@ -59,7 +38,11 @@ def with_cure(error: KafkaError, configs: Mapping[str, str], *, clearing: str) -
         cure = listed if capitals is None else f"names are written in small letters: {capitals.lower()}"
     else:
         cures = (
-            _cure_of_value(name, value, clearing, fits=INT_MAX if "type INT" in words else None)
+            _cure_of_number(
+                name, value.strip(), fits=INT_MAX if "type INT" in words else None, takes_units=takes_units
+            )
+            if value.strip()
+            else clearing.format(name)
             for name, value in configs.items()
             if f"for configuration {name}:" in words
         )
@@ -67,18 +50,14 @@ def with_cure(error: KafkaError, configs: Mapping[str, str], *, clearing: str) -
     return KafkaError(error.code, f"{words.rstrip('.')}; {cure}") if cure else error
 
 
-def _cure_of_value(name: str, value: str, clearing: str, *, fits: int | None) -> str:
-    text = value.strip().lower()
-    if not text:
-        return clearing.format(name)
-    unit = _UNITS.get(name.rpartition(".")[2])
-    if unit is None or text.removeprefix("-").isdigit():
+def _cure_of_number(name: str, text: str, *, fits: int | None, takes_units: bool) -> str:
+    unit = unit_of(name)
+    if unit is None:
         return ""
-    words, factor, table = unit
-    amount = _AMOUNT.fullmatch(text)
-    size = int(amount[1]) * table.get(amount[2], 0) if amount else 0
-    if not size or size % factor:
-        return f"it is a number of {words}"
-    if fits is not None and size // factor > fits:
-        return f"it is a number of {words}, {fits} at most"
-    return f"it is in {words}: write {value.strip()} as {size // factor}"
+    is_plain = re.fullmatch("-?[0-9]{1,40}", text)
+    number = int(text) if is_plain else number_of(name, text)
+    if number is None:
+        return f"it is a number of {unit.words}" + f", or {unit.example}" * takes_units
+    if fits is not None and number > fits:
+        return f"it is a number of {unit.words}, {fits} at most"
+    return "" if is_plain else f"it is in {unit.words}: write {text} as {number}"

@@ -32,6 +32,9 @@ _DISTRIBUTIONS = (
     "strimzi.",
 )
 
+# Names from Kafka's early clients and from librdkafka, whose letters resemble another option more than the meant one.
+_FORMER_NAMES = {"compression.codec": "compression.type"}
+
 _HUMP = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 
 
@@ -65,6 +68,7 @@ def _mistyped(name: str) -> str:
     """The option with the same words: in capitals, with other signs between them, in another order, without the first."""
     written = re.sub("[-_]", ".", (name if name.isupper() else _HUMP.sub(".", name)).lower())
     written = written.removeprefix("kafka.")
+    written = _FORMER_NAMES.get(written, written)
     known = _known()
     if written in known:
         return written

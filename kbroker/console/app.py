@@ -16,6 +16,7 @@ from starlette.types import ASGIApp
 
 from kbroker import __version__
 from kbroker.client.errors import Cause, ClientError, LoginRefused, RegistryDown
+from kbroker.config.units import amount_text, unit_of
 from kbroker.console import display, record_display
 from kbroker.console.page import Console, Missing, Page, status_of
 from kbroker.console.pages import (
@@ -145,7 +146,9 @@ def build_templates() -> Environment:
         templates.filters[name] = getattr(display, name)
     templates.filters.update(breakable=breakable, counted=counted)
     templates.filters.update(headers=record_display.headers, shown=record_display.shown)
-    templates.globals.update(address=display.address, version=__version__)
+    templates.globals.update(
+        address=display.address, amount_text=amount_text, unit_of=unit_of, version=__version__
+    )
     return templates
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import json
 import os
 import pty
 import select
@@ -139,3 +140,30 @@ def test_the_result_of_a_change_names_its_cluster_on_stderr(cli, broker, topic, 
 )
 def test_reading_a_preview_and_a_producer_in_a_script_name_no_cluster(cli, topic, line):
     assert "cluster" not in cli(*line.format(topic).split(), stdin=b"record\n").err
+
+
+@pytest.mark.parametrize(
+    ("line", "typed", "code", "retention_ms"),
+    [
+        ("topic alter {topic} -c retention.ms=604800 -p 4", b"n\n", 1, "604800000"),
+        ("config set topic {topic} retention.ms=604800", b"y\n", 0, "604800"),
+        ("import {file} --alter-existing", b"\x03", 130, "604800000"),
+    ],
+)
+def test_a_shorter_retention_is_asked_about_with_both_durations_and_the_records_that_go(
+    process, broker, cli, topic, tmp_path, line, typed, code, retention_ms
+):
+    broker.produce(topic, b"a", b"b", timestamp=time.time_ns() // 1_000_000 - 86_400_000)
+    entry = {"name": topic, "partitions": 4, "replication_factor": 1, "configs": {"retention.ms": 604_800}}
+    (file := tmp_path / "cluster.json").write_text(json.dumps({"format": 1, "topics": [entry]}))
+
+    with asked(process, *line.format(topic=topic, file=file).split()) as (one, terminal, screen):
+        os.write(terminal, typed)
+
+        assert code == ended(one, terminal)
+    assert [
+        f"warning: topic {topic}: retention.ms changes from 7 d to 10 min 5 s; about 2 of 2 records will be deleted",
+        f"cluster {broker.bootstrap_servers} (from KBROKER_BOOTSTRAP): apply this change? [y/N]: ",
+    ] == screen.splitlines()
+    assert f"{retention_ms}\n" == cli("config", "get", "topic", topic, "retention.ms").out
+    assert 3 == len(cli("topic", "describe", topic).rows)

@@ -52,7 +52,7 @@ from kbroker.cli.habits import ELSEWHERE
         ("consume orders --since 1h", "--from takes a time, too: 1h"),
         ("consume orders --json", "-o json prints JSON"),
         ("group reset-offsets billing --by-duration PT1H", "say --to 1h for an hour ago"),
-        ("topic create orders --retention 1d", "say -c retention.ms=MILLISECONDS"),
+        ("topic create orders --retention 1d", "say -c retention.ms=7d"),
         ("produce orders hello you", "text comes from stdin: echo 'hello you' | kbroker produce TOPIC"),
         ("produce orders localhost:9092", "the cluster is given by -b HOST:PORT"),
         ("produce orders -p -1", "without -p, keys choose the partitions"),

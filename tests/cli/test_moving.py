@@ -120,7 +120,7 @@ def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_ne
         ),
         ('"replication_factor": 1', '"replication_factor": 3', "give --replication-factor 1"),
         ("retention.ms", "message.format.version", "--skip-config"),
-        ("86400000", "1 day", "retention.ms"),
+        ("86400000", "1 month", "retention.ms"),
         ("DENY", "FORBID", "choose among DENY, ALLOW"),
         ("User:guest", "guest", "write User:guest"),
         ("User:guest", "Group:guests", "would deny nothing"),

@@ -26,7 +26,7 @@ def test_limits_of_each_kind_of_entity_are_listed_as_export_writes_them(quota, c
     quota("set --user 'CN=ann, O=shop' consumer_byte_rate=1e7")
     said = quota("set --default-user --client-id app producer_byte_rate=1024").out
 
-    assert "set producer_byte_rate of the default user with client id app\n" == said
+    assert "set producer_byte_rate=1024 (1.0 KiB/s) of the default user with client id app\n" == said
     assert [
         ["<default>", "app", "-", "producer_byte_rate", "1024"],
         ["CN=ann, O=shop", "-", "-", "consumer_byte_rate", "10000000"],
@@ -53,6 +53,16 @@ def test_a_removal_takes_only_the_named_limits_of_exactly_its_entity(quota):
     assert "user ann has no limit" in quota("remove --user ann", code=1).err
 
 
+def test_byte_rates_take_units_and_a_pipe_gets_the_number(quota):
+    quota("set --user ann producer_byte_rate=10MiB consumer_byte_rate=1.5MB/s")
+
+    assert ["1572864", "10485760"] == [row[-1] for row in quota("list").rows]
+
+
+def test_a_name_with_a_star_is_set_with_a_warning(quota):
+    assert "app-* is no pattern" in quota("set --client-id 'app-*' producer_byte_rate=1").err
+
+
 def test_a_mistake_is_named_and_sets_nothing(quota):
     mistakes = {
         "producer_byte_rate=1": "say whose limits",
@@ -63,9 +73,13 @@ def test_a_mistake_is_named_and_sets_nothing(quota):
         "--user ann producer-byte-rate=1": "did you mean producer_byte_rate?",
         "--user ann connection_creation_rate=1": "give --ip",
         **{
-            f"--user ann producer_byte_rate={text}": "without a unit"
-            for text in ("1MB", "0", "nan", "inf", "")
+            f"--user ann producer_byte_rate={text}": "above 0, or a size such as 10MiB"
+            for text in ("1h", "0", "0MiB", "nan", "inf", "")
         },
+        "--user ann request_percentage=1MB": "without a unit",
+        "--user ann producer_byte_rate=1.000": "without a separator of thousands",
+        "--user '*' producer_byte_rate=1": "--default-user limits each user",
+        "--client-id '*' producer_byte_rate=1": "--default-client-id limits each client id",
     }
     for line, said in mistakes.items():
         assert said in quota(f"set {line}", code=2).err

@@ -12,7 +12,7 @@ from kbroker.errors import ErrorCode, KafkaError
 def cured(words, **configs):
     error = KafkaError(ErrorCode.INVALID_CONFIG, words)
     configs = {name.replace("_", "."): value for name, value in configs.items()}
-    told = with_cure(error, configs, clearing="say --unset {}")
+    told = with_cure(error, configs, clearing="say --unset {}", takes_units=False)
     assert error.code == told.code
     return told.message
 
@@ -31,7 +31,7 @@ def cured(words, **configs):
         ("segment.bytes", "2g", "it is a number of bytes, 2147483647 at most"),
         ("log.retention.hours", "90m", "it is a number of hours"),
         ("retention.ms", "long", "it is a number of milliseconds"),
-        ("retention.ms", "1.5h", "it is a number of milliseconds"),
+        ("retention.ms", "1.5h", "it is in milliseconds: write 1.5h as 5400000"),
         ("retention.ms", "5 parsecs", "it is a number of milliseconds"),
     ],
 )

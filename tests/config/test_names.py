@@ -123,6 +123,7 @@ def test_all_that_is_wrong_in_a_file_is_told_at_once(start):
     [
         ("confluent.balancer.enable", "there are no plug-ins here"),
         ("num.partitons", "did you mean num.partitions?"),
+        ("compression.codec", "did you mean compression.type?"),
     ],
 )
 def test_a_running_broker_takes_no_options_of_plugins(name, why):

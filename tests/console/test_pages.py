@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
@@ -182,6 +183,25 @@ def test_deleting_an_internal_topic_says_what_it_holds(broker, visitor, topic):
     assert "offsets of groups" in visitor.get("/topics/__consumer_offsets/delete").text
 
 
+def test_a_shorter_retention_is_confirmed_with_both_durations_and_the_records_that_go(broker, visitor, topic):
+    broker.produce(topic, b"old", timestamp=time.time_ns() // 1_000_000 - 86_400_000)
+    broker.produce(topic, b"new")
+
+    page = visitor.submit(f"/topics/{topic}/configure", config="retention.ms", value="604800").text
+
+    assert f"Set retention.ms of {topic} to 604800 (10 min 5 s)?" in page
+    assert "changes from 7 d to 10 min 5 s; about 1 of 2 records will be deleted." in page
+
+
+def test_forms_take_durations_and_sizes_with_units(visitor, topic):
+    visitor.submit("/new-topic", topic=f"{topic}-units", configs="retention.bytes=10GiB")
+    visitor.submit(f"/topics/{topic}-units/configure", config="retention.ms", value="36h", confirmed=1)
+
+    shown = " ".join(visitor.get(f"/topics/{topic}-units/configs").text.split())
+
+    assert ("10737418240 10.0 GiB" in shown, "129600000 1 d 12 h" in shown) == (True, True)
+
+
 def test_destructive_changes_ask_first(broker, visitor, topic):
     before = visitor.get(f"/topics/{topic}/configs").text
     changes = {
@@ -251,15 +271,16 @@ def test_a_wrong_address_gives_a_page_that_names_the_cause(broker, visitor, topi
     [
         ("/new-topic", {"topic": "a b"}, "INVALID_TOPIC"),
         ("/new-topic", {"topic": "typed", "replicas": "3"}, "INVALID_REPLICATION_FACTOR"),
-        ("/new-topic", {"topic": "typed", "configs": "retention.ms=7d"}, "write 7d as 604800000"),
+        ("/new-topic", {"topic": "typed", "configs": "retention.ms=7GB"}, "or a duration such as 7d"),
         ("/new-topic", {"topic": "typed", "configs": "compact"}, "is not NAME=VALUE"),
         ("/topics/{}/produce", {"value": "typed", "value_as": "hex"}, "The value is not hex"),
         ("/topics/{}/produce", {"value": "typed", "value_as": "null"}, "A tombstone has no value"),
         (
             "/topics/{}/configure",
-            {"config": "segment.bytes", "value": "1 GB", "confirmed": 1},
-            "as 1073741824",
+            {"config": "segment.bytes", "value": "10 GB", "confirmed": 1},
+            "2147483647 at most",
         ),
+        ("/topics/{}/configure", {"config": "retention.ms", "value": "soon"}, "a number of milliseconds"),
     ],
 )
 def test_a_refused_form_names_the_cause_and_keeps_what_was_typed(visitor, topic, path, fields, words):

@@ -129,7 +129,9 @@ async def _alter(cluster: Cluster, flags: Namespace) -> None:
         try:
             await admin.alter_configs(cluster, RESOURCES[kind], name, setting=setting, deleting=deleting)
         except KafkaError as error:
-            raise with_cure(error, setting, clearing="--delete-config {} restores the default") from None
+            raise with_cure(
+                error, setting, clearing="--delete-config {} restores the default", takes_units=False
+            ) from None
     elif any(key.upper().startswith("SCRAM-") for key in (*setting, *deleting)):
         await _alter_credentials(cluster, flags, setting, deleting)
     else:

@@ -127,7 +127,9 @@ async def _create(cluster: Cluster, flags: Namespace) -> None:
     except KafkaError as error:
         if flags.if_not_exists and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:
             return
-        raise with_cure(error, configs, clearing="leave {} out to get the broker's default") from None
+        raise with_cure(
+            error, configs, clearing="leave {} out to get the broker's default", takes_units=False
+        ) from None
     print(f"Created topic {flags.topic}.")
 
 

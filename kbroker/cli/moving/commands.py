@@ -8,16 +8,18 @@ from typing import Any
 import click
 
 from kbroker.cli import GivenPath
-from kbroker.cli.common import Failure, Session, remote
+from kbroker.cli.common import Failure, Session, remote, yes_option
+from kbroker.cli.config import confirm_losses
 from kbroker.cli.moving import applying
 from kbroker.cli.moving.definitions import REPLICAS_MAX, Definitions, WrongDefinition, decode, encode
 from kbroker.cli.moving.plan import MIN_ISR, Choices, Plan, pairs, plan_import
 from kbroker.cli.moving.reading import SectionRefused, read_cluster
 from kbroker.cli.output import printable
 from kbroker.cli.setup import files
-from kbroker.client import acls
+from kbroker.client import acls, admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
+from kbroker.client.retention import losses_of
 from kbroker.errors import KafkaError
 
 SECTIONS = Definitions.__slots__
@@ -96,6 +98,7 @@ async def export(session: Session, file: Path | None, force: bool, without: tupl
     help="Skip this topic or group config, or all that match 'PREFIX*'. Repeatable.",
 )
 @_without
+@yes_option
 @remote
 async def import_(session: Session, file: str, dry_run: bool, without: tuple[str, ...], **flags: Any) -> None:
     """Apply a file of `kbroker export` to a cluster.
@@ -103,6 +106,9 @@ async def import_(session: Session, file: str, dry_run: bool, without: tuple[str
     FILE may be - for stdin. It is validated completely before the first change. Then DENY ACLs, ALLOW ACLs, group
     configs, topics and quotas are applied, in this order. No topic, ACL or quota is deleted, and the command is
     safe to repeat.
+
+    Durations and sizes in the file take units, such as "7d". Before a config change that deletes records, the command
+    shows about how many, and asks on a terminal.
 
     \b
     Examples:
@@ -117,7 +123,11 @@ async def import_(session: Session, file: str, dry_run: bool, without: tuple[str
             brokers = len((await cluster.metadata([])).brokers)
             plan = plan_import(wanted, present, Choices(**flags), brokers=brokers)
             await applying.validate(cluster, plan)
-            if not dry_run:
+            if dry_run:
+                plan.warnings.extend(await _losses(cluster, plan))
+            else:
+                if not session.yes and (losses := await _losses(cluster, plan)):
+                    confirm_losses(session, losses)
                 await _apply(cluster, plan)
     except SectionRefused as error:
         raise _refused(error) from None
@@ -164,6 +174,10 @@ async def _present(cluster: Cluster, wanted: Definitions) -> Definitions:
     for acl in await acls.ignored(cluster, wanted.acls):
         raise WrongDefinition(f"this cluster would ignore the {acl.in_a_line()}: {acls.UPGRADE}")
     return reading.definitions
+
+
+async def _losses(cluster: Cluster, plan: Plan) -> list[str]:
+    return await losses_of(cluster, admin.TOPIC, {topic.name: topic.configs for topic in plan.configured})
 
 
 async def _apply(cluster: Cluster, plan: Plan) -> None:

@@ -13,6 +13,7 @@ import msgspec
 from kbroker.cli.output import did_you_mean, json_text
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.text import decode_text
+from kbroker.config.units import number_of, without_units
 from kbroker.protocol.wire import STRING_BYTES_MAX
 from kbroker.security.acl_hosts import why_invalid
 from kbroker.security.acls import CLUSTER_NAME, Acl, Operation, Pattern, Permission, Resource
@@ -117,12 +118,12 @@ def decode(data: bytes) -> Definitions:
                 f"{name!r} is no section{did_you_mean(name, sections, otherwise=', '.join(sections))}"
             )
     topics = _entries(document, "topics", _topic)
-    quotas = _entries(document, "quotas", lambda entry: msgspec.convert(entry, Quota, strict=False))
+    quotas = _entries(document, "quotas", _quota)
     _check_distinct(topics, lambda topic: topic.name.replace(".", "_"))  # Kafka takes such names for one
     _check_distinct(quotas, lambda quota: quota.key)
     acls = list(dict.fromkeys(_entries(document, "acls", _acl)))
     users = _entries(document, "users", lambda name: msgspec.convert(name, str))
-    groups = _entries(document, "groups", lambda entry: msgspec.convert(_with_quoted_configs(entry), Group))
+    groups = _entries(document, "groups", lambda entry: msgspec.convert(_with_plain_configs(entry), Group))
     _check_distinct(groups, lambda group: group.name)
     return Definitions(topics, acls, quotas, users, groups)
 
@@ -181,9 +182,12 @@ def _entries(document: dict[str, Any], section: str, read: Callable[[Any], T]) -
     return entries
 
 
-def _with_quoted_configs(entry: Any) -> Any:
-    """Turn an entry's configs into texts: people leave out the quotes around numbers and booleans."""
+def _with_plain_configs(entry: Any) -> Any:
+    """Turn an entry's configs into texts that brokers take: people write units, and leave out the quotes around numbers."""
     if isinstance(entry, dict) and isinstance(configs := entry.get("configs"), dict):
+        configs.update(
+            without_units({name: value for name, value in configs.items() if isinstance(value, str)})
+        )
         configs.update(
             {name: json.dumps(value) for name, value in configs.items() if isinstance(value, int | float)}
         )
@@ -191,10 +195,18 @@ def _with_quoted_configs(entry: Any) -> Any:
 
 
 def _topic(entry: Any) -> Topic:
-    topic = msgspec.convert(_with_quoted_configs(entry), Topic, strict=False)
+    topic = msgspec.convert(_with_plain_configs(entry), Topic, strict=False)
     if topic.name in INTERNAL_TOPICS:
         raise WrongDefinition("the brokers create this topic themselves: remove the entry")
     return topic
+
+
+def _quota(entry: Any) -> Quota:
+    if isinstance(entry, dict) and isinstance(limits := entry.get("limits"), dict):
+        for key, text in limits.items():
+            if isinstance(text, str) and (number := number_of(key, text)) is not None:
+                limits[key] = number
+    return msgspec.convert(entry, Quota, strict=False)
 
 
 def _acl(entry: Any) -> Acl:

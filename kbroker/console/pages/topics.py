@@ -13,8 +13,10 @@ from kbroker.client import admin, maintenance
 from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
 from kbroker.client.errors import ClientError, Unreachable, raise_error
 from kbroker.client.log_dirs import disk_use
+from kbroker.client.retention import losses_of
 from kbroker.client.topics import id_of, mirroring_of, partitions_of
 from kbroker.config.hints import with_cure
+from kbroker.config.units import with_amount, without_units
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Missing, Page
 from kbroker.console.tables import Keys, Order
@@ -139,11 +141,11 @@ def _configs_in(text: str) -> dict[str, str]:
     for line in filter(str.strip, text.splitlines()):
         key, equals, value = (part.strip() for part in line.partition("="))
         if not (key and equals):
-            raise ClientError(f"{line!r} is not NAME=VALUE: write for example retention.ms=86400000")
+            raise ClientError(f"{line!r} is not NAME=VALUE: write for example retention.ms=7d")
         if key in configs:
             raise ClientError(f"{key} is given twice: leave one of them out")
         configs[key] = value
-    return configs
+    return without_units(configs)
 
 
 async def partitions(page: Page) -> Response:
@@ -190,29 +192,46 @@ async def configure(page: Page) -> Response:
     config = next((each for each in found if each.name == key), None)
     if config is None:
         raise Missing(f"a topic has no config {key!r}")
-    setting = {} if "unset" in page.fields else {key: page.text("value")}
+    setting = {} if "unset" in page.fields else without_units({key: page.text("value")})
     options = ["--config", f"{key}={setting[key]}"] if setting else ["--unset", key]
     command, back = page.commands.of("topic alter", name, *options), address("topics", name, "configs")
-    if page.is_confirmed:
+    if page.is_post:
         with page.attempt():
-            await _alter(page, setting, [] if setting else [key])
-            return page.done(back, f"Changed {key} of {name}.", command)
-    elif page.is_post:
-        return page.confirm(
-            question=f"Set {key} of {name} to {setting[key]!r}?" if setting else f"Reset {key} of {name}?",
-            consequence="The change holds at once. Less retention, or another cleanup policy, can delete records.",
-            button="Change the config",
-            command=command,
-            back=back,
-        )
+            await _alter(page, setting, [] if setting else [key], validate_only=not page.is_confirmed)
+            if page.is_confirmed:
+                return page.done(back, f"Changed {key} of {name}.", command)
+            value = setting.get(key)
+            losses = await losses_of(page.cluster, admin.TOPIC, {name: {key: value}})
+            was = "hidden" if config.is_sensitive else with_amount(key, config.value or "empty")
+            return page.confirm(
+                question=f"Reset {key} of {name}?"
+                if value is None
+                else f"Set {key} of {name} to {with_amount(key, value or 'nothing')}?",
+                consequence=" ".join(
+                    [
+                        f"It is {was} now. The change holds at once.",
+                        *(f"{each[0].upper()}{each[1:]}." for each in losses),
+                    ]
+                ),
+                button="Change the config",
+                command=command,
+                back=back,
+            )
     return page.render(
         "configure.html", config=config, is_own=config.config_source == OF_THE_TOPIC, back=back
     )
 
 
-async def _alter(page: Page, setting: dict[str, str], deleting: list[str]) -> None:
+async def _alter(page: Page, setting: dict[str, str], deleting: list[str], *, validate_only: bool) -> None:
     try:
-        await admin.alter_configs(page.cluster, admin.TOPIC, page.name, setting=setting, deleting=deleting)
+        await admin.alter_configs(
+            page.cluster,
+            admin.TOPIC,
+            page.name,
+            setting=setting,
+            deleting=deleting,
+            validate_only=validate_only,
+        )
     except KafkaError as error:
         raise with_cure(error, setting, clearing="give {} a value, or reset it to the default") from None
 
