@@ -179,9 +179,9 @@ async def produce(
     """
     from kbroker.cli.progress import Progress
     from kbroker.cli.records.sources import PairSource, RecordSource, ValueSource
-    from kbroker.client.batches import encode_headers
     from kbroker.client.producer import Producer
     from kbroker.protocol.compression import CODECS as CODES
+    from kbroker.protocol.records import encode_headers
 
     form = form or ("whole" if files else "lines")
     refuse_conflicts(click.get_current_context().params | {"form": form})

@@ -15,15 +15,16 @@ from kbroker.cli.progress import Progress
 from kbroker.cli.records.sinks import Sink
 from kbroker.client import groups
 from kbroker.client.admin import LATEST, Place, known_offsets
-from kbroker.client.batches import body_of, records_of
+from kbroker.client.batches import Damaged, body_of, records_and_damage
 from kbroker.client.cluster import Cluster
 from kbroker.client.consumer import Chunk, Consumer, Gap, name_of
+from kbroker.client.errors import ClientError
 from kbroker.client.isolation import READ_UNCOMMITTED
 from kbroker.client.membership import Member, Rebalance
 from kbroker.client.position_text import mistaken_end
 from kbroker.client.positions import BEGINNING, END, Position, offsets_of
 from kbroker.client.tasks import until_one_ends
-from kbroker.protocol.records import RecordBatch
+from kbroker.protocol.records import Record, RecordBatch
 
 if TYPE_CHECKING:
     from kbroker.cli.records.decoding import Decoding
@@ -96,8 +97,10 @@ class Reader:
         """Write what is wanted of a chunk, and let it be seen. What stdout did not take was not written."""
         before = self.written[chunk.place]
         try:
-            await self._write(chunk, end)
-            sys.stdout.flush()
+            try:
+                await self._write(chunk, end)
+            finally:  # a group commits the records before a damaged one
+                sys.stdout.flush()
         except OSError:
             self.written[chunk.place] = before
             raise
@@ -115,17 +118,14 @@ class Reader:
         self._bytes += batch.size
         whole = batch.base_offset >= chunk.start and (end is None or batch.next_offset <= end)
         if whole and self._decoding is None and (self.left is None or self.left >= batch.count):
-            self._sink.batch(chunk.place, batch)
-            self.records += batch.count
-            if self.left is not None:
-                self.left -= batch.count
-                self.written[chunk.place] = batch.next_offset
-            return
-        some = [
-            record
-            for record in records_of(batch, body_of(batch))
-            if record.offset >= chunk.start and (end is None or record.offset < end)
-        ]
+            with contextlib.suppress(Damaged):  # the records before the damage are written below
+                self._sink.batch(chunk.place, batch)
+                self.records += batch.count
+                if self.left is not None:
+                    self.left -= batch.count
+                    self.written[chunk.place] = batch.next_offset
+                return
+        some, damage = _until_damage(batch, chunk.start, end)
         if self.left is not None:
             some = some[: self.left]
             self.left -= len(some)
@@ -136,6 +136,24 @@ class Reader:
                 await self._decoding.write(chunk.place, batch, some)
             self.records += len(some)
             self.written[chunk.place] = some[-1].offset + 1
+        if damage is not None and self.left != 0:
+            (topic, partition), after = chunk.place, damage.offsets.stop
+            raise ClientError(
+                f"{name_of(chunk.place)}: {damage}; kbroker consume {topic} -p {partition} --from {after} reads on "
+                "after it, and kbroker group reset-offsets moves a group there"
+            )
+
+
+def _until_damage(batch: RecordBatch, start: int, end: int | None) -> tuple[list[Record], Damaged | None]:
+    """Return a batch's records from `start` to below `end` or the first damage between the two, and that damage."""
+    try:
+        records, damaged = records_and_damage(batch, body_of(batch))
+    except Damaged as error:
+        return [], error
+    for each in damaged:
+        if each.offsets.stop > start and (end is None or each.offsets.start < end):
+            return [record for record in records if start <= record.offset < each.offsets.start], each
+    return [each for each in records if each.offset >= start and (end is None or each.offset < end)], None
 
 
 def report_gap(gap: Gap) -> None:

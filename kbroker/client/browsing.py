@@ -13,16 +13,14 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from kbroker.client.batches import ConsumedRecord, body_of, records_of
+from kbroker.client.batches import Damaged, body_of, records_and_damage
 from kbroker.client.decoding.frames import NotFetched, with_schemas
 from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
-from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Kind, LogReader, Stretch
 from kbroker.client.tasks import all_of, one_ahead
-from kbroker.errors import KafkaError
 from kbroker.protocol.compression import CODEC_NAMES
 from kbroker.protocol.markers import COMMIT, marker_in
-from kbroker.protocol.records import RecordBatch
+from kbroker.protocol.records import Record, RecordBatch
 
 # An entry of a page keeps so much of its key and of its value, and so many headers of so many bytes.
 KEPT_BYTES, KEPT_HEADERS, KEPT_HEADER_BYTES = 4096, 20, 256
@@ -45,7 +43,7 @@ class Filter(Protocol):
     def may_match(self, body: bytes) -> bool:
         """Tell whether the decompressed records of a batch are worth decoding."""
 
-    def matches(self, partition: int, record: ConsumedRecord) -> bool | None:
+    def matches(self, partition: int, record: Record) -> bool | None:
         """Tell whether a record is wanted; None if that cannot be judged."""
 
 
@@ -68,13 +66,13 @@ class Entry(NamedTuple):
     """A record in its log. `record` may be cut; the sizes are those of the whole record."""
 
     partition: int
-    record: ConsumedRecord
+    record: Record
     kind: Kind
     batch: BatchHeader
     key_bytes: int
     value_bytes: int
     header_count: int
-    note: str = ""  # "commit" or "abort" for a marker; the damage for a batch that cannot be read
+    note: str = ""  # "commit" or "abort" for a marker; the damage of a record or batch that cannot be read
     decoded: DecodedRecord | None = None  # of a cut entry: the beginnings of what its whole record decodes to
 
     def cut(self, decoder: RecordDecoder) -> Entry:
@@ -85,9 +83,7 @@ class Entry(NamedTuple):
             (name[:KEPT_HEADER_BYTES], data and data[:KEPT_HEADER_BYTES])
             for name, data in headers[:KEPT_HEADERS]
         )
-        record = ConsumedRecord(
-            offset, timestamp, key and key[:KEPT_BYTES], value and value[:KEPT_BYTES], kept
-        )
+        record = Record(offset, timestamp, key and key[:KEPT_BYTES], value and value[:KEPT_BYTES], kept)
         return self._replace(record=record, decoded=decoded)
 
 
@@ -235,9 +231,7 @@ class Browser:
         # The broker prepares the next response while a search goes through this one.
         return stretches if self._wanted is None else one_ahead(stretches)
 
-    def _judged(
-        self, partition: int, stretch: Stretch
-    ) -> Iterator[tuple[ConsumedRecord, Entry | None, bool]]:
+    def _judged(self, partition: int, stretch: Stretch) -> Iterator[tuple[Record, Entry | None, bool]]:
         """Yield each record, its entry if it is wanted, and whether the filter could judge it.
 
         An entry that is not judged lacks a schema: `_judged_with_schemas` decides on it.
@@ -246,17 +240,20 @@ class Browser:
         for batch, kind in stretch.batches:
             if kind in (Kind.MARKER, Kind.ABORTED) and not self._as_stored:
                 continue
-            records, note = self._records(batch, kind, stretch.offsets)
-            is_damage = bool(note) and kind != Kind.MARKER
+            records, notes = self._records(batch, kind, stretch.offsets)
+            damaged = () if kind == Kind.MARKER else notes
             header = None
             for record in records:
                 try:
-                    is_wanted = is_judged = wanted is None or is_damage or wanted.matches(partition, record)
+                    is_wanted = is_judged = (
+                        wanted is None or record.offset in damaged or wanted.matches(partition, record)
+                    )
                 except NotFetched:
                     is_wanted, is_judged = True, False
                 if is_wanted:
                     header = header or _header_of(batch)
                     sizes = len(record.key or b""), len(record.value or b""), len(record.headers)
+                    note = notes.get(record.offset, "")
                     yield record, Entry(partition, record, kind, header, *sizes, note), bool(is_judged)
                 else:
                     yield record, None, is_wanted is not None
@@ -268,26 +265,33 @@ class Browser:
 
     def _records(
         self, batch: RecordBatch, kind: Kind, offsets: range
-    ) -> tuple[Iterator[ConsumedRecord], str]:
-        """Return a batch's records within a range. A marker and a damaged batch give one empty record and a note."""
-        note = ""
-        records = [ConsumedRecord(batch.base_offset, batch.max_timestamp, None, None, ())]
+    ) -> tuple[Iterator[Record], dict[int, str]]:
+        """Return a batch's records within a range, and notes by offset. A marker or damage is an empty record."""
+        records: list[Record] = []
+        notes: dict[int, str] = {}
         if kind == Kind.MARKER:
             marker = marker_in(batch.view)
-            note = "emptied" if marker is None else "commit" if marker.kind == COMMIT else "abort"
+            notes[batch.base_offset] = (
+                "emptied" if marker is None else "commit" if marker.kind == COMMIT else "abort"
+            )
         else:
             try:
                 body = body_of(batch)
-                records = records_of(batch, body) if not self._wanted or self._wanted.may_match(body) else []
-            except (ClientError, KafkaError) as error:
-                note = str(error)
+                if not self._wanted or self._wanted.may_match(body):
+                    records, damaged = records_and_damage(batch, body)
+                    notes = {each.offsets.start: str(each) for each in damaged}
+            except Damaged as error:
+                notes[batch.base_offset] = str(error)
+        if notes:
+            records += [Record(offset, batch.max_timestamp, None, None) for offset in notes]
+            records.sort(key=lambda each: each.offset)
         ordered = reversed(records) if self._backwards else records
-        return (record for record in ordered if record.offset in offsets), note
+        return (record for record in ordered if record.offset in offsets), notes
 
-    def _before(self, record: ConsumedRecord) -> int:
+    def _before(self, record: Record) -> int:
         return record.offset + self._backwards
 
-    def _after(self, record: ConsumedRecord) -> int:
+    def _after(self, record: Record) -> int:
         return record.offset + (not self._backwards)
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from kbroker.client.admin import Place
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.browsing import Browser, Entry
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import raise_error
@@ -16,6 +15,7 @@ from kbroker.protocol.messages.own import (
     DescribeDeadLettersResponse,
     WaitingLetters,
 )
+from kbroker.protocol.record import Record
 
 
 class DeadLetters(NamedTuple):
@@ -76,7 +76,7 @@ class _OfGroup:
     def may_match(self, body: bytes) -> bool:
         return self._group in body
 
-    def matches(self, partition: int, record: ConsumedRecord) -> bool:
+    def matches(self, partition: int, record: Record) -> bool:
         return (names.GROUP, self._group) in record.headers
 
 

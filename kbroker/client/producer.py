@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from typing import NamedTuple, TypeVar
 
-from kbroker.client.batches import ConsumedRecord, decode_records, encode_records, wrap
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import BadLine, Cause, TooOld, code_of
 from kbroker.errors import ErrorCode, KafkaError
@@ -21,7 +20,16 @@ from kbroker.protocol.messages.produce import (
     TopicProduceData,
 )
 from kbroker.protocol.messages.producers import InitProducerIdRequest
-from kbroker.protocol.records import NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, Record
+from kbroker.protocol.records import (
+    NO_PRODUCER_EPOCH,
+    NO_PRODUCER_ID,
+    NO_SEQUENCE,
+    Record,
+    RecordBatch,
+    decode_records,
+    encode_records,
+    seal_batch,
+)
 
 T = TypeVar("T")
 
@@ -56,8 +64,26 @@ class Body(NamedTuple):
     times: tuple[int, int]
     lines: Sequence[int]  # of the input, where each record came from
 
+    def sealed(
+        self,
+        codec: int = compression.NONE,
+        producer: tuple[int, int] = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH),
+        sequence: int = NO_SEQUENCE,
+    ) -> bytes:
+        """Return the batch of these records. `producer` is an id and its epoch."""
+        return seal_batch(
+            compression.compress(codec, self.encoded),
+            self.records,
+            attributes=codec,
+            base_timestamp=self.times[0],
+            max_timestamp=self.times[1],
+            producer_id=producer[0],
+            producer_epoch=producer[1],
+            base_sequence=sequence,
+        )
 
-def body_of(records: Sequence[Record | ConsumedRecord], lines: Sequence[int]) -> Body:
+
+def body_of(records: Sequence[Record], lines: Sequence[int]) -> Body:
     """The body of records with times and headers of their own."""
     first = records[0].timestamp
     times = (first, max(record.timestamp for record in records))
@@ -66,7 +92,7 @@ def body_of(records: Sequence[Record | ConsumedRecord], lines: Sequence[int]) ->
 
 def halves(body: Body) -> tuple[Body, Body]:
     """Split the records of a body into two bodies."""
-    records = decode_records(body.encoded, body.records, 0, body.times[0])
+    records = list(decode_records(RecordBatch(memoryview(body.sealed()))))
     middle = body.records // 2
     return body_of(records[:middle], body.lines[:middle]), body_of(records[middle:], body.lines[middle:])
 
@@ -209,14 +235,7 @@ class Producer:
     async def _deliver(self, queue: _PartitionQueue, body: Body) -> None:
         """Send a batch until it is in; one that is too large goes in two, as Java's producers do it."""
         with_identity = self._producer[0] != NO_PRODUCER_ID
-        batch = wrap(
-            body.encoded,
-            body.records,
-            times=body.times,
-            codec=self._codec,
-            producer=self._producer,
-            sequence=queue.sequence if with_identity else NO_SEQUENCE,
-        )
+        batch = body.sealed(self._codec, self._producer, queue.sequence if with_identity else NO_SEQUENCE)
         try:
             await self._cluster.retry(lambda: self._send_one(queue.partition, batch, body), also=_COMING)
         except KafkaError as error:

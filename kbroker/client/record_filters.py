@@ -14,13 +14,13 @@ from contextlib import suppress
 from typing import Any
 from uuid import UUID
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.decoding import json_text
 from kbroker.client.decoding.decoded import Decoded, Form, visible
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.producer import murmur2
 from kbroker.client.text_search import Needle, folded
+from kbroker.protocol.record import Record
 
 FIELDS = ("key", "value", "headers", "partition", "offset", "timestamp")
 EXAMPLE = "value.total > `100` && headers.source == 'web'"
@@ -49,7 +49,7 @@ class ByText:
             or self._decoder.may_use_schemas_in(body)
         )
 
-    def matches(self, partition: int, record: ConsumedRecord) -> bool | None:
+    def matches(self, partition: int, record: Record) -> bool | None:
         """Tell whether a part of the record shows the text; None if not, and a part could not be decoded."""
         needle, decoder = self._needle, self._decoder
         stored = [record.key or b"", record.value or b""]
@@ -69,7 +69,7 @@ class ByText:
                 is_judged = False
         return any(needle.is_in_text(name) for name, _ in record.headers) or (False if is_judged else None)
 
-    def _parts_of(self, record: ConsumedRecord) -> Iterator[Decoded | None]:
+    def _parts_of(self, record: Record) -> Iterator[Decoded | None]:
         """Decode one part at a time, so that a record's parts are never in memory together."""
         yield self._decoder.key(record)
         yield self._decoder.value(record)
@@ -86,7 +86,7 @@ class ByKey:
         """Tell whether the key is in these bytes."""
         return self._key in body
 
-    def matches(self, partition: int, record: ConsumedRecord) -> bool:
+    def matches(self, partition: int, record: Record) -> bool:
         """Tell whether the record has the key."""
         return record.key == self._key
 
@@ -107,7 +107,7 @@ class ByShownKey:
         """Tell whether a key in these bytes may be the text."""
         return self._by_text.may_match(body) or any(each in body for each in self._stored)
 
-    def matches(self, partition: int, record: ConsumedRecord) -> bool:
+    def matches(self, partition: int, record: Record) -> bool:
         """Tell whether the record has the key. Only the spaces outside JSON's strings may differ."""
         if record.key in self._stored:
             return True
@@ -178,7 +178,7 @@ class ByExpression:
         """Return True: only the decoded record tells."""
         return True
 
-    def matches(self, partition: int, record: ConsumedRecord) -> bool | None:
+    def matches(self, partition: int, record: Record) -> bool | None:
         """Evaluate the expression. None: its result depends on what a key or value does not show."""
         values: dict[str, Any] = {
             "partition": partition,

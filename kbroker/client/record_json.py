@@ -6,10 +6,10 @@ from base64 import b64encode
 from typing import Any
 
 from kbroker.client.admin import Place
-from kbroker.client.batches import ConsumedRecord
+from kbroker.protocol.record import Record
 
 
-def document(place: Place, record: ConsumedRecord) -> dict[str, Any]:
+def document(place: Place, record: Record) -> dict[str, Any]:
     """A record as JSON has it."""
     found: dict[str, Any] = {
         "topic": place[0],
@@ -27,7 +27,7 @@ def document(place: Place, record: ConsumedRecord) -> dict[str, Any]:
     return found
 
 
-def _headers(record: ConsumedRecord) -> dict[str, Any]:
+def _headers(record: Record) -> dict[str, Any]:
     try:
         named = [(name, None if value is None else value.decode()) for name, value in record.headers]
     except UnicodeDecodeError:

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 
 import msgspec
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.record_json import document
 from kbroker.client.schemas.settings import INHERIT, RegistrySettings
 from kbroker.client.settings import ClientSettings
 from kbroker.console.display import visible
+from kbroker.protocol.record import Record
 
 # A longer record is named by a file in its command.
 RECORD_BYTES_MAX = 4096
@@ -54,7 +54,7 @@ class Commands:
         return self.of("consume", topic, *place, "--output", "json", *self._registry * has_schema)
 
     def producing(
-        self, topic: str, partition: int, record: ConsumedRecord, schemas: Mapping[str, str] | None = None
+        self, topic: str, partition: int, record: Record, schemas: Mapping[str, str] | None = None
     ) -> str:
         """Return the command that sends a record. `schemas` names those that encode its "key" and "value"."""
         fields = document((topic, partition), record)

@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from markupsafe import Markup
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.decoding.decoded import SCHEMA_STEP, Decoded, Form, hex_dump, letters_in, visible
 from kbroker.client.decoding.frames import FRAME_BYTES
 from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
+from kbroker.protocol.record import Record
 
 # A record's own page shows so much of a key or value. A download has all.
 SHOWN_BYTES_MAX = 64 << 10
@@ -45,7 +45,7 @@ class Shown(NamedTuple):
         return self.form == Form.HEX and any(step.startswith(SCHEMA_STEP) for step in self.steps)
 
 
-def beginnings(record: ConsumedRecord, decoder: RecordDecoder) -> DecodedRecord:
+def beginnings(record: Record, decoder: RecordDecoder) -> DecodedRecord:
     """Return as much of a record as its own page shows."""
     share = HEADERS_BYTES_MAX // min(len(record.headers) or 1, HEADERS_MAX)
     return decoder.beginnings(record, SHOWN_BYTES_MAX, HEADERS_MAX, min(share, SHOWN_BYTES_MAX))

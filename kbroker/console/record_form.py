@@ -7,7 +7,6 @@ from contextlib import suppress
 
 import msgspec
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.decoding import plain
 from kbroker.client.decoding.automatic import is_text
 from kbroker.client.decoding.decoded import Decoded, Form
@@ -15,6 +14,7 @@ from kbroker.client.decoding.frames import FRAME_BYTES, in_header
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
+from kbroker.protocol.record import Record
 
 # A browser sends up to three bytes for each, and a form has 4 MiB at most.
 EDITED_BYTES_MAX = 1 << 20
@@ -31,7 +31,7 @@ class Draft:
     `decoder` may raise NotFetched. A key or value that it decodes by a schema is JSON, with the name of that schema.
     """
 
-    def __init__(self, record: ConsumedRecord, decoder: RecordDecoder) -> None:
+    def __init__(self, record: Record, decoder: RecordDecoder) -> None:
         self._record = record
         key, value = record.key or b"", record.value or b""
         if len(key) + len(value) + sum(len(data or b"") for _, data in record.headers) > EDITED_BYTES_MAX:
@@ -71,7 +71,7 @@ class Draft:
             if each and (format := plain.format_among(each.steps)):
                 self.fields |= {part: each.text, f"{part}_as": format}
 
-    def edited(self, fields: Mapping[str, str], now_ms: int) -> tuple[ConsumedRecord, dict[str, str]]:
+    def edited(self, fields: Mapping[str, str], now_ms: int) -> tuple[Record, dict[str, str]]:
         """Return the record of the form that was sent back, and the schemas of its parts that are still JSON."""
         record, schemas = record_in(fields, now_ms), schemas_in(fields)
 
@@ -94,7 +94,7 @@ class Draft:
             schemas.pop("value", None)
         return record, schemas
 
-    def _has_frame(self, record: ConsumedRecord, part: str) -> bool:
+    def _has_frame(self, record: Record, part: str) -> bool:
         """Tell whether a part's stored bytes can be sent: not if the header with their schema was dropped."""
         return not self.fields[f"{part}_schema"] or in_header(record, part) == in_header(self._record, part)
 
@@ -105,7 +105,7 @@ def schemas_in(fields: Mapping[str, str]) -> dict[str, str]:
     return {part: name for part, name in names.items() if name and fields.get(f"{part}_as", "text") == "text"}
 
 
-def record_in(fields: Mapping[str, str], now_ms: int) -> ConsumedRecord:
+def record_in(fields: Mapping[str, str], now_ms: int) -> Record:
     """Return the record of a form."""
 
     def data(field: str) -> bytes:
@@ -127,7 +127,7 @@ def record_in(fields: Mapping[str, str], now_ms: int) -> ConsumedRecord:
     if is_tombstone and fields.get("value"):
         raise ClientError("a tombstone has no value: empty the value, or send it as text")
     value = None if is_tombstone else data("value")
-    return ConsumedRecord(0, now_ms, data("key") or None, value, tuple(headers))
+    return Record(0, now_ms, data("key") or None, value, tuple(headers))
 
 
 def bytes_of_hex(text: str, what: str) -> bytes:

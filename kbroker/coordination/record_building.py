@@ -8,25 +8,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kbroker.protocol import compression
-from kbroker.protocol.records import append_varint, seal_records
+from kbroker.protocol.fast_records import encode_pairs
+from kbroker.protocol.records import NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, TRANSACTIONAL, seal_batch
 
 Record = tuple[bytes, bytes | None]  # key and value; a value of None is a tombstone
 
 # A record's bytes beside key and value: its length and theirs (5 each at most), the offset delta (5), attributes,
 # timestamp delta and the number of headers (1 each).
 RECORD_OVERHEAD_MAX = 23
-
-_TABLE = 2048  # sizes and offset deltas beyond it are rare, and made when needed
-
-
-def _varint(value: int) -> bytes:
-    out = bytearray()
-    append_varint(out, value)
-    return bytes(out)
-
-
-_VARINTS = tuple(_varint(value) for value in range(_TABLE))
-_NULL = _varint(-1)
 
 
 def size_of(records: Sequence[Record]) -> int:
@@ -38,21 +27,22 @@ def build(
     records: Sequence[Record],
     timestamp_ms: int,
     codec: int = compression.NONE,
-    producer_id: int = -1,
-    producer_epoch: int = -1,
+    producer_id: int = NO_PRODUCER_ID,
+    producer_epoch: int = NO_PRODUCER_EPOCH,
 ) -> bytearray:
-    """Return a batch of `records`, all with the same time; with a producer id, a transactional one."""
-    varints = _VARINTS
-    parts: list[bytes] = []
-    for delta, (key, value) in enumerate(records):
-        key_size = len(key)
-        head = b"\0\0" + (varints[delta] if delta < _TABLE else _varint(delta))  # attributes, time, offset
-        head += varints[key_size] if key_size < _TABLE else _varint(key_size)
-        if value is None:
-            middle, value = _NULL, b""
-        else:
-            value_size = len(value)
-            middle = varints[value_size] if value_size < _TABLE else _varint(value_size)
-        size = len(head) + key_size + len(middle) + len(value) + 1
-        parts += (varints[size] if size < _TABLE else _varint(size), head, key, middle, value, b"\0")
-    return seal_records(b"".join(parts), len(records), timestamp_ms, codec, producer_id, producer_epoch)
+    """Return a batch of `records`, all with the same time.
+
+    With a producer id the batch is part of that producer's transaction, at sequence 0 as a coordinator's is in Kafka.
+    """
+    body, plain = encode_pairs(records), producer_id == NO_PRODUCER_ID
+    batch = seal_batch(
+        body if codec == compression.NONE else compression.compress(codec, body),
+        len(records),
+        attributes=codec if plain else codec | TRANSACTIONAL,
+        base_timestamp=timestamp_ms,
+        max_timestamp=timestamp_ms,
+        producer_id=producer_id,
+        producer_epoch=producer_epoch,
+        base_sequence=NO_SEQUENCE if plain else 0,
+    )
+    return bytearray(batch)

@@ -106,6 +106,6 @@ def first_dropped(
 
 def _records_of(batch: RecordBatch) -> list[Record]:
     try:
-        return list(decode_records(batch))
+        return list(decode_records(batch, name_errors="replace"))
     except KafkaError as error:
         raise Diverged(f"the records at offset {batch.base_offset} cannot be compared ({error})") from None

@@ -1,11 +1,22 @@
-"""Record batches (magic 2): a view of one in a buffer, splitting, building, decoding. No I/O, no clock.
+"""The codec of record batches (magic 2), for the broker and the client alike. No I/O, no clock.
 
-The checks of a produced batch are in `validation`; here a batch is only read and written.
+A batch is a header of 61 bytes and a *body*, which may be compressed. The body has the records one after another:
+
+    length, attributes (a byte), timestamp delta, offset delta, key, value, number of headers, (name, value) of each
+
+All numbers are zigzag varints. A key, name or value is its length and its bytes, and the length -1 means null.
+
+To write, `encode_records` makes a body and `seal_batch` puts the header with the CRC before it; `build_batch` does both.
+To read, `split_batches` finds the batches in a buffer, and `decode_body` returns their records; `decode_records`
+decompresses first. `fast_records` has quicker variants for special cases, which must give the same results.
+
+A broker checks a produced record's length, but not the fields inside it (`validation`), so any log may hold a record
+whose fields do not fit its length. Invariant: a decoded record has only bytes from within its own length.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from struct import Struct
 from typing import Final
 
@@ -32,6 +43,9 @@ NO_PRODUCER_ID: Final = -1
 NO_PRODUCER_EPOCH: Final = -1
 NO_SEQUENCE: Final = -1
 
+NULL: Final = b"\x01"  # the length -1
+NO_HEADERS: Final = b"\x00"
+
 _LENGTH_AT: Final = Struct(">i")  # at byte 8
 _CRC_AT: Final = Struct(">I")  # at byte 17
 _ATTRIBUTES_AT: Final = Struct(">h")  # at byte 21
@@ -41,6 +55,20 @@ _UNPACK_HEADER: Final = HEADER.unpack_from
 _PACK_PLACE: Final = Struct(">qii").pack_into  # at byte 0: base offset, batch length (as it is), leader epoch
 _CRC_PART: Final = Struct(">hiqqqhii")
 _BEFORE_CRC: Final = Struct(">qiibI")
+_ONE_BYTE: Final = tuple([bytes([byte]) for byte in range(0x80)])
+_TWO_BYTES: Final = Struct("BB").pack
+_NEW_TUPLE: Final[Callable[..., Record]] = tuple.__new__  # quicker than `Record(...)`, which runs Python code
+
+Headers = Sequence[tuple[str, bytes | None]]
+
+
+class DamagedRecord(KafkaError):
+    """The fields of the record at `offset` do not fit its length. The next readable record is at or after `next_offset`."""
+
+    def __init__(self, offset: int, next_offset: int, reason: str) -> None:
+        super().__init__(ErrorCode.INVALID_RECORD, f"the record at offset {offset} is damaged: {reason}")
+        self.offset = offset
+        self.next_offset = next_offset
 
 
 class RecordBatch:
@@ -238,71 +266,103 @@ def split_batches(view: memoryview, *, cut_tail: bool = False) -> list[RecordBat
 
 
 def decode_records(
-    batch: RecordBatch, *, decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX
+    batch: RecordBatch,
+    *,
+    decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX,
+    name_errors: str = "strict",
 ) -> Iterator[Record]:
     """Decode the batch's records and check every field. KafkaError INVALID_RECORD, CORRUPT_MESSAGE or MESSAGE_TOO_LARGE."""
+    return decode_body(batch, plain_body(batch, decompressed_max), name_errors=name_errors)
+
+
+def plain_body(batch: RecordBatch, decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX) -> bytes:
+    """Return the batch's body, decompressed."""
     if batch.codec == compression.NONE or batch.is_emptied:
-        data = bytes(batch.records)
-    else:
-        data = compression.decompress(batch.codec, batch.records, decompressed_max)
-    return _decode(batch, data)
+        return bytes(batch.records)
+    return compression.decompress(batch.codec, batch.records, decompressed_max)
 
 
-def _decode(batch: RecordBatch, data: bytes) -> Iterator[Record]:
+def decode_body(
+    batch: RecordBatch,
+    body: bytes,
+    *,
+    name_errors: str = "strict",
+    damaged: list[DamagedRecord] | None = None,
+) -> Iterator[Record]:
+    """Yield the records of a batch's plain body. KafkaError if bytes are left after the last one.
+
+    A DamagedRecord is raised, or else added to `damaged` and stepped over. `name_errors` is the handler of `bytes.decode`
+    for header names that are not UTF-8.
+    """
     base_offset, base_timestamp = batch.base_offset, batch.base_timestamp
     append_time = batch.max_timestamp if batch.is_log_append_time else None
-    position = 0
-    for index in range(batch.count):
+    size, end, offset = len(body), 0, base_offset - 1
+    for _ in range(batch.count):
+        previous, offset, has_length = offset, offset + 1, False
         try:
-            length, position = read_varint(data, position)
-            end = position + length
-            if length < 0 or end > len(data):
-                raise invalid(f"record {index} of {length} bytes, {len(data) - position} left")
-            fields = _decode_one(data, position, end)
-        except IndexError:
-            raise invalid(f"record {index} of {batch.count} cut off") from None
-        except ValueError as error:
-            raise invalid(f"record {index}: {error}") from None
-        timestamp_delta, offset_delta, key, value, headers = fields
+            length, at = read_varint(body, end)
+            end = at + length
+            if length < 0 or end > size:
+                raise ValueError(f"it has {length} bytes, {size - at} left in its batch")
+            has_length = True
+            timestamp_delta, at = read_varint(body, at + 1)
+            offset_delta, at = read_varint(body, at)
+            offset = base_offset + offset_delta
+            key, at = _nullable(body, at, end, "key")
+            value, at = _nullable(body, at, end, "value")
+            headers = () if at + 1 == end and not body[at] else _headers(body, at, end, name_errors)
+        except (IndexError, ValueError) as error:
+            if not previous < offset <= batch.last_offset:  # its offset delta is damaged too
+                offset = previous + 1
+            reason = "it is cut off" if isinstance(error, IndexError) else str(error)
+            damage = DamagedRecord(offset, offset + 1 if has_length else batch.next_offset, reason)
+            if damaged is None:
+                raise damage from None
+            damaged.append(damage)
+            if has_length:
+                continue
+            return
         timestamp = base_timestamp + timestamp_delta if append_time is None else append_time
-        yield Record(base_offset + offset_delta, timestamp, key, value, headers)
-        position = end
-    if position != len(data):
-        raise invalid(f"{len(data) - position} bytes after the last of {batch.count} records")
+        yield _NEW_TUPLE(Record, (offset, timestamp, key, value, headers))
+    if end != size:
+        raise invalid(f"{size - end} bytes after the last of {batch.count} records")
 
 
-_Fields = tuple[int, int, bytes | None, bytes | None, tuple[tuple[str, bytes | None], ...]]
-
-
-def _decode_one(data: bytes, position: int, end: int) -> _Fields:
-    """Decode the record between `position` (its attributes) and `end`. ValueError if its fields do not fill it exactly."""
-    timestamp_delta, position = read_varint(data, position + 1)
-    offset_delta, position = read_varint(data, position)
-    key, position = _nullable(data, position, end, "key")
-    value, position = _nullable(data, position, end, "value")
-    count, position = read_varint(data, position)
-    if not 0 <= count <= end - position:
-        raise ValueError(f"{count} headers, {end - position} bytes left")
+def _headers(body: bytes, at: int, end: int, name_errors: str) -> tuple[tuple[str, bytes | None], ...]:
+    """Decode the headers that begin with their number at `at`. ValueError unless they end at `end`."""
+    if at >= end:
+        raise ValueError("it ends before its number of headers")
+    count, at = read_varint(body, at)
+    if not 0 <= count <= end - at:
+        raise ValueError(f"{count} headers, {end - at} bytes left")
     headers = []
     for _ in range(count):
-        name, position = _nullable(data, position, end, "header key")
+        name, at = _nullable(body, at, end, "header key")
         if name is None:
             raise ValueError("header without a key")
-        header, position = _nullable(data, position, end, "header value")
-        headers.append((name.decode(), header))
-    if position != end:
-        raise ValueError(f"{end - position} bytes after its headers")
-    return timestamp_delta, offset_delta, key, value, tuple(headers)
+        value, at = _nullable(body, at, end, "header value")
+        headers.append((name.decode("utf-8", name_errors), value))
+    if at != end:
+        raise ValueError(f"{end - at} bytes after its headers")
+    return tuple(headers)
 
 
-def _nullable(data: bytes, position: int, end: int, what: str) -> tuple[bytes | None, int]:
-    length, position = read_varint(data, position)
-    if length == -1:
-        return None, position
-    stop = position + length
+def _nullable(body: bytes, at: int, end: int, what: str) -> tuple[bytes | None, int]:
+    byte = body[at]
+    if byte == 1:
+        length, at = -1, at + 1
+    elif byte & 0x81:
+        length, at = read_varint(body, at)
+    else:
+        length, at = byte >> 1, at + 1
+    if length == -1 and at <= end:
+        return None, at
+    stop = at + length
+    if at > end:
+        raise ValueError(f"it ends before its {what}")
     if length < 0 or stop > end:
-        raise ValueError(f"{what} of {length} bytes, {end - position} left")
-    return data[position:stop], stop
+        raise ValueError(f"{what} of {length} bytes, {end - at} left")
+    return body[at:stop], stop
 
 
 def read_varint(data: bytes | memoryview, position: int) -> tuple[int, int]:
@@ -331,6 +391,17 @@ def append_varint(out: bytearray, value: int) -> None:
         out.append(raw & 0x7F | 0x80)
         raw >>= 7
     out.append(raw)
+
+
+def varint(value: int) -> bytes:
+    """Return `value` (64 bits at most) as a zigzag varint."""
+    if 0 <= value < 64:
+        return _ONE_BYTE[value << 1]
+    if 0 <= value < 8192:
+        return _TWO_BYTES((value << 1) & 0x7F | 0x80, value >> 6)
+    out = bytearray()
+    append_varint(out, value)
+    return bytes(out)
 
 
 def build_batch(
@@ -362,46 +433,84 @@ def build_batch(
     if delete_horizon_ms is not None:
         attributes |= DELETE_HORIZON
         base_timestamp = delete_horizon_ms
-    body, last_delta = _encode_records(records, base_offset, base_timestamp)
+    deltas, delta = [], -1
+    for each in records:
+        delta = delta + 1 if each.offset < 0 else each.offset - base_offset
+        deltas.append(delta)
+    return seal_batch(
+        compression.compress(codec, encode_records(records, base_timestamp, deltas)) if records else b"",
+        len(records),
+        attributes=attributes,
+        base_timestamp=base_timestamp,
+        max_timestamp=max_timestamp,
+        producer_id=producer_id,
+        producer_epoch=producer_epoch,
+        base_sequence=base_sequence,
+        base_offset=base_offset,
+        epoch=epoch,
+        last_offset_delta=delta if last_offset_delta is None else last_offset_delta,
+    )
+
+
+def encode_records(
+    records: Sequence[Record], base_timestamp: int, offset_deltas: Sequence[int] | None = None
+) -> bytes:
+    """Return the plain body of these records. Without `offset_deltas` they take the offsets from 0 on."""
+    parts: list[bytes] = []
+    for index, (_, timestamp, key, value, headers) in enumerate(records):
+        fields = b"".join(
+            [
+                b"\x00",
+                varint(timestamp - base_timestamp),
+                varint(index if offset_deltas is None else offset_deltas[index]),
+                NULL if key is None else varint(len(key)) + key,
+                NULL if value is None else varint(len(value)) + value,
+                encode_headers(headers) if headers else NO_HEADERS,
+            ]
+        )
+        parts.append(varint(len(fields)))
+        parts.append(fields)
+    return b"".join(parts)
+
+
+def encode_headers(headers: Headers) -> bytes:
+    """Return the end of a record: the number of its headers, and the headers."""
+    parts = [varint(len(headers))]
+    for name, value in headers:
+        raw = name.encode()
+        parts.append(varint(len(raw)) + raw)
+        parts.append(NULL if value is None else varint(len(value)) + value)
+    return b"".join(parts)
+
+
+def seal_batch(
+    body: bytes,
+    count: int,
+    *,
+    attributes: int,
+    base_timestamp: int,
+    max_timestamp: int,
+    producer_id: int = NO_PRODUCER_ID,
+    producer_epoch: int = NO_PRODUCER_EPOCH,
+    base_sequence: int = NO_SEQUENCE,
+    base_offset: int = 0,
+    epoch: int = -1,
+    last_offset_delta: int | None = None,
+) -> bytes:
+    """Return the batch of `count` encoded records. The body must be compressed by the codec in `attributes`."""
     covered = _CRC_PART.pack(
         attributes,
-        last_delta if last_offset_delta is None else last_offset_delta,
+        count - 1 if last_offset_delta is None else last_offset_delta,
         base_timestamp,
         max_timestamp,
         producer_id,
         producer_epoch,
         base_sequence,
-        len(records),
-    )
-    return _seal(base_offset, epoch, covered + (compression.compress(codec, body) if records else b""))
-
-
-def seal_records(
-    body: bytes,
-    count: int,
-    timestamp: int,
-    codec: int = compression.NONE,
-    producer_id: int = NO_PRODUCER_ID,
-    producer_epoch: int = NO_PRODUCER_EPOCH,
-) -> bytearray:
-    """Build a batch of `count` encoded records with one timestamp and offset deltas from 0 on. `stamp` completes it.
-
-    With a producer id the batch is part of that producer's transaction, at sequence 0 as a coordinator's is in Kafka.
-    """
-    plain = producer_id == NO_PRODUCER_ID
-    covered = _CRC_PART.pack(
-        codec if plain else codec | TRANSACTIONAL,
-        count - 1,
-        timestamp,
-        timestamp,
-        producer_id,
-        producer_epoch,
-        NO_SEQUENCE if plain else 0,
         count,
     )
-    return bytearray(
-        _seal(0, -1, covered + (body if codec == compression.NONE else compression.compress(codec, body)))
-    )
+    covered += body
+    length = len(covered) + CRC_START - LOG_OVERHEAD
+    return _BEFORE_CRC.pack(base_offset, length, epoch, 2, crc32c(covered)) + covered
 
 
 def recompress(
@@ -428,49 +537,33 @@ def with_records(
     batch: RecordBatch, body: bytes, *, count: int, attributes: int, base_timestamp: int, max_timestamp: int
 ) -> bytes:
     """Return a batch with other records (compressed, if `attributes` say so), and its offsets, epoch and sequences."""
-    fields = (attributes, batch.last_offset_delta, base_timestamp, max_timestamp)
-    producer = (batch.producer_id, batch.producer_epoch, batch.base_sequence)
-    return _seal(batch.base_offset, batch.epoch, _CRC_PART.pack(*fields, *producer, count) + body)
+    return seal_batch(
+        body,
+        count,
+        attributes=attributes,
+        base_timestamp=base_timestamp,
+        max_timestamp=max_timestamp,
+        producer_id=batch.producer_id,
+        producer_epoch=batch.producer_epoch,
+        base_sequence=batch.base_sequence,
+        base_offset=batch.base_offset,
+        epoch=batch.epoch,
+        last_offset_delta=batch.last_offset_delta,
+    )
 
 
 def bare_header(batch: RecordBatch) -> bytes:
     """Return a batch with only the offsets, the leader epoch and the max timestamp of this one: no producer, no marker."""
-    fields = (batch.attributes & LOG_APPEND_TIME, batch.last_offset_delta, NO_TIMESTAMP, batch.max_timestamp)
-    producer = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH, NO_SEQUENCE)
-    return _seal(batch.base_offset, batch.epoch, _CRC_PART.pack(*fields, *producer, 0))
-
-
-def _seal(base_offset: int, epoch: int, covered: bytes) -> bytes:
-    """Return a whole batch, from its place in the log and the bytes that the CRC covers."""
-    length = len(covered) + CRC_START - LOG_OVERHEAD
-    return _BEFORE_CRC.pack(base_offset, length, epoch, 2, crc32c(covered)) + covered
-
-
-def _encode_records(records: Iterable[Record], base_offset: int, base_timestamp: int) -> tuple[bytes, int]:
-    """Encode the records one after another. Return them and the last offset delta (-1 without records)."""
-    body, delta = bytearray(), -1
-    for item in records:
-        delta = delta + 1 if item.offset < 0 else item.offset - base_offset
-        one = bytearray(b"\x00")
-        append_varint(one, item.timestamp - base_timestamp)
-        append_varint(one, delta)
-        _append_nullable(one, item.key)
-        _append_nullable(one, item.value)
-        append_varint(one, len(item.headers))
-        for name, value in item.headers:
-            _append_nullable(one, name.encode())
-            _append_nullable(one, value)
-        append_varint(body, len(one))
-        body += one
-    return bytes(body), delta
-
-
-def _append_nullable(out: bytearray, data: bytes | None) -> None:
-    if data is None:
-        out.append(1)  # -1
-        return
-    append_varint(out, len(data))
-    out += data
+    return seal_batch(
+        b"",
+        0,
+        attributes=batch.attributes & LOG_APPEND_TIME,
+        base_timestamp=NO_TIMESTAMP,
+        max_timestamp=batch.max_timestamp,
+        base_offset=batch.base_offset,
+        epoch=batch.epoch,
+        last_offset_delta=batch.last_offset_delta,
+    )
 
 
 def invalid(why: str) -> KafkaError:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from kbroker.client.batches import ConsumedRecord, body_of, records_of
+from kbroker.client.batches import body_of, records_and_damage
+from kbroker.protocol.record import Record as BatchRecord
 from kbroker.protocol.records import RecordBatch
 from kbroker.registry.records import (
     CONFIG,
@@ -71,7 +72,7 @@ class Replay:
         self.write_backs: list[WriteBack] = []  # the oldest first
         self._removals: Removals = {}
         self._earlier_removals: Removals = {}  # of former replays: an older copy of the log may return
-        self._last: ConsumedRecord | None = None
+        self._last: BatchRecord | None = None
         self._last_of_former = None if former is None else former._last
         self._differs_from_former = False
         self._is_deletion_expected = False
@@ -142,7 +143,8 @@ class Replay:
 
     def take(self, batch: RecordBatch, origin: Origin) -> list[Record]:
         """Take the log's next batch, and return the records that count."""
-        found = [] if origin is Origin.NO_DATA else records_of(batch, body_of(batch))
+        found, damaged = ([], []) if origin is Origin.NO_DATA else records_and_damage(batch, body_of(batch))
+        self._skipped += [(each.offsets.start, str(each)) for each in damaged]
         self.offset, self.last_base_offset, self._last_crc = batch.next_offset, batch.base_offset, batch.crc
         if (last := self._last_of_former) and batch.base_offset <= last.offset < batch.next_offset:
             # Compaction may remove the record at an offset, and never puts another one there.

@@ -10,13 +10,12 @@ from math import inf
 from typing import NamedTuple, TypeVar
 
 from kbroker.client import admin
-from kbroker.client.batches import encode_records, wrap
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import connect
 from kbroker.client.consumer import TOPIC_NAMES
 from kbroker.client.errors import ClientError, LoginRefused, Silent, code_of, error_about, raise_error
 from kbroker.client.isolation import READ_COMMITTED, aborted_batches, aborted_in
-from kbroker.client.producer import ACKS_ALL
+from kbroker.client.producer import ACKS_ALL, body_of
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.observe.logs import get_logger
 from kbroker.protocol import compression
@@ -229,9 +228,9 @@ class SchemaTopic:
     async def append(self, records: Sequence[Record], producer: tuple[int, int]) -> None:
         """Send the first batch of a producer id and epoch. Only a read tells whose batch is in the log."""
         now_ms = time.time_ns() // 1_000_000
-        body = encode_records([BatchRecord(0, now_ms, key, value, ()) for key, value in records], now_ms)
-        codec = compression.GZIP if len(body) > PLAIN_BYTES_MAX else compression.NONE
-        batch = wrap(body, len(records), times=(now_ms, now_ms), codec=codec, producer=producer, sequence=0)
+        body = body_of([BatchRecord(0, now_ms, key, value, ()) for key, value in records], lines=())
+        codec = compression.GZIP if len(body.encoded) > PLAIN_BYTES_MAX else compression.NONE
+        batch = body.sealed(codec, producer, sequence=0)
         data = TopicProduceData(name=self.name, partition_data=[PartitionProduceData(index=0, records=batch)])
         request = ProduceRequest(acks=ACKS_ALL, timeout_ms=PRODUCE_TIMEOUT_MS, topic_data=[data])
 

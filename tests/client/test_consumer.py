@@ -7,12 +7,12 @@ import contextlib
 import pytest
 
 from kbroker.bootstrap import parse_servers
-from kbroker.client.batches import encode_values
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.consumer import Chunk, Consumer, Gap
 from kbroker.client.errors import ClientError
 from kbroker.client.producer import Body, Producer
+from kbroker.protocol.fast_records import encode_values
 from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from kbroker.testing import Broker
 

@@ -11,13 +11,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbroker.client.batches import ConsumedRecord, encode_records
 from kbroker.client.decoding.decoded import Decoded, Form
 from kbroker.client.decoding.formats import UNPACKED_BYTES_MAX
 from kbroker.client.decoding.internal_topics import TOPICS
 from kbroker.client.decoding.names import FORMATS
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.record_filters import ByExpression, ByText
+from kbroker.protocol.records import Record, encode_records
 from tests.support.encoded import damaged, documents, encoded, seeded
 from tests.support.serialized import JAVA
 
@@ -28,7 +28,7 @@ OFFSET_VALUE = b"\0\3" + (42).to_bytes(8) + b"\0\0\0\5\0\0" + (1000).to_bytes(8)
 
 
 def record(value, key=None):
-    return ConsumedRecord(0, 0, key, value, ())
+    return Record(0, 0, key, value, ())
 
 
 def decoded(value, value_as="auto"):

@@ -6,9 +6,8 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from kbroker.client.batches import decode_records
 from kbroker.client.producer import body_of, halves, murmur2
-from kbroker.protocol.records import Record
+from kbroker.protocol.records import Record, RecordBatch, decode_records
 
 
 @pytest.mark.parametrize(
@@ -39,7 +38,7 @@ def test_a_body_that_is_cut_in_two_holds_the_same_records(fields):
     parts = halves(body_of(records, lines))
 
     assert lines == [line for part in parts for line in part.lines]
-    read = [decode_records(part.encoded, part.records, 0, part.times[0]) for part in parts]
+    read = [list(decode_records(RecordBatch(memoryview(part.sealed())))) for part in parts]
     assert [record[1:] for record in records] == [record[1:] for some in read for record in some]
     assert all(
         max(record.timestamp for record in some) == part.times[1]

@@ -6,15 +6,15 @@ import json
 import pytest
 from confluent_kafka import Producer
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.record_filters import EXAMPLE, ByExpression, ByKey, ByShownKey, ByText
+from kbroker.protocol.record import Record
 from kbroker.testing import Broker
 from tests.support.serialized import JAVA
 
 AUTOMATIC = RecordDecoder()
-ORDER = ConsumedRecord(
+ORDER = Record(
     7,
     1000,
     b"Anne",

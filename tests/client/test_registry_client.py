@@ -11,7 +11,6 @@ import pytest
 import trustme
 
 from kbroker.cli.fixes import say
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.decoding.decoded import Form
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.records import RecordDecoder
@@ -25,6 +24,7 @@ from kbroker.client.schemas.names import SchemaName, schema_name, subject_text
 from kbroker.client.schemas.registry import Registry, Stored
 from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
+from kbroker.protocol.record import Record
 
 LIMIT_S = 60
 INT = {"schema": '"int"'}
@@ -42,7 +42,7 @@ def settings_of(url, user_info="", ssl_options=None, **options):
 
 
 def framed(id, content=b"\x54"):
-    return ConsumedRecord(0, 0, None, b"\0" + id.to_bytes(4) + content, ())
+    return Record(0, 0, None, b"\0" + id.to_bytes(4) + content, ())
 
 
 async def value_of(catalog, record, **options):
@@ -301,7 +301,7 @@ async def test_a_pattern_that_takes_for_ever_ends_at_the_limit(serve, monkeypatc
         encoder = await encoding.Encoder.open(catalog, "value", "1")
 
     with pytest.raises(NotEncodable, match="checking it takes more than"):
-        encoder.encoded(ConsumedRecord(0, 0, None, b'"%s!"' % (b"a" * 60), ()))
+        encoder.encoded(Record(0, 0, None, b'"%s!"' % (b"a" * 60), ()))
 
 
 async def test_a_schema_with_rules_encodes_nothing_since_they_may_be_its_encryption(serve):

@@ -7,10 +7,10 @@ import subprocess
 
 import pytest
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.connection import Address
 from kbroker.client.settings import ClientSettings
 from kbroker.console.commands import Commands
+from kbroker.protocol.record import Record
 from tests.support.console import LIMIT_S
 
 COMMANDS = Commands(ClientSettings(bootstrap=(Address("localhost", 9092),)), None, None)
@@ -31,7 +31,7 @@ def test_a_name_with_control_characters_is_printable_in_a_command_and_whole_in_t
 def test_a_record_with_control_characters_is_printable_in_its_command():
     value = "a\x1b\x7f\x9b\u202eb"
 
-    command = COMMANDS.producing("orders", 0, ConsumedRecord(0, 0, None, value.encode(), ()))
+    command = COMMANDS.producing("orders", 0, Record(0, 0, None, value.encode(), ()))
 
     assert command.isprintable()
     assert value == json.loads(shlex.split(command)[2])["value"]

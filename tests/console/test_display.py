@@ -8,16 +8,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.console import record_display
 from kbroker.console.display import address, duration, moment
 from kbroker.console.record_display import SHOWN_BYTES_MAX
 from kbroker.console.trends import WINDOW_SECONDS, Rate, Trend
+from kbroker.protocol.record import Record
 
 
 def shown(data):
-    record = ConsumedRecord(0, 0, None, data, ())
+    record = Record(0, 0, None, data, ())
     return record_display.shown(record_display.beginnings(record, RecordDecoder()).value)
 
 

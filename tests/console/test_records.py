@@ -10,7 +10,9 @@ from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from kbroker.console.pages.forwarding import ROUND_RECORDS_MAX
+from tests.support.batches import with_overlong_value
 from tests.support.console import LIMIT_S, commit, run_command_of
+from tests.support.raw_client import RawClient, address_of, produce_request
 from tests.support.serialized import JAVA
 
 NEW_YEAR_MS = 1_577_836_800_000
@@ -143,6 +145,21 @@ def test_the_gap_of_a_tail_leads_to_the_skipped_records(visitor, topic, send, qu
 
     assert "60 offsets skipped" in tail.text
     assert list(range(119, 19, -1)) == tail.offsets + visitor.get(tail.link("Read them")).offsets
+
+
+def test_a_damaged_record_is_marked_among_the_others_of_its_batch_and_is_not_sent(broker, visitor, topic):
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        client.ask(
+            produce_request(topic, with_overlong_value((b"k", b"one"), (b"k", b"abc"), (b"k", b"two"))), 9
+        )
+    damage = "record at offset 1 is damaged: value of 5 bytes, 4 left"
+
+    page = visitor.get(f"/topics/{topic}")
+
+    assert ([2, 1, 0], 1) == (page.offsets, page.body.count(b'class="badge bad">damaged'))
+    assert damage in visitor.get(f"/topics/{topic}/records/0/1").text
+    assert damage in visitor.get(f"/topics/{topic}/send").text
+    assert "damaged" not in visitor.get(f"/topics/{topic}/records/0/2").text
 
 
 def test_an_edited_record_keeps_its_frame_and_the_bytes_of_what_was_not_changed(broker, visitor, topic, send):

@@ -7,16 +7,16 @@ from random import Random
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.decoding.decoded import visible
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.producer import body_of
 from kbroker.client.record_filters import ByShownKey, ByText
 from kbroker.console.record_display import beginnings, headers, shown
+from kbroker.protocol.record import Record
 from tests.support.encoded import damaged, encoded, seeded, texts
 
-NEIGHBOUR = ConsumedRecord(0, 0, b"k", b"[]", ())
+NEIGHBOUR = Record(0, 0, b"k", b"[]", ())
 # An escape stands for one character, and a row's position for none of the record: each is copied whole.
 _PIECE = re.compile(r"(?:\\u[0-9a-f]{0,4})+|\\x[0-9a-f]{0,2}|\n?^[0-9a-f]{6}  ..|.", re.DOTALL | re.MULTILINE)
 formats = st.just(AUTO) | st.sampled_from(list(FORMATS))

@@ -5,6 +5,8 @@ import json
 import pytest
 
 from kbroker.testing import SchemaRegistry, StartError
+from tests.support.batches import with_overlong_value
+from tests.support.raw_client import RawClient, address_of, produce_request
 from tests.support.registry import Api, RegistryProcess, optional, record
 from tests.support.waiting import eventually
 
@@ -201,6 +203,17 @@ def test_records_that_cannot_be_read_or_parsed_stop_nothing(broker, topic):
         assert "records skipped" in registry.log()
         assert "count=4" in registry.log()
         assert "another kind of registry" not in registry.log()
+
+
+def test_a_damaged_record_is_skipped_and_named_by_its_offset(broker, topic):
+    key, value = schema(confluent, "after", 1, 1, '"int"')
+    batch = with_overlong_value((b"torn", b"abc"), (key.encode(), json.dumps(value).encode()))
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        client.ask(produce_request(topic, batch), 9)
+
+    with RegistryProcess(broker.bootstrap_servers, "--topic", topic) as registry:
+        assert ["after"] == registry.api.get("/subjects")
+        assert "the record at offset 0 is damaged" in registry.log()
 
 
 def test_a_foreign_writer_is_read_and_warned_of(broker, topic):

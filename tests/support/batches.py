@@ -30,6 +30,9 @@ FIELDS = {
     "count": (">i", 57),
 }
 
+# A record whose value `abc` claims 5 bytes. Its own length is right, so a broker accepts it.
+OVERLONG_VALUE = b"\x12\x00\x00\x00\x01\x0aabc\x00"
+
 
 def three(**options) -> bytes:
     """A batch of three records with keys."""
@@ -53,6 +56,12 @@ def with_fields(batch: bytes, **fields: int) -> bytes:
 def with_records(batch: bytes, records: bytes) -> bytes:
     """The batch with other bytes after its header; length and CRC agree."""
     return with_fields(batch[:61] + records, batch_length=49 + len(records))
+
+
+def with_overlong_value(*pairs: tuple[bytes, bytes]) -> bytes:
+    """A batch of these keys and values, in which each value `abc` claims 5 bytes."""
+    batch = build_batch([record(value, key=key, timestamp=NOW) for key, value in pairs])
+    return with_crc(batch.replace(b"\x06abc", b"\x0aabc"))
 
 
 def writable(batch: bytes) -> memoryview:

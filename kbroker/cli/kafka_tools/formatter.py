@@ -9,8 +9,8 @@ from kbroker.cli.common import Failure
 from kbroker.cli.kafka_tools.flags import choose, is_true, with_defaults
 from kbroker.cli.records.sinks import shown
 from kbroker.client.admin import Place
-from kbroker.client.batches import ConsumedRecord, body_of, records_of
-from kbroker.protocol.records import RecordBatch
+from kbroker.client.batches import body_of, records_of
+from kbroker.protocol.records import Record, RecordBatch
 
 _PACKAGE = "org.apache.kafka.common.serialization."
 # deserializer -> bytes of its integer; None: text
@@ -47,14 +47,14 @@ class Formatter:
         """Print all records of a batch."""
         self.some(place, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
+    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
         """Print these records of a batch."""
         between, end = self._marks["key.separator"], self._marks["line.separator"]
         for record in records:
             if fields := list(self._fields(place, batch, record)):
                 self._out.write(between.join(fields) + end)
 
-    def _fields(self, place: Place, batch: RecordBatch, record: ConsumedRecord) -> Iterator[bytes]:
+    def _fields(self, place: Place, batch: RecordBatch, record: Record) -> Iterator[bytes]:
         if "print.timestamp" in self._enabled:
             yield (b"LogAppendTime:%d" if batch.is_log_append_time else b"CreateTime:%d") % record.timestamp
         if "print.partition" in self._enabled:

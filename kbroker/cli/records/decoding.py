@@ -12,13 +12,12 @@ from kbroker.cli.fixes import say
 from kbroker.cli.output import printable
 from kbroker.cli.records.sinks import Json, Sink
 from kbroker.client.admin import Place
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.consumer import name_of
 from kbroker.client.decoding.decoded import Decoded, Form
 from kbroker.client.decoding.frames import NotFetched, with_schemas
 from kbroker.client.decoding.names import AUTO
 from kbroker.client.decoding.records import RecordDecoder
-from kbroker.protocol.records import RecordBatch
+from kbroker.protocol.records import Record, RecordBatch
 
 if TYPE_CHECKING:
     from kbroker.client.schemas.registry import Registry
@@ -47,7 +46,7 @@ class Decoding:
         if self._catalog is not None:
             self._catalog.close()
 
-    async def write(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
+    async def write(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
         """Write records of a batch, one at a time: each may unpack to megabytes."""
         schemas = (
             self._catalog.lookup(say) if self._catalog else None
@@ -58,7 +57,7 @@ class Decoding:
         chosen = (("key", self._key_as, decoder.key), ("value", self._value_as, decoder.value))
         decoders = [(name, decode) for name, form, decode in chosen if form is not None]
 
-        def parts_of(record: ConsumedRecord) -> dict[str, Decoded]:
+        def parts_of(record: Record) -> dict[str, Decoded]:
             return {name: each for name, decode in decoders if (each := decode(record)) is not None}
 
         for record in records:
@@ -78,7 +77,7 @@ class Decoding:
             else:
                 self._sink.some(place, batch, [readable])
 
-    def _report(self, place: Place, record: ConsumedRecord, name: str, decoded: Decoded) -> None:
+    def _report(self, place: Place, record: Record, name: str, decoded: Decoded) -> None:
         reason = decoded.reason
         if self._catalog is None and decoded.form is Form.HEX and not self._has_hinted and decoded.is_framed:
             self._has_hinted = True

@@ -7,9 +7,9 @@ import re
 from collections.abc import Callable
 
 from kbroker.client.admin import Place
-from kbroker.client.batches import ConsumedRecord
+from kbroker.protocol.record import Record
 
-Part = Callable[[Place, ConsumedRecord], bytes]
+Part = Callable[[Place, Record], bytes]
 
 # The tokens whose bytes others wrote: on a terminal they are made printable.
 DATA: dict[str, Part] = {

@@ -13,11 +13,10 @@ import msgspec
 from kbroker.cli.output import did_you_mean
 from kbroker.cli.records import kcat_lines
 from kbroker.cli.records.sources import Encoder, encoded, now_ms, send_records
-from kbroker.client.batches import Headers
 from kbroker.client.decoding import plain
 from kbroker.client.errors import BadLine, NotEncodable
 from kbroker.client.producer import Producer
-from kbroker.protocol.records import Record
+from kbroker.protocol.records import Headers, Record
 
 # Milliseconds that are rather seconds: as such they are between 1973 and 5138, as what they are before April 1973.
 # They are sent as they stand, since a copy of records must have the same times.

@@ -10,18 +10,18 @@ import msgspec
 from kbroker.cli.output import json_text, printable
 from kbroker.cli.records.formats import parse_format
 from kbroker.client.admin import Place
-from kbroker.client.batches import ConsumedRecord, body_of, records_of, values_of
+from kbroker.client.batches import body_of, records_of, values_of
 from kbroker.client.record_json import document
-from kbroker.protocol.records import RecordBatch
+from kbroker.protocol.records import Record, RecordBatch
 
 
 class Sink(Protocol):
     """Writes records."""
 
     def batch(self, place: Place, batch: RecordBatch) -> None:
-        """All records of a batch."""
+        """All records of a batch. Raises Damaged before it writes any."""
 
-    def some(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
+    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
         """Some of them."""
 
 
@@ -33,9 +33,9 @@ class Values:
 
     def batch(self, place: Place, batch: RecordBatch) -> None:
         """The values, without looking at anything else."""
-        self._write(values_of(body_of(batch), batch.count))
+        self._write(values_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
+    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
         """The values of these."""
         self._write([record.value for record in records])
 
@@ -58,7 +58,7 @@ class Pairs:
         """All of them."""
         self.some(place, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
+    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
         """These."""
         show, separator = self._show, self._separator
         lines = [show(record.key or b"") + separator + show(record.value or b"") for record in records]
@@ -77,7 +77,7 @@ class Formatted:
         """All of them."""
         self.some(place, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
+    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
         """These."""
         parts = self._parts
         pieces = [
@@ -97,12 +97,12 @@ class Json:
         """All of them."""
         self.some(place, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
+    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
         """These."""
         encode = self._encode
         self._write([encode(document(place, record)) for record in records])
 
-    def one(self, place: Place, record: ConsumedRecord, fields: Mapping[str, object]) -> None:
+    def one(self, place: Place, record: Record, fields: Mapping[str, object]) -> None:
         """Write a record with further fields."""
         self._write([self._encode({**document(place, record), **fields})])
 

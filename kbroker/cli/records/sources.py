@@ -7,12 +7,14 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol
 
-from kbroker.client.batches import RECORDS_MAX, Headers, encode_pairs, encode_values
 from kbroker.client.errors import BadLine, NotEncodable
 from kbroker.client.producer import Body, Producer, body_of
-from kbroker.protocol.records import Record
+from kbroker.protocol.fast_records import encode_pairs, encode_values
+from kbroker.protocol.records import Headers, Record
 
 RECORD_OVERHEAD = 24  # bytes of a record beside its key, value and headers, at most
+# Records in a batch: the table of their offset deltas grows up to here, 3 MB.
+RECORDS_MAX = 50_000
 
 
 class Source(Protocol):

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 from uuid import UUID
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.decoding.decoded import Decoder, Undecodable
+from kbroker.protocol.record import Record
 
 T = TypeVar("T")
 SchemaId = int | UUID
@@ -50,7 +50,7 @@ def split(data: bytes) -> tuple[SchemaId, bytes]:
     raise Undecodable("it does not begin with a zero and a schema id")
 
 
-def in_header(record: ConsumedRecord, part: str) -> tuple[SchemaId, bytes] | None:
+def in_header(record: Record, part: str) -> tuple[SchemaId, bytes] | None:
     """Return the id that a header has for the "key" or "value", and the message indexes behind it."""
     try:
         return split(dict(record.headers).get(HEADERS[part]) or b"")

@@ -5,10 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import NamedTuple
 
-from kbroker.client.batches import ConsumedRecord, has_two_zeros_in_a_part
 from kbroker.client.decoding import automatic, formats, frames, internal_topics
 from kbroker.client.decoding.decoded import Decoded, Decoder, Form, Undecodable
 from kbroker.client.decoding.names import AUTO
+from kbroker.protocol.fast_records import has_two_zeros_in_a_part
+from kbroker.protocol.record import Record
 
 
 class DecodedRecord(NamedTuple):
@@ -44,13 +45,13 @@ class RecordDecoder:
         if self._is_internal and key_as == AUTO:
             self._key = partial(internal_topics.key_of, topic)
 
-    def key(self, record: ConsumedRecord) -> Decoded | None:
+    def key(self, record: Record) -> Decoded | None:
         """Decode the key."""
         if self.schemas and record.headers and (found := self._by_header(record, "key", self.key_as)):
             return found
         return _attempt(self._key, record.key)
 
-    def value(self, record: ConsumedRecord) -> Decoded | None:
+    def value(self, record: Record) -> Decoded | None:
         """Decode the value."""
         if self._is_internal and self.value_as == AUTO:
             return _attempt(partial(internal_topics.value_of, self._topic, record.key), record.value)
@@ -66,7 +67,7 @@ class RecordDecoder:
         """Tell whether the automatic choice may take a schema for a record in a batch's body."""
         return bool(self.schemas) and (frames.HEADER_MARK in body or has_two_zeros_in_a_part(body))
 
-    def may_use_schemas_for(self, record: ConsumedRecord) -> bool:
+    def may_use_schemas_for(self, record: Record) -> bool:
         """Tell whether the automatic choice may take a schema for a record."""
         return bool(self.schemas) and (
             (record.value or b"").startswith(b"\0")
@@ -74,9 +75,7 @@ class RecordDecoder:
             or any(name in frames.HEADERS.values() for name, _ in record.headers)
         )
 
-    def beginnings(
-        self, record: ConsumedRecord, size_bytes: int, headers: int, header_bytes: int
-    ) -> DecodedRecord:
+    def beginnings(self, record: Record, size_bytes: int, headers: int, header_bytes: int) -> DecodedRecord:
         """Decode all parts, and keep `size_bytes` of key and value, and `header_bytes` of the first headers."""
         return DecodedRecord(
             _cut(self.key(record), size_bytes),
@@ -87,7 +86,7 @@ class RecordDecoder:
             ],
         )
 
-    def _by_header(self, record: ConsumedRecord, part: str, format: str) -> Decoded | None:
+    def _by_header(self, record: Record, part: str, format: str) -> Decoded | None:
         """Decode a key or value whose frame is in a header; None if it has no such header."""
         data = getattr(record, part)
         if self.schemas is None or data is None or format not in (AUTO, "confluent"):

@@ -6,9 +6,7 @@ import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.decoding import frames
 from kbroker.client.errors import ClientError, NotEncodable
 from kbroker.client.schemas.catalog import Catalog, Known
@@ -17,8 +15,6 @@ from kbroker.config.text import decode_text
 from kbroker.protocol.records import Record
 from kbroker.schemas import PROTOBUF
 from kbroker.schemas.data import BadData
-
-AnyRecord = TypeVar("AnyRecord", Record, ConsumedRecord)
 
 # CPU time for one key or value, and more for each MiB of it: a schema's patterns and alternatives can take any time.
 SECONDS, SECONDS_PER_MIB = 2.0, 2.0
@@ -58,7 +54,7 @@ class Encoder:
             )
         return cls(part, text.strip(), known, id, name.message)
 
-    def encoded(self, record: AnyRecord) -> AnyRecord:
+    def encoded(self, record: Record) -> Record:
         """Return the record with this part encoded. A null stays one, and the header of an earlier schema goes."""
         data, header_name = getattr(record, self.part), frames.HEADERS[self.part]
         if data is None:

@@ -7,7 +7,6 @@ from functools import partial
 
 from starlette.responses import Response
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.browsing import Entry
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import PLAIN_FORMATS
@@ -21,6 +20,7 @@ from kbroker.console.page import INT32_MAX, Page
 from kbroker.console.pages.records import entry_of
 from kbroker.console.pages.schemas import suggestions
 from kbroker.console.pages.selection import decoder_of
+from kbroker.protocol.record import Record
 
 _FORMATS = [("text", "text"), *PLAIN_FORMATS.items()]
 
@@ -67,14 +67,14 @@ async def _record_at(page: Page) -> Entry:
     return entry
 
 
-async def _send_again(page: Page, entry: Entry, record: ConsumedRecord, schemas: dict[str, str]) -> Response:
+async def _send_again(page: Page, entry: Entry, record: Record, schemas: dict[str, str]) -> Response:
     topic = page.text("topic")
     # Producers hash keys differently: only its own partition keeps a record with the others of its key.
     stays = topic == page.name and record.key == entry.record.key
     return await _send(page, topic, record, schemas, entry.partition if stays else None)
 
 
-async def _encoded(page: Page, record: ConsumedRecord, schemas: dict[str, str]) -> ConsumedRecord:
+async def _encoded(page: Page, record: Record, schemas: dict[str, str]) -> Record:
     for part, name in schemas.items():
         from kbroker.client.schemas.encoding import Encoder
 
@@ -84,7 +84,7 @@ async def _encoded(page: Page, record: ConsumedRecord, schemas: dict[str, str]) 
 
 
 async def _send(
-    page: Page, topic: str, typed: ConsumedRecord, schemas: dict[str, str], usual: int | None = None
+    page: Page, topic: str, typed: Record, schemas: dict[str, str], usual: int | None = None
 ) -> Response:
     count = await page.partitions_of_target(topic)
     partition = page.integer("partition", 0, count - 1) if page.text("partition") else usual

@@ -7,14 +7,14 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from kbroker.cli.records.formats import parse_format
-from kbroker.client.batches import ConsumedRecord
+from kbroker.protocol.record import Record
 from tests.cli.conftest import on_terminal
 
 PLACE = ("orders", 3)
-FULL = ConsumedRecord(7, 1_700_000_000_000, b"k1", b"v1", (("a", b"1"), ("b", None), ("c", b"")))
-EMPTY = ConsumedRecord(8, 5, b"", b"", ())
-NOTHING = ConsumedRecord(9, 6, None, None, ())
-BYTES = ConsumedRecord(10, 7, b"\xff\x00", b"\xfe\x01", (("x", b"1"), ("x", b"2,3")))
+FULL = Record(7, 1_700_000_000_000, b"k1", b"v1", (("a", b"1"), ("b", None), ("c", b"")))
+EMPTY = Record(8, 5, b"", b"", ())
+NOTHING = Record(9, 6, None, None, ())
+BYTES = Record(10, 7, b"\xff\x00", b"\xfe\x01", (("x", b"1"), ("x", b"2,3")))
 
 
 def printed(form, *records):

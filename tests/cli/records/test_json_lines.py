@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.cli.records.json_lines import JsonSource
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.record_json import document
+from kbroker.protocol.record import Record
 from tests.support.encoded import seeded
 
 
@@ -59,7 +59,7 @@ HEADERS = st.lists(st.tuples(st.text(max_size=3), DATA), max_size=3).map(tuple)
 @seeded
 @given(DATA, DATA, HEADERS, st.integers(-1, 1 << 60))
 def test_any_record_that_consume_writes_is_read_the_same(key, value, headers, timestamp):
-    line = msgspec.json.encode(document(("orders", 2), ConsumedRecord(7, timestamp, key, value, headers)))
+    line = msgspec.json.encode(document(("orders", 2), Record(7, timestamp, key, value, headers)))
 
     record, partition = JsonSource(None, (), None)._read(line, 1, 0)
 

@@ -1,0 +1,186 @@
+"""Quicker variants of the codec in `records`, for the records that the command line and the coordinators have most.
+
+The general codec makes several calls and an object for each record. The encoders here take records with one timestamp
+and the same headers, and look their varints up in a table. The decoder returns only values, and reads the usual short
+varints in line.
+
+Invariant: each function returns exactly what the general codec would. `decode_values` returns None for whatever is
+unusual, so that `records.decode_body` alone decides what is damaged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+from itertools import chain, repeat
+from typing import Final
+
+from kbroker.protocol.records import NO_HEADERS, NULL, read_varint, varint
+
+# Lengths and offset deltas beyond the usual table are rare.
+_TABLE_BITS: Final = 11
+_TABLE_SIZE: Final = 1 << _TABLE_BITS
+_TABLE: Final = tuple([varint(value) for value in range(_TABLE_SIZE)])
+
+# A varint of one byte holds deltas below 64, of two bytes those below 8,192, of three bytes those below 1,048,576.
+_WIDTHS: Final = ((0, 64, 1), (64, 8_192, 2), (8_192, 1_048_576, 3))
+_START: Final = b"\x00\x00"  # no attributes, and the batch's base timestamp
+
+# A length of up to two bytes is _LOW[first] + _HIGH[second]: Python adds faster than it shifts. A negative length is
+# odd, and becomes one that reaches beyond any body.
+_BEYOND: Final = 1 << 40
+_LOW: Final = [_BEYOND if byte & 1 else (byte & 0x7F) >> 1 for byte in range(0x100)]
+_HIGH: Final = [byte << 6 for byte in range(0x80)]
+# A range over a record's headers, by the varint of their number. Records with more than 63 are unusual.
+_HEADERS: Final = {count << 1: range(count) for count in range(64)}
+
+
+def encode_values(values: Sequence[bytes], tail: bytes = NO_HEADERS) -> bytes:
+    """Return the body of records with these values and no keys. `tail` is their result of `encode_headers`."""
+    table, pieces = _table_below(len(values)), []
+    limit = len(table)
+    for first, last, width in _WIDTHS:
+        some = values[first:last]
+        if not some:
+            break
+        lengths = list(map(len, some))
+        fixed = len(_START) + width + len(NULL) + len(tail)
+        sizes = {length: table[length] if length < limit else varint(length) for length in set(lengths)}
+        heads = {
+            length: table[total] if (total := fixed + len(size) + length) < limit else varint(total)
+            for length, size in sizes.items()
+        }
+        rows = zip(
+            map(heads.__getitem__, lengths),
+            repeat(_START),
+            table[first:last],
+            repeat(NULL),
+            map(sizes.__getitem__, lengths),
+            some,
+            repeat(tail),
+        )
+        pieces.append(b"".join(chain.from_iterable(rows)))
+    return b"".join(pieces)
+
+
+def encode_pairs(pairs: Sequence[tuple[bytes, bytes | None]], tail: bytes = NO_HEADERS) -> bytes:
+    """Return the body of records with these keys and values. `tail` is their result of `encode_headers`."""
+    table = _TABLE if len(pairs) <= _TABLE_SIZE else _table_below(len(pairs))
+    limit, fixed = len(table), len(tail)
+    parts: list[bytes] = []
+    for delta, (key, value) in enumerate(pairs):
+        key_size = len(key)
+        head = _START + table[delta] + (table[key_size] if key_size < limit else varint(key_size))
+        if value is None:
+            middle, value, value_size = NULL, b"", 0
+        else:
+            value_size = len(value)
+            middle = table[value_size] if value_size < limit else varint(value_size)
+        size = len(head) + key_size + len(middle) + value_size + fixed
+        parts += (table[size] if size < limit else varint(size), head, key, middle, value, tail)
+    return b"".join(parts)
+
+
+def _table_below(limit: int) -> tuple[bytes, ...]:
+    """Return the varints of all numbers below `limit`, or more."""
+    return _table(max(limit.bit_length(), _TABLE_BITS))
+
+
+@cache
+def _table(bits: int) -> tuple[bytes, ...]:
+    if bits == _TABLE_BITS:
+        return _TABLE
+    half = _table(bits - 1)
+    return half + tuple([varint(value) for value in range(len(half), 1 << bits)])
+
+
+def decode_values(body: bytes, count: int) -> list[bytes | None] | None:
+    """Return the values of a plain body's `count` records; None if the general decoder must look at them."""
+    values: list[bytes | None] = []
+    at = 0
+    try:
+        for _ in range(count):
+            byte = body[at]  # the record's length
+            if byte < 0x80:
+                at += 1
+                end = at + _LOW[byte]
+            elif (second := body[at + 1]) < 0x80:
+                at += 2
+                end = at + _LOW[byte] + _HIGH[second]
+            else:
+                at, end = _span(body, at)
+            if body[at + 1] < 0x80:  # the timestamp delta, after the attributes
+                at += 2
+            elif body[at + 2] < 0x80:
+                at += 3
+            else:
+                at = read_varint(body, at + 1)[1]
+            if body[at] < 0x80:  # the offset delta
+                at += 1
+            elif body[at + 1] < 0x80:
+                at += 2
+            elif body[at + 2] < 0x80:
+                at += 3
+            else:
+                at = read_varint(body, at)[1]
+            byte = body[at]  # the key's length
+            if byte == 1:
+                at += 1
+            elif byte < 0x80:
+                at += 1 + _LOW[byte]
+            else:
+                at = _span(body, at)[1]
+            byte = body[at]  # the value's length
+            if byte < 0x80:
+                at += 1
+                stop = at if byte == 1 else at + _LOW[byte]
+            elif (second := body[at + 1]) < 0x80:
+                at += 2
+                stop = at + _LOW[byte] + _HIGH[second]
+            else:
+                at, stop = _span(body, at)
+            values.append(None if byte == 1 else body[at:stop])
+            at = stop + 1
+            if body[stop]:
+                for _ in _HEADERS[body[stop]]:
+                    byte = body[at]  # the name's length
+                    at = at + 1 + _LOW[byte] if byte < 0x80 else _span(body, at)[1]
+                    byte = body[at]  # the value's length
+                    if byte < 0x80:
+                        at += 1 if byte == 1 else 1 + _LOW[byte]
+                    else:
+                        at = _span(body, at)[1]
+            if at != end:
+                return None
+    except (LookupError, ValueError):
+        return None
+    return values if at == len(body) else None
+
+
+def _span(body: bytes, at: int) -> tuple[int, int]:
+    """Return the start and the end of the bytes whose length is at `at`. ValueError if that is negative."""
+    length, at = read_varint(body, at)
+    if length < 0:
+        raise ValueError("a negative length")
+    return at, at + length
+
+
+def has_two_zeros_in_a_part(body: bytes) -> bool:
+    """Tell whether a key, value or header may have two zeros in a row: more such pairs than begin the records."""
+    pairs, at = body.count(b"\0\0"), 0
+    try:
+        while pairs:
+            size = body[at]
+            if size < 0x80:
+                at += 1
+            elif body[at + 1] < 0x80:
+                size, at = size & 0x7F | body[at + 1] << 7, at + 2
+            else:
+                length, at = read_varint(body, at)
+                size = max(length, 0) << 1
+            if not (body[at] or body[at + 1]):  # no attributes, and the batch's first time
+                pairs -= 1
+            at += size >> 1
+    except (IndexError, ValueError):  # the end, or damage
+        return True
+    return False
