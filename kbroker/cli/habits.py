@@ -147,6 +147,7 @@ _OF_VALUES = {
     ): "where to begin is said by --from, where to stop by --until, and a time as @MILLISECONDS",
     ("consume", "partitions"): "several are given as -p 0 -p 1, and all without -p",
     ("produce", "partition"): "without -p, keys choose the partitions",
+    ("produce", "partitioner"): "librdkafka's consistent_random is crc32, and its murmur2_random is murmur2",
 }
 
 

@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -17,6 +18,7 @@ from kbroker.cli.common import Failure, Session, refuse_dashes, remote
 from kbroker.cli.output import printable
 from kbroker.cli.registry_option import is_typed, registry_option, required_registry
 from kbroker.client.decoding.names import PLAIN_FORMATS
+from kbroker.client.partitioners import CRC32, MURMUR2, PARTITIONERS, Followed
 
 if TYPE_CHECKING:
     from kbroker.cli.records.sources import Encoder, Source
@@ -110,6 +112,12 @@ def no_such_file(name: str, words: Sequence[str]) -> str:
     type=click.IntRange(0),
     help="To this partition [default: by key, else batches take turns].",
 )
+@click.option(
+    "--partitioner",
+    type=click.Choice(list(PARTITIONERS)),
+    help=f"Hash that maps a key to its partition. Use your application's: {MURMUR2} for {PARTITIONERS[MURMUR2]}; "
+    f"{CRC32} for {PARTITIONERS[CRC32]} [default: {MURMUR2}].",
+)
 @click.option("--repartition", is_flag=True, help="With --input json: ignore the partitions that lines name.")
 @click.option(
     "--acks", type=click.Choice(list(ACKS)), default="all", show_default=True, help="Whose word counts."
@@ -158,6 +166,7 @@ async def produce(
     empty_as_null: bool,
     headers: tuple[tuple[str, bytes | None], ...],
     partition: int | None,
+    partitioner: str | None,
     repartition: bool,
     acks: str,
     compression: str,
@@ -192,7 +201,15 @@ async def produce(
     began = time.monotonic()
     async with (
         session.cluster() as cluster,
-        Producer(cluster, topic, acks=ACKS[acks], codec=CODES[compression], turn=random_turn()) as producer,
+        Producer(
+            cluster,
+            topic,
+            acks=ACKS[acks],
+            codec=CODES[compression],
+            turn=random_turn(),
+            partitioner=partitioner or MURMUR2,
+            on_other_hash=partial(warn_of_other_hash, topic),
+        ) as producer,
     ):
         source: Source
         if form == "json":
@@ -229,6 +246,17 @@ async def produce(
     if source.notice:
         click.echo(source.notice, err=True)
     summary(session, producer, read, time.monotonic() - began)
+
+
+def warn_of_other_hash(topic: str, followed: Followed) -> None:
+    """Warn on stderr that the records may miss the partitions in which their keys are."""
+    other = followed.partitioner
+    click.echo(
+        f"warning: the newest keys of {topic} follow the partitioner {other} ({PARTITIONERS[other]}): "
+        f"{followed.fitting} of {followed.keys} do. These records go by another hash and may land in other "
+        f"partitions, where a tombstone deletes nothing: give --partitioner {other}",
+        err=True,
+    )
 
 
 async def encoders_of(session: Session, url: str | None, schemas: dict[str, str | None]) -> list[Encoder]:
@@ -286,6 +314,9 @@ def refuse_conflicts(given: dict[str, Any]) -> None:
         },
         "--repartition is for --input json, whose lines name partitions: leave it out": (
             given["repartition"] and form != "json"
+        ),
+        "--partitioner and --partition both choose the partition: leave one out": (
+            given["partitioner"] is not None and given["partition"] is not None
         ),
         "--repartition and --partition both choose the partition: leave one out": (
             given["repartition"] and given["partition"] is not None

@@ -6,11 +6,12 @@ With acks=all a producer id makes a batch that was sent twice count once. Knows 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import NamedTuple, TypeVar
 
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import BadLine, Cause, TooOld, code_of
+from kbroker.client.partitioners import MURMUR2, Followed, partition_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.messages.produce import (
@@ -108,9 +109,15 @@ class Producer:
         acks: int = ACKS_ALL,
         codec: int = compression.NONE,
         turn: int = 0,
+        partitioner: str = MURMUR2,
+        on_other_hash: Callable[[Followed], None] | None = None,
     ) -> None:
-        """`turn` says after which partition those begin that get records without keys."""
+        """`turn` says after which partition those begin that get records without keys.
+
+        `on_other_hash` is called before the first hashed key is sent, if the topic's newest keys follow the other hash.
+        """
         self.topic = topic
+        self.partitioner = partitioner
         self.partitions = 0
         self.sent = 0  # records that are in
         self.last_line = 0  # the last line of which one is in
@@ -124,6 +131,7 @@ class Producer:
         self._queues: dict[int, _PartitionQueue] = {}
         self._next = turn
         self._by_key: dict[bytes, int] = {}
+        self._on_other_hash = on_other_hash  # None once the check has run
 
     async def __aenter__(self) -> Producer:
         topic = await self._cluster.retry(lambda: self._cluster.topic(self.topic, create=True), also=_COMING)
@@ -147,16 +155,18 @@ class Producer:
         return self._next
 
     def partition_of(self, key: bytes) -> int:
-        """The partition of a key: Java's producers and ours agree."""
+        """Return the partition that the partitioner chooses for a key."""
         found = self._by_key.get(key)
         if found is None:
             if len(self._by_key) >= KEYS_KEPT_MAX:
                 self._by_key.clear()
-            found = self._by_key[key] = (murmur2(key) & 0x7FFFFFFF) % self.partitions
+            found = self._by_key[key] = partition_of(key, self.partitions, self.partitioner)
         return found
 
     async def send(self, partition: int, body: Body) -> None:
         """Hand over a batch. What failed since is raised here or by `flush`."""
+        if self._by_key and self._on_other_hash is not None and self.partitions > 1:
+            await self._check_hash(self._on_other_hash)
         queue = self._queues.get(partition)
         if queue is None:
             if not 0 <= partition < self.partitions:
@@ -218,6 +228,13 @@ class Producer:
             if queue.task.done() and not queue.task.cancelled()
         ]
         return sorted(filter(None, ended), key=lambda error: getattr(error, "line", 0))
+
+    async def _check_hash(self, report: Callable[[Followed], None]) -> None:
+        from kbroker.client.newest_keys import other_hash_of
+
+        self._on_other_hash = None
+        if followed := await other_hash_of(self._cluster, self.topic, self.partitioner):
+            report(followed)
 
     async def _deliver_all(self, queue: _PartitionQueue) -> None:
         try:
@@ -310,20 +327,3 @@ class _PartitionQueue:
         self.sequence = 0
         self.sent = 0
         self.task: asyncio.Task[None]
-
-
-def murmur2(data: bytes) -> int:
-    """The hash by which Kafka's producers choose a key's partition (32 bits, unsigned)."""
-    length = len(data)
-    mask, mixer = 0xFFFFFFFF, 0x5BD1E995
-    value = (0x9747B28C ^ length) & mask
-    whole = length & ~3
-    for at in range(0, whole, 4):
-        word = int.from_bytes(data[at : at + 4], "little") * mixer & mask
-        word = (word ^ word >> 24) * mixer & mask
-        value = (value * mixer & mask) ^ word
-    rest = data[whole:]
-    if rest:
-        value = (value ^ int.from_bytes(rest, "little")) * mixer & mask
-    value = (value ^ value >> 13) * mixer & mask
-    return value ^ value >> 15

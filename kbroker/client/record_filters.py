@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import math
 import re
-import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -18,7 +17,7 @@ from kbroker.client.decoding import json_text
 from kbroker.client.decoding.decoded import Decoded, Form, visible
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
-from kbroker.client.producer import murmur2
+from kbroker.client.partitioners import PARTITIONERS, partition_of
 from kbroker.client.text_search import Needle, folded
 from kbroker.protocol.record import Record
 
@@ -92,7 +91,7 @@ class ByKey:
 
     def usual_partitions(self, count: int) -> set[int]:
         """Return the partitions that Java's producer (murmur2) and librdkafka (CRC32) choose for the key."""
-        return {(murmur2(self._key) & 0x7FFFFFFF) % count, zlib.crc32(self._key) % count}
+        return {partition_of(self._key, count, each) for each in PARTITIONERS}
 
 
 class ByShownKey:

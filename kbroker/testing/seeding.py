@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Callable, Iterator
 
-from kbroker.client.producer import ACKS_ALL, BATCH_BYTES, TOO_LARGE, murmur2
+from kbroker.client import partitioners
+from kbroker.client.producer import ACKS_ALL, BATCH_BYTES, TOO_LARGE
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.produce import (
     PartitionProduceData,
@@ -26,9 +26,7 @@ Send = Callable[[ProduceRequest], PartitionProduceResponse]
 
 def partition_of(key: bytes | None, partitions: int, partitioner: str) -> int:
     """Return the partition that stock clients choose for a key, and 0 without a key."""
-    if key is None:
-        return 0
-    return (zlib.crc32(key) if partitioner == "crc32" else murmur2(key) & 0x7FFFFFFF) % partitions
+    return 0 if key is None else partitioners.partition_of(key, partitions, partitioner)
 
 
 def append(send: Send, topic: str, partition: int, records: list[Record]) -> list[tuple[int, int]]:

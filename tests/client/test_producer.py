@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from kbroker.client.producer import body_of, halves, murmur2
+from kbroker.client.partitioners import CRC32, MURMUR2, Followed, followed_instead, murmur2, partition_of
+from kbroker.client.producer import body_of, halves
 from kbroker.protocol.records import Record, RecordBatch, decode_records
 
 
@@ -23,6 +24,28 @@ from kbroker.protocol.records import Record, RecordBatch, decode_records
 )
 def test_the_hash_is_javas(key, signed):
     assert signed & 0xFFFFFFFF == murmur2(key)
+
+
+KEYS = [b"key-%d" % number for number in range(40)]
+
+
+@pytest.mark.parametrize("partitions", [2, 3, 6, 100])
+@pytest.mark.parametrize(("stored", "other"), [(CRC32, MURMUR2), (MURMUR2, CRC32)])
+def test_keys_follow_the_hash_that_placed_them(partitions, stored, other):
+    placed = [(key, partition_of(key, partitions, stored)) for key in KEYS]
+    unjudged = [(None, 1), (b"", 1), (b"x" * 2000, 1)]
+
+    assert Followed(stored, 40, 40) == followed_instead(other, placed * 2 + unjudged, partitions)
+    assert followed_instead(stored, placed, partitions) is None
+
+
+@pytest.mark.parametrize("partitions", [1, 2, 3, 6, 100])
+@pytest.mark.parametrize("partitioner", [CRC32, MURMUR2])
+def test_keys_that_a_rule_of_their_own_placed_follow_no_hash(partitions, partitioner):
+    placed = [(key, number % partitions) for number, key in enumerate(KEYS)]
+
+    assert followed_instead(partitioner, placed, partitions) is None
+    assert followed_instead(partitioner, [], partitions) is None
 
 
 DATA = st.none() | st.binary(max_size=5)

@@ -161,9 +161,11 @@ def test_a_record_of_librdkafka_is_sent_again_to_its_partition_and_a_tombstone_n
     [partition] = [each for each in range(11) if broker.records(topic, each)]
 
     visitor.submit(f"/topics/{topic}/records/{partition}/0/resend", topic=topic)
-    question = visitor.submit(f"/topics/{topic}/produce", key="anne", value_as="null")
+    first = visitor.submit(f"/topics/{topic}/produce", key="anne", value_as="null")
+    question = visitor.submit(f"/topics/{topic}/produce", key="anne", value_as="null", hash_confirmed=1)
 
     assert 2 == len(broker.records(topic, partition))
+    assert f"The keys of {topic} follow crc32" in first.text
     assert f"Some producers put this key into partition {partition}" in question.text
 
 

@@ -212,9 +212,11 @@ def test_many_records_are_sent_in_rounds_and_once_even_to_their_own_topic(broker
 
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("jq") is None, reason="needs jq")
-@pytest.mark.parametrize("is_same_topic", [True, False])
+@pytest.mark.parametrize(
+    "is_same_topic, partitioner", [(True, "murmur2"), (False, "murmur2"), (False, "crc32")]
+)
 def test_the_command_of_a_round_sends_its_records_to_the_same_partitions(
-    broker, visitor, topic, tmp_path, monkeypatch, is_same_topic
+    broker, visitor, topic, tmp_path, monkeypatch, is_same_topic, partitioner
 ):
     source = broker.create_topic(f"{topic}-source", 4)
     target = source if is_same_topic else broker.create_topic(f"{topic}-target", 3)
@@ -230,12 +232,73 @@ def test_the_command_of_a_round_sends_its_records_to_the_same_partitions(
         return Counter((each.partition, each.key, each.value) for each in broker.records(target))
 
     before = stored()
-    sent = visitor.submit(f"/topics/{source}/send", at="1.1.6.1", to="5.5.6.5", count=12, topic=target)
+    sent = visitor.submit(
+        f"/topics/{source}/send", at="1.1.6.1", to="5.5.6.5", count=12, topic=target, partitioner=partitioner
+    )
     by_the_page = stored() - before
     run_command_of(visitor.follow(sent))
 
     assert 12 == by_the_page.total()
     assert before + by_the_page + by_the_page == stored()
+
+
+def hashed_by_crc32(broker, name):
+    """Create a topic whose keys librdkafka has placed, and return their partitions."""
+    broker.create_topic(name, 6)
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    producer.list_topics(name, LIMIT_S)
+    for number in range(12):
+        producer.produce(name, b"v", b"customer-%d" % number)
+    assert 0 == producer.flush(LIMIT_S)
+    return partitions_of_keys(broker, name)
+
+
+def partitions_of_keys(broker, topic):
+    return {(each.key, each.partition) for each in broker.records(topic)}
+
+
+def test_a_tombstone_by_the_other_hash_is_asked_about_and_then_reaches_its_key(broker, visitor, topic):
+    name = f"{topic}-crc32"
+    placed, path = hashed_by_crc32(broker, name), f"/topics/{name}/produce"
+
+    asked = visitor.submit(path, key="customer-2", value_as="null", partitioner="murmur2")
+    confirming = visitor.post(path, **hidden_fields(asked), partitioner="crc32")
+    assert 12 == len(broker.records(name))
+    visitor.follow(visitor.post(path, **hidden_fields(confirming), confirmed=1))
+
+    assert "explains the partitions of 12 of the topic's 12 newest keys" in asked.text
+    assert (13, placed) == (len(broker.records(name)), partitions_of_keys(broker, name))
+
+
+def test_a_person_may_keep_the_other_hash(broker, visitor, topic):
+    name = f"{topic}-crc32"
+    placed, path = hashed_by_crc32(broker, name), f"/topics/{name}/produce"
+
+    asked = visitor.submit(path, key="customer-2", value="v")
+    visitor.follow(visitor.post(path, **hidden_fields(asked), partitioner="murmur2"))
+
+    assert placed < partitions_of_keys(broker, name)
+    assert "The partitioner is murmur2 or crc32" in visitor.submit(path, key="k", partitioner="md5").text
+
+
+def test_copies_are_offered_the_hash_of_their_source_and_asked_about_that_of_their_target(
+    broker, visitor, topic
+):
+    source, target = f"{topic}-crc32", broker.create_topic(f"{topic}-target", 6)
+    placed, path = hashed_by_crc32(broker, source), f"/topics/{source}/send"
+    one = next(each for each in broker.records(source) if each.key == b"customer-2")
+    record = f"/topics/{source}/records/{one.partition}/{one.offset}"
+    forms = [visitor.get(each) for each in (path, f"{record}/resend", f"{record}/edit")]
+
+    visitor.follow(visitor.post(path, **hidden_fields(forms[0]), topic=target, partitioner="crc32"))
+    visitor.follow(visitor.submit(f"{record}/resend", topic=target, partitioner="crc32"))
+    asked = visitor.post(path, **hidden_fields(forms[0]), topic=target, partitioner="murmur2")
+    assert f"The keys of {target} follow crc32" in asked.text
+    assert "follow crc32" in visitor.submit(f"{record}/resend", topic=target, partitioner="murmur2").text
+    visitor.follow(visitor.post(path, **hidden_fields(asked), partitioner="crc32"))
+
+    assert all(b'value="crc32" selected' in form.body for form in forms)
+    assert (25, placed) == (len(broker.records(target)), partitions_of_keys(broker, target))
 
 
 def test_nothing_is_sent_if_records_of_the_preview_are_gone(broker, visitor, topic, send):

@@ -17,9 +17,11 @@ from starlette.responses import Response
 
 from kbroker.client.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.client.errors import ClientError, Unreachable
+from kbroker.client.partitioners import MURMUR2
 from kbroker.client.producer import BATCH_BYTES, Producer, RecordRefused, body_of
 from kbroker.console.display import address
 from kbroker.console.page import INT64_MAX, Page, status_of
+from kbroker.console.pages.partitioning import choices, partitioner_of, question_about_hash
 from kbroker.console.pages.selection import (
     PARAMETERS,
     Selection,
@@ -56,7 +58,8 @@ class _Placing(NamedTuple):
 
 async def send(page: Page) -> Response:
     """Show the next round of the selected records, and send it."""
-    selection = await selection_of(page, len((await page.cluster.topic(page.name)).partitions), is_whole=True)
+    partitions = len((await page.cluster.topic(page.name)).partitions)
+    selection = await selection_of(page, partitions, is_whole=True)
     if selection.silent:
         raise Unreachable(
             f"{page.name}-{selection.silent[0]} has no leader that answers: choose another partition"
@@ -81,10 +84,17 @@ async def send(page: Page) -> Response:
         left=browser.offsets_left(found.cursor),
         back=address("topics", page.name, **_chosen(page)),
         onwards=address(
-            "topics", page.name, "send", **place, at=cursor_text(found.cursor, ""), topic=page.text("topic")
+            "topics",
+            page.name,
+            "send",
+            **place,
+            at=cursor_text(found.cursor, ""),
+            topic=page.text("topic"),
+            partitioner=page.text("partitioner") or None,
         ),
         hidden=place
         | {"at": cursor_text(start, ""), "to": cursor_text(found.cursor, ""), "count": len(found.entries)},
+        **choices(page, found.entries, partitions),
     )
 
 
@@ -95,8 +105,12 @@ async def _send_round(page: Page, selection: Selection, start: Cursor) -> Respon
     _refuse_damage(page, entries)
     if len(entries) != page.integer("count", 0, INT64_MAX):
         raise ClientError("the records have changed since the preview, and none was sent: look at them again")
-    producer = Producer(page.cluster, topic)
+    producer = Producer(page.cluster, topic, partitioner=partitioner_of(page))
     placing = _Placing(producer, by_key=topic != page.name)
+    if placing.by_key and any(entry.record.key is not None for entry in entries):
+        back = address("topics", page.name, **_chosen(page))
+        if question := await question_about_hash(page, topic, back):
+            return question
     try:
         async with producer:
             await _produce(placing, entries, page.now_ms)
@@ -107,7 +121,15 @@ async def _send_round(page: Page, selection: Selection, start: Cursor) -> Respon
     target = address("topics", topic)
     if selection.browser(backwards=False).offsets_left(stop):
         place = {"at": cursor_text(stop, ""), "end": cursor_text(selection.ends, "")}
-        target = address("topics", page.name, "send", **_chosen(page), **place, topic=topic)
+        target = address(
+            "topics",
+            page.name,
+            "send",
+            **_chosen(page),
+            **place,
+            topic=topic,
+            partitioner=producer.partitioner,
+        )
     command = _command(page, placing, entries)
     return page.done(target, f"Sent {counted(len(entries), 'record')} to {topic}.", command)
 
@@ -123,7 +145,9 @@ def _command(page: Page, placing: _Placing, entries: list[Entry]) -> str:
         "del(.timestamp)",
         *placing.as_jq(),
     ]
-    produce = page.commands.of("produce", placing.producer.topic, "--input", "json")
+    partitioner = placing.producer.partitioner
+    choice = ["--partitioner", partitioner] if placing.by_key and partitioner != MURMUR2 else []
+    produce = page.commands.of("produce", placing.producer.topic, "--input", "json", *choice)
     program, file = shlex.quote(" | ".join(steps)), shlex.quote(f"{page.name}.jsonl")
     return f"jq -c {program} < {file} | {produce}  # after Download of the same selection"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from functools import partial
+from typing import Any
 
 from starlette.responses import Response
 
@@ -17,6 +18,7 @@ from kbroker.client.record_filters import ByKey
 from kbroker.console import record_form
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Page
+from kbroker.console.pages.partitioning import choices, partitioner_of, question_about_hash
 from kbroker.console.pages.records import entry_of
 from kbroker.console.pages.schemas import suggestions
 from kbroker.console.pages.selection import decoder_of
@@ -37,7 +39,9 @@ async def produce(page: Page) -> Response:
                 record_form.schemas_in(page.fields),
             )
     fields = page.fields if page.is_post else {**await suggestions(page), **page.fields}
-    return page.render("produce.html", topic=topic, fields=fields, entry=None, formats=_FORMATS)
+    return page.render(
+        "produce.html", topic=topic, fields=fields, entry=None, formats=_FORMATS, **choices(page)
+    )
 
 
 async def resend(page: Page) -> Response:
@@ -46,7 +50,8 @@ async def resend(page: Page) -> Response:
     if page.is_post:
         with page.attempt():
             return await _send_again(page, entry, entry.record._replace(timestamp=page.now_ms), {})
-    return page.render("resend.html", entry=await with_schemas(partial(entry.cut, decoder_of(page))))
+    shown = await with_schemas(partial(entry.cut, decoder_of(page)))
+    return page.render("resend.html", entry=shown, **await _choices_for(page, entry))
 
 
 async def edit(page: Page) -> Response:
@@ -57,7 +62,18 @@ async def edit(page: Page) -> Response:
         with page.attempt():
             return await _send_again(page, entry, *draft.edited(page.fields, page.now_ms))
     fields = page.fields if page.is_post else draft.fields | {"topic": page.name}
-    return page.render("produce.html", fields=fields, entry=entry, draft=draft, formats=_FORMATS)
+    return page.render(
+        "produce.html",
+        fields=fields,
+        entry=entry,
+        draft=draft,
+        formats=_FORMATS,
+        **await _choices_for(page, entry),
+    )
+
+
+async def _choices_for(page: Page, entry: Entry) -> dict[str, Any]:
+    return choices(page, [entry], len((await page.cluster.topic(page.name)).partitions))
 
 
 async def _record_at(page: Page) -> Entry:
@@ -89,7 +105,15 @@ async def _send(
     count = await page.partitions_of_target(topic)
     partition = page.integer("partition", 0, count - 1) if page.text("partition") else usual
     record = await _encoded(page, typed, schemas)
-    async with Producer(page.cluster, topic, turn=secrets.randbelow(INT32_MAX)) as producer:
+    back = address("topics", page.name)
+    if (
+        partition is None
+        and record.key is not None
+        and (question := await question_about_hash(page, topic, back))
+    ):
+        return question
+    turn = secrets.randbelow(INT32_MAX)
+    async with Producer(page.cluster, topic, turn=turn, partitioner=partitioner_of(page)) as producer:
         if partition is None:
             partition = producer.any_partition() if record.key is None else producer.partition_of(record.key)
         command = page.commands.producing(topic, partition, typed, schemas)
@@ -99,7 +123,7 @@ async def _send(
                 consequence=_tombstone_effect(record.key, partition, count),
                 button="Send the tombstone",
                 command=command,
-                back=address("topics", page.name),
+                back=back,
             )
         await producer.send(partition, body_of([record], [1]))
     return page.done(address("topics", topic), f"Sent a record to partition {partition} of {topic}.", command)

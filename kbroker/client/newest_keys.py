@@ -1,0 +1,93 @@
+"""Finds out whether a topic's newest keys follow another hash than the one that a producer is about to use.
+
+A topic does not store its producers' partitioner, so a sample of its last records must tell. The check is only advice,
+and must neither fail nor hold up a write:
+
+- It reads a bounded sample, with one Fetch for each of a few leaders, and judges what has arrived in time.
+- It reads nothing without READ on the topic, because a refused Fetch would be audited and counted as a denial.
+- It ends silently at any error.
+
+Tombstones do not count: those that were just sent by the wrong hash say nothing of where the values are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+
+from kbroker.client.admin import EARLIEST, LATEST, offsets_at
+from kbroker.client.batches import body_of
+from kbroker.client.cluster import Cluster
+from kbroker.client.consumer import TOPIC_NAMES
+from kbroker.client.errors import ClientError
+from kbroker.client.partitioners import Followed, followed_instead
+from kbroker.client.tasks import all_of
+from kbroker.errors import KafkaError, ProtocolError
+from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from kbroker.protocol.records import Record, decode_body, split_batches
+from kbroker.security.acls import Operation
+
+# The longest delay of the first record, as when a leader hangs.
+SECONDS_MAX = 1.0
+# So many leaders are asked for the ends of so many partitions each, and so many of those with records are read.
+LEADERS_MAX, ASKED_PARTITIONS_MAX, READ_PARTITIONS_MAX = 3, 100, 8
+# Of each partition. Reading begins this far before the end, and the broker sends the whole batch of that offset.
+RECORDS_MAX = 16
+# Of a response, beyond its first batch; and of one batch when it is decompressed.
+FETCH_BYTES, DECOMPRESSED_BYTES_MAX = 256 << 10, 4 << 20
+
+
+async def other_hash_of(cluster: Cluster, topic: str, partitioner: str) -> Followed | None:
+    """Return the other partitioner if the topic's newest keys follow it; None if they do not, or cannot be read."""
+    placed: list[tuple[bytes | None, int]] = []
+    count = 0
+    with suppress(TimeoutError, ClientError, KafkaError, ProtocolError):
+        async with asyncio.timeout(SECONDS_MAX):
+            [found] = (await cluster.metadata([topic], operations=True)).topics
+            count, rights = len(found.partitions), found.topic_authorized_operations
+            if count < 2 or (rights >= 0 and not rights >> Operation.READ & 1):  # below 0: not told
+                return None
+            led: dict[int, list[int]] = defaultdict(list)
+            for each in sorted(found.partitions, key=lambda each: each.partition_index):
+                if each.leader_id >= 0:
+                    led[each.leader_id].append(each.partition_index)
+            await all_of(
+                _sample(cluster, topic, leader, partitions[:ASKED_PARTITIONS_MAX], placed)
+                for leader, partitions in islice(led.items(), LEADERS_MAX)
+            )
+    return followed_instead(partitioner, placed, count)
+
+
+async def _sample(
+    cluster: Cluster, topic: str, leader: int, partitions: list[int], placed: list[tuple[bytes | None, int]]
+) -> None:
+    """Add the newest keys of a leader's partitions to `placed`."""
+    places = [(topic, each) for each in partitions]
+    starts, ends = await all_of(offsets_at(cluster, dict.fromkeys(places, at)) for at in (EARLIEST, LATEST))
+    wanted = [
+        FetchPartition(
+            partition=place[1],
+            fetch_offset=max(starts[place].offset, ends[place].offset - RECORDS_MAX),
+            partition_max_bytes=FETCH_BYTES // 4,
+        )
+        for place in places
+        if starts[place].offset < ends[place].offset
+    ]
+    if not wanted:
+        return
+    asked = FetchTopic(topic=topic, partitions=wanted[:READ_PARTITIONS_MAX])
+    request = FetchRequest(max_wait_ms=0, min_bytes=0, max_bytes=FETCH_BYTES, topics=[asked])
+    response = await (await cluster.broker(leader)).ask(request, newest=TOPIC_NAMES)
+    for part in (part for each in response.responses for part in each.partitions):
+        with suppress(ClientError, KafkaError, ProtocolError):  # damage in one partition
+            records = islice(_newest_batch_first(memoryview(part.records or b"")), RECORDS_MAX)
+            placed.extend((each.key, part.partition_index) for each in records if each.value is not None)
+
+
+def _newest_batch_first(batches: memoryview) -> Iterator[Record]:
+    for batch in reversed(split_batches(batches, cut_tail=True)):
+        if not batch.is_control:
+            yield from decode_body(batch, body_of(batch, DECOMPRESSED_BYTES_MAX), name_errors="replace")
