@@ -251,10 +251,9 @@ def _own_pair(given: Sequence[tuple[str, Path]]) -> dict[str, str]:
     (chain_flag, chain_path), (key_flag, key_path) = given[0], given[-1]
     alone = len(given) == 1
     if alone and key_flag == "--key" and not key_path.exists():
-        raise ClientError(
-            f"--key is a file with a key for TLS, and {key_path} is none; the key of a record is given by -k KEY, "
-            "or stands in its line: echo k1:value | kbroker produce TOPIC -K :"
-        )
+        from kbroker.cli.habits import hint_for_key
+
+        raise ClientError(f"--key is a file with a key for TLS, and {key_path} is none; {hint_for_key()}")
     chain, key = _read(chain_path, chain_flag), _read(key_path, key_flag)
     if PRIVATE_KEY not in key:
         cure = ": give its file as --key FILE" if alone and key_flag == "--cert" else ""

@@ -17,6 +17,10 @@ _LINES = (
 )
 _ENDS = "consume goes on until Ctrl-C; -e stops at what is there now, -n N after N records"
 _TIMES = "--from takes a time, too: 1h, 10:30, 2026-11-24T10:00:00Z"
+_BY_KEY = (
+    "consume has no filter for keys: kbroker consume TOPIC -e -o json | jq 'select(.key == \"KEY\")' prints the "
+    "records of one, and -K SEPARATOR prints keys"
+)
 _NEEDLESS = "leave it out"
 _LISTS = "say kbroker topic list, kbroker topic describe TOPIC, or kbroker cluster status"
 _OFFSETS = "kbroker consume TOPIC -p 0 --from @MILLISECONDS -e -n 1 -f '%o\\n' prints the offset at a time"
@@ -69,6 +73,7 @@ ELSEWHERE = {
         "--from-beginning": "consume begins there, unless --from says otherwise",
         "--offset": "--from OFFSET says where to begin",
         "--print-key": _KEYS,
+        **dict.fromkeys(("-k", "--record-key"), _BY_KEY),
         "--since": _TIMES,
         "--offset-reset": "--from says where to begin",
         "--tail": "--from -N begins N records before the end",
@@ -150,6 +155,11 @@ _OF_VALUES = {
     ("produce", "partitioner"): "librdkafka's consistent_random is crc32, and its murmur2_random is murmur2",
 }
 
+# By the verb: what a user may want who gives `--key`, the option for TLS, something that is no file.
+_OF_KEY = {
+    "produce": "the key of a record is given by -k KEY, or stands in its line: echo k1:value | kbroker produce TOPIC -K :",
+    "consume": _BY_KEY,
+}
 
 _OF_RECORDS = ("produce", "consume")
 _NO_COMMAND = re.compile(r"No such command '([^']*)'")  # click has a class for it since 8.4 alone
@@ -159,6 +169,12 @@ _ADDRESS_ALONE = re.compile(r"Got unexpected extra argument \(\S+:[0-9]+\)")
 def hint_for_verb(word: str, verbs: Sequence[str]) -> str:
     """Return a hint to the verb that an unknown first word stands for here."""
     return _VERBS.get(word.lower()) or _guess(word, verbs)
+
+
+def hint_for_key() -> str:
+    """Return a hint for a `--key` that names no file, in terms of the running command."""
+    ctx = click.get_current_context(silent=True)
+    return _OF_KEY.get(_verb_of(ctx) if ctx else "", "check its path")
 
 
 def with_hint(error: click.UsageError) -> click.UsageError:

@@ -154,6 +154,14 @@ def test_a_record_key_given_as_the_tls_key_option_gets_a_hint(cli, topic):
     assert "| kbroker produce TOPIC -K :" in failed.err
 
 
+def test_the_hint_for_the_tls_key_option_fits_the_command(cli, topic):
+    consuming = cli("consume", topic, "--key", "ann", code=1).err
+
+    assert "ann is none; consume has no filter for keys: kbroker consume TOPIC -e -o json | jq" in consuming
+    assert "-k KEY" not in consuming
+    assert cli("topic", "list", "--key", "ann", code=1).err.endswith("ann is none; check its path\n")
+
+
 def test_a_name_that_begins_with_a_dash_is_accepted_after_a_double_dash(cli):
     assert "created -x-y with 1 partition\n" == cli("topic", "create", "--", "-x-y").out
     assert "deleted -x-y\n" == cli("topic", "delete", "--yes", "--", "-x-y").out
