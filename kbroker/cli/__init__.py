@@ -29,8 +29,10 @@ VERBS = {
     "start": Verb("kbroker.cli.start", "start", "Start a broker and serve until SIGTERM or Ctrl-C."),
     "dev": Verb("kbroker.cli.dev", "dev", "Start a cluster on this machine and serve until Ctrl-C."),
     "topic": Verb("kbroker.cli.topic", "topic", "Create, list, describe, delete and alter topics."),
-    "produce": Verb("kbroker.cli.produce", "produce", "Send each line of stdin, or each FILE, as a record."),
-    "consume": Verb("kbroker.cli.consume", "consume", "Print the records of topics, and those that come."),
+    "produce": Verb(
+        "kbroker.cli.produce", "produce", "Produce records to a topic, from stdin or from files."
+    ),
+    "consume": Verb("kbroker.cli.consume", "consume", "Consume records from topics and print them."),
     "group": Verb(
         "kbroker.cli.group",
         "group",
@@ -100,7 +102,11 @@ VERBS = {
         "recover",
         "Recover the controller quorum after most voters have lost their disks.",
     ),
-    "dump-log": Verb("kbroker.cli.dump_log", "dump_log", "Show what is in a segment file."),
+    "dump-log": Verb(
+        "kbroker.cli.dump_log",
+        "dump_log",
+        "Print and check log segments and their indexes, like kafka-dump-log.",
+    ),
 }
 
 

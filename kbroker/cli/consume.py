@@ -32,13 +32,14 @@ if TYPE_CHECKING:
     callback=refuse_dashes,
 )
 @positions.where_option(
-    "--from", help=f"Where to begin: {positions.HELP} [default: beginning; a group: where it was]."
+    "--from",
+    help=f"Start position: {positions.HELP} [default: beginning]. A group's committed offsets take precedence.",
 )
 @click.option(
     "--until",
     metavar="WHERE",
     callback=positions.parsed_option,
-    help="Stop before this offset or time, written as for --from; at what is there now at the latest.",
+    help="Exit before this offset or time, written as for --from. Implies --stop-at-end.",
 )
 @click.option(
     "-p",
@@ -46,44 +47,58 @@ if TYPE_CHECKING:
     "partitions",
     type=click.IntRange(0),
     multiple=True,
-    help="Only these, of each topic. Repeatable.",
+    help="Consume only this partition of each topic. Repeatable.",
 )
-@click.option("-n", "--max-records", type=click.IntRange(1), metavar="N", help="Stop after N records.")
-@click.option("-e", "--stop-at-end", is_flag=True, help="Stop at what is there now, instead of following.")
+@click.option("-n", "--max-records", type=click.IntRange(1), metavar="N", help="Exit after N records.")
+@click.option(
+    "-e",
+    "--stop-at-end",
+    is_flag=True,
+    help="Exit at the current end offsets, instead of waiting for new records.",
+)
 @click.option(
     "-g",
     "--group",
     metavar="GROUP",
     shell_complete=complete_groups,
-    help="As a member of this group, which remembers how far it came.",
+    help="Join this consumer group, and commit offsets.",
 )
 @click.option(
     "--isolation",
     type=click.Choice(list(LEVELS)),
     default="read_uncommitted",
     show_default=True,
-    help="With read_committed: leave aborted transactions out, and wait for open ones.",
+    help="The isolation level. read_committed skips aborted transactions and waits for open ones.",
 )
 @click.option(
-    "-K", "--key-separator", metavar="TEXT", help="Print keys too, with this between key and value."
+    "-K",
+    "--key-separator",
+    metavar="TEXT",
+    help="Print the key, this text and the value, like print.key with key.separator.",
 )
 @click.option(
     "-f",
     "--format",
     "form",
     metavar="FORMAT",
-    help="Print each record so, as kcat -f does: '%t-%p %o %k: %s\\n'; %T is its time, %h are its headers.",
+    help="Print each record by a format string, as kcat -f does: %t topic, %p partition, %o offset, %k key, "
+    "%s value, %h headers, %T timestamp, \\n newline.",
 )
 @click.option(
     "--value-as",
     type=click.Choice(list(FORMATS)),
     metavar="FORMAT",
-    help=f"Decode values: {', '.join(FORMATS)}. What does not fit is printed as hex.",
+    help=f"Deserialize values as: {', '.join(FORMATS)}. A value in another format is printed as hex.",
 )
-@click.option("--key-as", type=click.Choice(list(FORMATS)), metavar="FORMAT", help="Decode keys likewise.")
-@click.option("--raw", is_flag=True, help="Bytes as they are on a terminal too, control characters and all.")
+@click.option(
+    "--key-as",
+    type=click.Choice(list(FORMATS)),
+    metavar="FORMAT",
+    help="Deserialize keys in one of the formats of --value-as.",
+)
+@click.option("--raw", is_flag=True, help="Do not escape control characters on a terminal.")
 @registry_option(
-    "Decode Avro and Protobuf by this registry. The flag implies --value-as auto and --key-as auto"
+    "Deserialize Avro and Protobuf with this schema registry. Implies --value-as auto and --key-as auto"
 )
 @remote
 async def consume(
@@ -103,13 +118,16 @@ async def consume(
     raw: bool,
     schema_registry: str | None,
 ) -> None:
-    """Print the records of topics, and those that come.
+    """Consume records from topics and print them.
+
+    By default it prints each value as a line, from the earliest offset on, and waits for new records until Ctrl-C.
+    It commits offsets only with --group.
 
     \b
     Examples:
       kbroker consume greetings -e
       kbroker consume orders --from 15m -o json
-      kbroker consume orders payments -o json
+      kbroker consume orders payments --group billing -n 100
       kbroker consume orders -p 0 --from -10 -e -K :
       kbroker consume counts --from 2h --until 1h -K : --key-as int --value-as auto
       kbroker consume orders -e --schema-registry localhost:8081

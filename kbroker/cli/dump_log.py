@@ -26,22 +26,30 @@ SHOWN_MAX = 10
 
 @click.command("dump-log")
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True))
-@click.option("--deep-iteration", is_flag=True, help="Show every record of a batch.")
-@click.option("--print-data-log", is_flag=True, help="Show every record with its key, value and headers.")
+@click.option("--deep-iteration", is_flag=True, help="Decode and check every record, and print its metadata.")
 @click.option(
-    "--verify", is_flag=True, help="Check the records of every batch too, and print only what is damaged."
+    "--print-data-log",
+    is_flag=True,
+    help="Print each record's key, value and headers too. Implies --deep-iteration.",
+)
+@click.option(
+    "--verify",
+    is_flag=True,
+    help="Print only damage, and check the records' lengths too. Add --deep-iteration to check their fields.",
 )
 def dump_log(files: tuple[str, ...], deep_iteration: bool, print_data_log: bool, verify: bool) -> None:
-    """Show what is in a segment file.
+    """Print and check log segments and their indexes, like kafka-dump-log.
 
     FILES are a partition's segments (.log), indexes (.index, .timeindex, .txnindex), producer snapshots (.snapshot)
-    or checkpoints, or the journal of a data directory (flush-journal.0 and .1).
-    An index is compared with the segment beside it. What is damaged is said with its position, and the
-    exit code is 1. With --verify, files of other kinds are named and left out.
+    or checkpoints, or the journal of a data directory (flush-journal.0 and .1). No broker needs to run.
+
+    An index is compared with the segment beside it. Damage is reported with its byte position, and the exit code is
+    then 1. With --verify, files of other kinds are named and skipped.
 
     \b
     Examples:
-      kbroker dump-log data/orders-0/00000000000000000000.log
+      kbroker dump-log data/orders-0/00000000000000000000.log --print-data-log
+      kbroker dump-log --verify data/orders-0/*
     """
     depth = Depth(records=deep_iteration or print_data_log, data=print_data_log, verify=verify)
     known = {path: dump for path in files if (dump := dumper(path)) is not None}

@@ -84,18 +84,22 @@ def no_such_file(name: str, words: Sequence[str]) -> str:
     "--input",
     "form",
     type=click.Choice(["lines", "json", "raw", "whole"]),
-    help="lines: each line is a value [default]; json: each is an object with value, key, headers, partition, timestamp, "
-    "or a line of kcat -J; raw: as lines, whose bytes stay as they are; whole: all of stdin is one value.",
+    help="Input format. lines: each line is a value [default]. json: each line is an object with value, key, headers, "
+    "partition and timestamp, or output of kcat -J. raw: like lines, but keep \\r and byte-order marks. "
+    "whole: all of stdin is one value.",
 )
 @click.option(
-    "-K", "--key-separator", metavar="TEXT", help="What stands between key and value in a line: \\t is a tab."
+    "-K",
+    "--key-separator",
+    metavar="TEXT",
+    help="Split each line into key and value at this text, like parse.key with key.separator. \\t is a tab.",
 )
-@click.option("-k", "--record-key", metavar="TEXT", help="The key of each record.")
+@click.option("-k", "--record-key", metavar="TEXT", help="Use this key for every record.")
 @click.option(
     "-Z",
     "--empty-as-null",
     is_flag=True,
-    help="Send an empty value as null, a tombstone. Likewise an empty key.",
+    help="Send empty values and keys as null. A null value is a tombstone.",
 )
 @click.option(
     "-H",
@@ -104,13 +108,13 @@ def no_such_file(name: str, words: Sequence[str]) -> str:
     multiple=True,
     metavar="NAME=VALUE",
     callback=header_pairs,
-    help="For each record.",
+    help="Add this header to every record. Repeatable.",
 )
 @click.option(
     "-p",
     "--partition",
     type=click.IntRange(0),
-    help="To this partition [default: by key, else batches take turns].",
+    help="Send all records to this partition [default: by key; round-robin in batches without one].",
 )
 @click.option(
     "--partitioner",
@@ -118,9 +122,15 @@ def no_such_file(name: str, words: Sequence[str]) -> str:
     help=f"Hash that maps a key to its partition. Use your application's: {MURMUR2} for {PARTITIONERS[MURMUR2]}; "
     f"{CRC32} for {PARTITIONERS[CRC32]} [default: {MURMUR2}].",
 )
-@click.option("--repartition", is_flag=True, help="With --input json: ignore the partitions that lines name.")
 @click.option(
-    "--acks", type=click.Choice(list(ACKS)), default="all", show_default=True, help="Whose word counts."
+    "--repartition", is_flag=True, help="With --input json, ignore the field partition and partition by key."
+)
+@click.option(
+    "--acks",
+    type=click.Choice(list(ACKS)),
+    default="all",
+    show_default=True,
+    help="Acknowledgements to wait for: none, the leader's, or those of all in-sync replicas.",
 )
 @click.option(
     "-z",
@@ -128,33 +138,36 @@ def no_such_file(name: str, words: Sequence[str]) -> str:
     type=click.Choice(CODECS),
     default="none",
     show_default=True,
-    help="Compression codec.",
+    help="Compress batches with this codec.",
 )
 @click.option(
     "--key-as",
     type=click.Choice(["text", *PLAIN_FORMATS]),
     default="text",
     metavar="FORMAT",
-    help=f"Send each key's text as: text [default], {', '.join(PLAIN_FORMATS)}.",
+    help=f"Serialize keys as: text [default], {', '.join(PLAIN_FORMATS)}.",
 )
 @click.option(
     "--value-as",
     type=click.Choice(["text", *PLAIN_FORMATS]),
     default="text",
     metavar="FORMAT",
-    help="Send values likewise.",
+    help="Serialize values in one of the formats of --key-as.",
 )
 @click.option(
     "--value-schema",
     metavar="SCHEMA",
     shell_complete=complete_subjects,
-    help="Encode each value, which is JSON, by this schema: SUBJECT, SUBJECT@VERSION, an id or a GUID. "
-    "#MESSAGE after it chooses a Protobuf message.",
+    help="Serialize JSON values with this schema of the registry: SUBJECT, SUBJECT@VERSION, an id or a GUID. "
+    "Append #MESSAGE to choose a Protobuf message.",
 )
 @click.option(
-    "--key-schema", metavar="SCHEMA", shell_complete=complete_subjects, help="Encode keys likewise."
+    "--key-schema",
+    metavar="SCHEMA",
+    shell_complete=complete_subjects,
+    help="Serialize JSON keys with this schema, named as for --value-schema.",
 )
-@registry_option("The registry of these schemas")
+@registry_option("The schema registry for --value-schema and --key-schema")
 @remote
 async def produce(
     session: Session,
@@ -176,7 +189,10 @@ async def produce(
     key_schema: str | None,
     schema_registry: str | None,
 ) -> None:
-    """Send each line of stdin, or each FILE, as a record.
+    """Produce records to a topic, from stdin or from files.
+
+    Each line of stdin becomes a record. Each FILE becomes one record as a whole. Keys are partitioned as by Java's
+    producer: if your application uses librdkafka, give --partitioner crc32, or a tombstone may miss its key.
 
     \b
     Examples:
