@@ -73,6 +73,23 @@ def uuid_text(value: UUID) -> str:
     return base64.urlsafe_b64encode(value.bytes)[:22].decode()
 
 
+def cluster_id_key(cluster_id: str) -> str:
+    """Return one text for all spellings of a cluster id.
+
+    22 characters of base64 have four bits more than a UUID. Kafka 3.6 stores an id with these bits cleared, later
+    versions as it was typed. An id that is no UUID has only one spelling.
+    """
+    try:
+        return uuid_text(uuid_of(cluster_id))
+    except ValueError:
+        return cluster_id
+
+
+def same_cluster_id(one: str, other: str) -> bool:
+    """Tell whether two cluster ids have the same bytes."""
+    return one == other or cluster_id_key(one) == cluster_id_key(other)
+
+
 def uuid_of(text: str) -> UUID:
     """Return the UUID that `uuid_text` has written; ValueError for any other text."""
     try:

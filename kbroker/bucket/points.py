@@ -15,6 +15,7 @@ from kbroker.cluster.lineage import is_drill
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cooperative import Steps, in_thread
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import same_cluster_id
 from kbroker.observe import logs
 from kbroker.seams import Random, Threads
 
@@ -107,7 +108,10 @@ class OwnPoints:
             if summary.number > progress.newest:
                 yield from self._adopt(point)
             self.newest = point
-        elif not (self._is_former(summary.number + 1) and summary.cluster_id == self._state.cluster_id):
+        elif not (
+            self._is_former(summary.number + 1)
+            and same_cluster_id(summary.cluster_id, self._state.cluster_id)
+        ):
             raise self._foreign(summary)
 
     def _adopt(self, point: Point) -> Steps[None]:
@@ -118,7 +122,7 @@ class OwnPoints:
         self.newest = point
 
     def _foreign(self, summary: Summary) -> ForeignPrefix:
-        is_twin = summary.cluster_id == self._state.cluster_id
+        is_twin = same_cluster_id(summary.cluster_id, self._state.cluster_id)
         writer = "a copy or an earlier state of this cluster" if is_twin else f"cluster {summary.cluster_id}"
         return ForeignPrefix(
             f"{self._bucket.url} is used by {writer}, which wrote point {summary.number}: "

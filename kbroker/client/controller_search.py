@@ -16,7 +16,7 @@ from kbroker.client.connection import Address, Connection, connect
 from kbroker.client.errors import ClientError, raise_error
 from kbroker.client.settings import ClientSettings
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import CLUSTER_METADATA_TOPIC, Endpoint
+from kbroker.model import CLUSTER_METADATA_TOPIC, Endpoint, same_cluster_id
 from kbroker.protocol.messages.cluster import DescribeQuorumRequest, PartitionData, TopicData
 from kbroker.protocol.messages.metadata import MetadataRequest
 
@@ -98,7 +98,8 @@ class _Search(NamedTuple):
             return Answer(Finding.FAILED, address, error)
 
     async def _ask(self, connection: Connection) -> Finding:
-        if (await connection.ask(MetadataRequest(topics=[]))).cluster_id != self.cluster_id:
+        found = (await connection.ask(MetadataRequest(topics=[]))).cluster_id
+        if not same_cluster_id(found or "", self.cluster_id):
             return Finding.OTHER_CLUSTER
         # Metadata names a controller also where there is none.
         log = TopicData(topic_name=CLUSTER_METADATA_TOPIC, partitions=[PartitionData(partition_index=0)])

@@ -12,6 +12,7 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
+from kbroker.model import cluster_id_key
 from kbroker.seams import Random
 
 # The kinds of a fork. Any other is a later version's, and replaces nothing.
@@ -76,7 +77,7 @@ class History(msgspec.Struct, frozen=True, array_like=True):
     @property
     def cluster_ids(self) -> set[str]:
         """The id of this cluster, and those of the clusters that it was restored from."""
-        return {self.cluster_id, *(fork.cluster_id for fork in self.lineage)}
+        return set(map(cluster_id_key, (self.cluster_id, *(fork.cluster_id for fork in self.lineage))))
 
 
 class Relation(Enum):

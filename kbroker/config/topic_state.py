@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple
 
+from kbroker.model import same_cluster_id
+
 RESTORE_SOURCE = "kbroker.restore.source"
 MIRROR_SOURCE = "kbroker.mirror.source"
 MARKS = (RESTORE_SOURCE, MIRROR_SOURCE)
@@ -114,7 +116,8 @@ def refusal_of_change(before: Mapping[str, str], after: Mapping[str, str]) -> st
         )
     if (
         new is not None
-        and (new.cluster_id, new.topic_id) == (old.cluster_id, old.topic_id)
+        and same_cluster_id(new.cluster_id, old.cluster_id)
+        and new.topic_id == old.topic_id
         and _MIRROR_ORDER.index(new.state) >= _MIRROR_ORDER.index(old.state)
         and (not hold or (new.state is TopicState.PROMOTED and hold != ADOPTED))
     ):

@@ -21,7 +21,7 @@ from kbroker.mirror import marks, notes, topics
 from kbroker.mirror.selection import Selection, WrongPattern
 from kbroker.mirror.side import Side, SideError, errors_of
 from kbroker.mirror.topics import Action, Topic, Verdict
-from kbroker.model import uuid_text
+from kbroker.model import same_cluster_id, uuid_text
 from kbroker.observe import logs
 from kbroker.protocol.messages.own import RestoreRecordsRequest
 
@@ -139,7 +139,7 @@ class TopicSync:
         shared = [name for name, id in self.source.topic_ids.items() if id.int and ours.get(name) == id]
         if (
             shared
-            and self.source.cluster_id == self.target.cluster_id
+            and same_cluster_id(self.source.cluster_id, self.target.cluster_id)
             and (await self.source.call(Cluster.any)).offers(RestoreRecordsRequest)
         ):
             raise ClientError(

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from kbroker.config.topic_state import ADOPTED, RESTORE_SOURCE, MirrorMark, TopicState, mirror_mark, state_of
 from kbroker.config.topics import RETENTION_CONFIGS, TOPIC_OPTIONS
-from kbroker.model import uuid_text
+from kbroker.model import same_cluster_id, uuid_text
 
 # The detail in the mark of a topic that `mirror copy` fills. That command opens no topic without it.
 ONE_TIME = "once"
@@ -95,7 +95,7 @@ HAS_RECORDS = Verdict(
 def judge(original: Topic | None, copy: Topic | None, cluster_id: str, *, detail: str = "") -> Verdict | None:
     """Decide on the two topics of one name. None: the name has nothing to do with the source `cluster_id`."""
     mark = None if copy is None else mirror_mark(copy.configs)
-    if copy is not None and mark is not None and mark.cluster_id == cluster_id:
+    if copy is not None and mark is not None and same_cluster_id(mark.cluster_id, cluster_id):
         return _judge_copy(original, copy, detail)
     if original is None:
         return None

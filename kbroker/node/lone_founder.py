@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.cluster.lineage import RECOVERY, History, Lineage, is_drill
+from kbroker.model import same_cluster_id
 from kbroker.storage.directory import LogDirectory
 
 # An empty file beside the journal: the next start puts that journal aside, and begins as an empty broker.
@@ -49,7 +50,9 @@ def judge(own: Founder, history: History, applied_index: int | None) -> Verdict:
     if not own.has_stored:
         return Verdict.GIVES_WAY
     later = [fork for fork in caller if fork not in own.lineage]
-    is_source = any(fork.kind != RECOVERY and fork.cluster_id == own.cluster_id for fork in later)
+    is_source = any(
+        fork.kind != RECOVERY and same_cluster_id(fork.cluster_id, own.cluster_id) for fork in later
+    )
     return Verdict.STAYS if is_source else Verdict.STOPS  # rule L2
 
 
@@ -59,7 +62,7 @@ def why_stopped(own: Founder, folder: str, *, node_id: int, caller: int, cluster
     keep = (
         f"If this broker has the data to keep, delete nothing: stop broker {caller}, and start this one again"
     )
-    if cluster_id == own.cluster_id:
+    if same_cluster_id(cluster_id, own.cluster_id):
         return (
             f"{folder} holds a log that this broker has begun alone, and {calls}. {keep}. Otherwise remove that folder, "
             "and this broker joins the others; if clients have written to it meanwhile, start it on an empty data "

@@ -7,6 +7,7 @@ from enum import StrEnum
 from typing import Any
 from uuid import UUID
 
+from kbroker.model import same_cluster_id
 from kbroker.peers.messages import Hello, Refusal
 from kbroker.security.broker_uri import BROKER_URI, common_names_of, is_of_broker, uri_with_id, uris_of
 
@@ -75,7 +76,7 @@ def check_hello(own: Hello, other: Hello, linked: UUID | None) -> Refusal | None
 
 def check_cluster(own: Hello, peer: int, cluster_id: str | None) -> Refusal | None:
     """Refuse a peer of another cluster. A broker without a cluster id fits every cluster."""
-    if None in (own.cluster_id, cluster_id) or own.cluster_id == cluster_id:
+    if own.cluster_id is None or cluster_id is None or same_cluster_id(own.cluster_id, cluster_id):
         return None
     return Refusal(
         Kind.CLUSTER,

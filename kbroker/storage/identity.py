@@ -10,7 +10,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 from kbroker.errors import StartError
-from kbroker.model import new_uuid, uuid_of, uuid_text
+from kbroker.model import new_uuid, same_cluster_id, uuid_of, uuid_text
 from kbroker.seams import Disk, Random
 from kbroker.storage.files.text_files import read_properties, replace_file, write_properties
 
@@ -83,10 +83,10 @@ def claim(
             "or use another data directory (--data-dir)"
         )
     found_cluster = values.get("cluster.id")
-    if found_cluster and cluster_id and found_cluster != cluster_id:
+    if found_cluster and cluster_id and not same_cluster_id(found_cluster, cluster_id):
         raise StartError(
-            f"{path} belongs to cluster {found_cluster}, not {cluster_id}: use another data directory "
-            "(--data-dir)"
+            f"{path} belongs to cluster {found_cluster}, not {cluster_id}: set kbroker.cluster.id={found_cluster} "
+            "(CLUSTER_ID in the image), or use another data directory (--data-dir)"
         )
     try:
         directory_id = uuid_of(values["directory.id"])

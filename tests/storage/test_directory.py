@@ -62,6 +62,19 @@ def test_a_directory_of_another_node_or_cluster_is_refused(
     opened(disk)  # and it is not left locked
 
 
+def test_a_cluster_id_with_the_same_bytes_opens_the_directory_and_keeps_its_spelling(
+    disk: MemoryDisk,
+) -> None:
+    first = Broker(disk).directory
+    first.open(0, "MkU3OEVBNTcwNTJENDM2Qg")
+    first.close()
+
+    assert (
+        "MkU3OEVBNTcwNTJENDM2Qg"
+        == Broker(disk).directory.open(0, "MkU3OEVBNTcwNTJENDM2Qk").identity.cluster_id
+    )
+
+
 def test_a_directory_in_use_is_refused(tmp_path_factory: pytest.TempPathFactory) -> None:
     path = str(tmp_path_factory.mktemp("data"))
     first = Broker(RealDisk(), path)

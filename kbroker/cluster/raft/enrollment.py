@@ -22,7 +22,7 @@ from kbroker.cluster.raft.machine import first_snapshot
 from kbroker.cluster.raft.messages import Hello, Standing
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import StartError
-from kbroker.model import NO_BROKER, new_uuid, uuid_text
+from kbroker.model import NO_BROKER, new_uuid, same_cluster_id, uuid_text
 from kbroker.observe import logs
 from kbroker.seams import Random
 
@@ -75,7 +75,7 @@ class Enrollment:
             self._count_start()
 
     def _check(self, origin: Origin) -> None:
-        if self._cluster_id not in (None, origin.cluster_id):
+        if self._cluster_id is not None and not same_cluster_id(self._cluster_id, origin.cluster_id):
             raise StartError(
                 f"{self._folder} belongs to cluster {origin.cluster_id}, not {self._cluster_id}: "
                 "use another data directory (--data-dir)"

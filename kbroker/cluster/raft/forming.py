@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from kbroker.cluster.raft.messages import Standing
 from kbroker.cluster.voters import Voters
+from kbroker.model import cluster_id_key, same_cluster_id
 
 Standings = Mapping[int, Standing]
 
@@ -37,7 +38,7 @@ def source(node_id: int, founders: Voters, standings: Standings) -> Source | Non
             return Source(id, learning=True)
     if not _all_answered(node_id, founders, standings) or any(each.elected for each in standings.values()):
         return None
-    if len({standings[id].cluster_id for id in founders} - {None}) > 1:
+    if len({cluster_id_key(named) for id in founders if (named := standings[id].cluster_id)}) > 1:
         return None
     if any(each.origin for each in standings.values()):
         holders = [id for id in founders if _voters_of(standings[id]).ids == founders.ids]
@@ -58,7 +59,10 @@ def refusal(node_id: int, voters: Voters, standings: Standings, folder: str) -> 
     if own.ran_alone:
         return _refusal_of_single(node_id, voters, others, folder)
     for id, each in others.items():
-        if own.cluster_id and each.cluster_id not in (None, own.cluster_id) and (each.leads or id in voters):
+        is_foreign = (
+            own.cluster_id and each.cluster_id and not same_cluster_id(own.cluster_id, each.cluster_id)
+        )
+        if is_foreign and (each.leads or id in voters):
             return (
                 f"this broker belongs to cluster {own.cluster_id}, broker {id} to cluster {each.cluster_id}: correct "
                 "--seed, or give all the same kbroker.cluster.id or none and start the wrong one on an empty data directory"

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from kbroker.cluster import features
 from kbroker.errors import ErrorCode
-from kbroker.model import NO_BROKER
+from kbroker.model import NO_BROKER, same_cluster_id
 from kbroker.protocol.messages import OWN_FEATURE, OWN_SOFTWARE
 from kbroker.protocol.messages.api_versions import (
     ApiVersion,
@@ -91,7 +91,8 @@ def _misrouted(services: Services, request: ApiVersionsRequest) -> ErrorCode:
         return ErrorCode.INVALID_REQUEST
     if request.cluster_id is None:
         return ErrorCode.NONE
-    is_meant = (request.cluster_id, request.node_id) == (services.cluster.state.cluster_id, services.node_id)
+    own = services.cluster.state.cluster_id
+    is_meant = same_cluster_id(request.cluster_id, own) and request.node_id == services.node_id
     return ErrorCode.NONE if is_meant else ErrorCode.REBOOTSTRAP_REQUIRED
 
 

@@ -13,6 +13,7 @@ from kbroker.cluster.commands import WishVote
 from kbroker.config.broker import VOTERS_MAX
 from kbroker.cooperative import Steps, sleep
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import same_cluster_id
 from kbroker.protocol.messages.voters import (
     AddRaftVoterRequest,
     AddRaftVoterResponse,
@@ -66,7 +67,7 @@ def handle_remove_raft_voter(
 
 def _catch_up(services: Services, cluster_id: str | None) -> Steps[None]:
     own = services.cluster.state.cluster_id
-    if cluster_id not in (None, own):
+    if cluster_id is not None and not same_cluster_id(cluster_id, own):
         raise KafkaError(ErrorCode.INCONSISTENT_CLUSTER_ID, f"The id of this cluster is {own}.")
     if behind := (yield from catch_up(services)):
         raise behind

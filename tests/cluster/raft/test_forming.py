@@ -55,6 +55,15 @@ def test_voters_with_different_cluster_ids_form_nothing():
     assert [] == group.disks[0].list(FOLDER)
 
 
+def test_two_spellings_of_one_cluster_id_form_and_join_one_cluster():
+    stored, typed = "MkU3OEVBNTcwNTJENDM2Qg", "MkU3OEVBNTcwNTJENDM2Qk"
+    group = Group().start(0, cluster_id=stored).start(1, 2, 3, cluster_id=typed)
+
+    group.run(5)
+
+    assert [stored] * 4 == [group.processes[id].log.state.cluster_id for id in range(4)]
+
+
 def test_a_directory_of_another_cluster_does_not_join(group):
     group.start(3, cluster_id="other").run(1)
 
