@@ -54,22 +54,38 @@ class Session:
         self.reach = reach
         self.json = output == "json"
         self.yes = yes
-        servers = ",".join(map(str, reach.bootstrap))
+        self._clusters: list[Cluster] = []
         # The subject of questions and results. A subcommand that talks to a schema registry puts that here.
-        self.target = f"cluster {servers} (from {reach.origin})" if reach.origin else f"cluster {servers}"
+        self.target = reach.target
 
-    def cluster(self) -> Cluster:
-        """The cluster; use it with `async with`."""
+    def cluster(self, *, follows_restore: bool = False) -> Cluster:
+        """The cluster; use it with `async with`. `follows_restore`: it may be replaced by a restore of itself."""
         from kbroker.client.cluster import Cluster
+        from kbroker.client.identity import NamedCluster, Successor
 
         reach = self.reach
-        return Cluster(
+        named = NamedCluster(reach.bootstrap, Successor.RESTORED if follows_restore else Successor.NONE)
+        cluster = Cluster(
             reach.bootstrap,
             reach.context(),
             sasl=reach.sasl,
             client_id=reach.client_id,
             changes=reach.changes,
+            named=named,
         )
+        self._clusters.append(cluster)
+        return cluster
+
+    def refuse_foreign_brokers(self) -> None:
+        """Fail if a result lacks a broker because its address leads to another cluster. Waiting would not help."""
+        from kbroker.client.errors import OtherCluster
+
+        for cluster in self._clusters:
+            for node, error in sorted(cluster.silent.items()):
+                if isinstance(error, OtherCluster):
+                    raise Failure(
+                        f"broker {node} is not at its advertised address: correct its advertised.listeners"
+                    )
 
     @property
     def will_ask(self) -> bool:
@@ -303,6 +319,7 @@ def run(
             session = Session(reach, output, yes=yes)
             with _naming_target(session, is_kafka_tool=is_kafka_tool):
                 asyncio.run(_run_until_sigterm(verb(session)))
+                session.refuse_foreign_brokers()
         except asyncio.CancelledError:
             leave(TERMINATED)
         except (KafkaError, ClientError) as error:

@@ -1,5 +1,9 @@
-"""A cluster as a client sees it: which broker leads what, connections to them, and trying again. Knows no messages but
-Metadata and FindCoordinator.
+"""`Cluster`: a cluster as a client sees it: which broker leads what, connections to them, and retries.
+
+Each connection is checked against the `NamedCluster` before it is handed out. The first one needs no request of its
+own for that, because the Metadata response that most callers begin with tells the id. Each request then passes the
+gate of `Changes`. Before the first change, all bootstrap servers must agree on the id: otherwise it would depend on
+which of them answers first, which cluster is changed.
 """
 
 from __future__ import annotations
@@ -11,17 +15,19 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
-from kbroker.client.changes import Changes, api_of, effect_of
+from kbroker.client.changes import Changes, Effect, api_of, effect_of
 from kbroker.client.connection import CLIENT_ID, Address, Connection, connect
 from kbroker.client.errors import (
     ClientError,
     Disconnected,
     GivenUp,
+    OtherCluster,
     TopicError,
     Unreachable,
     error_of,
     raise_error,
 )
+from kbroker.client.identity import NamedCluster, Successor
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.metadata import (
@@ -44,6 +50,8 @@ PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.05, 1.0
 NEXT_ADDRESS_SECONDS = 1.0
 # The wait for one broker or partition where an answer is useful without it. Afterwards it is left out.
 SHORT_WAIT_SECONDS = 5.0
+# The wait for the id at a further address. One that is slower is checked when it is first used.
+PROBE_SECONDS = 1.0
 
 TOPIC_IDS_FROM = 12  # Metadata's topics may be named by ids from v10; names do for us
 GROUP, TRANSACTION = 0, 1  # FindCoordinator's kinds of keys
@@ -64,7 +72,7 @@ class Cluster:
     """A cluster found through its bootstrap servers. `async with Cluster(servers, tls) as cluster`.
 
     An `impatient` one gives a broker only the short wait for a connection, even where no answer is possible without it.
-    `routes` has the addresses to connect to in place of others.
+    `routes` has the addresses to connect to in place of others. Clients that mean the same cluster share `named`.
     """
 
     def __init__(
@@ -78,8 +86,10 @@ class Cluster:
         impatient: bool = False,
         routes: Mapping[Address, Address] | None = None,
         changes: Changes | None = None,
+        named: NamedCluster | None = None,
     ) -> None:
         self.bootstrap = list(bootstrap)
+        self.named = named or NamedCluster(bootstrap)
         self.tls = tls
         self.sasl = sasl
         self.routes = routes or {}
@@ -94,12 +104,13 @@ class Cluster:
         self._impatient = impatient
         self._connections: dict[tuple[Address, bool], Connection] = {}
         self._opening: dict[tuple[Address, bool], asyncio.Lock] = {}
+        self._comparing = asyncio.Lock()  # also keeps the changes that wait for it in their order
         self._leaders: dict[tuple[str, int], int] = {}
         self._partitions: dict[str, int] = {}
         self._coordinators: dict[str, tuple[int, Address]] = {}
 
     async def __aenter__(self) -> Cluster:
-        await self.any()
+        await self.contact()
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -132,21 +143,29 @@ class Cluster:
         async with self._opening.setdefault(which, asyncio.Lock()):
             found = self._connections.get(which)
             if found is None or not found.open:
-                found = self._connections[which] = await connect(
-                    address, self.tls, self._client_id, self.sasl, via=self.routes.get(address)
-                )
+                found = self._connections[which] = await self._connect(address)
                 found.admit = self._admit
-            return found
-
-    async def _admit(self, request: Message) -> None:
-        self._changes.admit(effect_of(request), api_of(request))
+            return found if self.named.id is None else await self._checked(found)
 
     async def any(self) -> Connection:
         """A connection to some broker: one that is open, else to the first that answers, bootstrap servers first."""
+        return await self._checked(await self.contact())
+
+    async def contact(self) -> Connection:
+        """As `any`, but unchecked while the cluster's id is unknown. Only for Metadata, and for what precedes a login."""
         for (_, patient), connection in self._connections.items():
-            if connection.open and not patient:
+            if (
+                connection.open
+                and not patient
+                and (self.named.id is None or self.named.has_id(connection.cluster_id))
+            ):
                 return connection
         return await self._first_to_answer(list(dict.fromkeys([*self.bootstrap, *self.brokers.values()])))
+
+    async def _connect(self, address: Address) -> Connection:
+        expected = None if self.sasl is None else self.named.expected_at(address)
+        via = self.routes.get(address)
+        return await connect(address, self.tls, self._client_id, self.sasl, via=via, expected=expected)
 
     async def _first_to_answer(self, untried: list[Address]) -> Connection:
         attempts: list[asyncio.Task[Connection]] = []
@@ -273,6 +292,77 @@ class Cluster:
         self._leaders.clear()
         self._coordinators.clear()
 
+    # -- the cluster's identity
+
+    async def _checked(self, connection: Connection) -> Connection:
+        if not self.named.has_id(connection.cluster_id):
+            await self._judge(connection, await _no_topics(connection))
+        return connection
+
+    async def _judge(self, connection: Connection, answer: MetadataResponse) -> None:
+        """Accept a connection by its Metadata response, or close it and raise OtherCluster."""
+        named, address, found = self.named, connection.address, answer.cluster_id or ""
+        if named.id is None:
+            named.id = found
+        if not named.has_id(found) and await self._is_successor(connection) and not named.has_id(found):
+            from kbroker.observe.logs import get_logger
+
+            get_logger("client").warning("cluster replaced", address=address, cluster=found, was=named.id)
+            named.id = found
+            self.forget()
+        if not named.has_id(found):
+            await connection.close()
+            raise named.refusal(address, found)
+        connection.cluster_id = found
+        named.members[address] = None
+        named.note_brokers((each.node_id, Address(each.host, each.port)) for each in answer.brokers)
+
+    async def _is_successor(self, connection: Connection) -> bool:
+        from kbroker.protocol.messages.own import DescribeHistoryRequest
+
+        named = self.named
+        if not named.may_be_replaced_at(connection.address):
+            return False
+        if named.successor is Successor.RESTORED:
+            if not connection.offers(DescribeHistoryRequest):
+                return False
+            history = await connection.ask(DescribeHistoryRequest())
+            if not any(named.has_id(fork.cluster_id) for fork in history.forks):
+                return False
+        others = {*named.addresses, *named.advertised} - {connection.address}
+        return not any(map(named.has_id, await asyncio.gather(*map(self._id_at, others))))
+
+    async def _admit(self, request: Message) -> None:
+        effect = effect_of(request)
+        if effect is Effect.READ:
+            return
+        self._changes.require_writable(f"{api_of(request)} is not sent")
+        async with self._comparing:
+            if not self.named.are_addresses_compared:
+                await self._compare_bootstrap_servers()
+        self._changes.admit(effect, api_of(request))
+
+    async def _compare_bootstrap_servers(self) -> None:
+        named = self.named
+        others = [
+            each for each in named.addresses if each not in named.members and each not in named.advertised
+        ]
+        for address, found in zip(others, await asyncio.gather(*map(self._id_at, others)), strict=True):
+            if found is not None and not named.has_id(found):
+                raise named.refusal(address, found)
+        named.are_addresses_compared = True
+
+    async def _id_at(self, address: Address) -> str | None:
+        """Return the id of the cluster at an address; None if it does not tell in time."""
+        with suppress(ClientError, TimeoutError):
+            async with asyncio.timeout(PROBE_SECONDS):
+                connection = await self._connect(address)
+                try:
+                    return (await _no_topics(connection)).cluster_id or ""
+                finally:
+                    await connection.close()
+        return None
+
     # -- metadata
 
     async def metadata(
@@ -281,9 +371,10 @@ class Cluster:
         """The brokers, and topics by name (None: all of them). `operations`: with the user's rights on each."""
         asked = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
         request = MetadataRequest(topics=asked, allow_auto_topic_creation=create)
-        connection = await self.any()
+        connection = await (self.any() if create else self.contact())
         request.include_topic_authorized_operations = operations and connection.version(MetadataRequest) >= 8
         answer: MetadataResponse = await connection.ask(request, oldest=4, newest=TOPIC_IDS_FROM)
+        await self._judge(connection, answer)
         self.brokers = {broker.node_id: Address(broker.host, broker.port) for broker in answer.brokers}
         self.controller_id = answer.controller_id
         self.cluster_id = answer.cluster_id
@@ -322,7 +413,7 @@ class Cluster:
             except Disconnected:
                 if time.monotonic() + pause > deadline:
                     raise
-            except GivenUp:
+            except (GivenUp, OtherCluster):
                 raise
             except Unreachable:
                 # the first contact must not take half a minute to fail; later a broker may be restarting
@@ -331,3 +422,10 @@ class Cluster:
             self.forget()
             await asyncio.sleep(pause)
             pause = min(2 * pause, PAUSE_SECONDS_MAX)
+
+
+async def _no_topics(connection: Connection) -> MetadataResponse:
+    answer: MetadataResponse = await connection.ask(
+        MetadataRequest(topics=[]), oldest=4, newest=TOPIC_IDS_FROM
+    )
+    return answer

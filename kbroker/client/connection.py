@@ -14,7 +14,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from kbroker import __version__
 from kbroker.client import alerts
-from kbroker.client.errors import Cause, Disconnected, LoginRefused, Silent, TlsRefused, TooOld, Unreachable
+from kbroker.client.errors import (
+    Cause,
+    Disconnected,
+    LoginRefused,
+    OtherCluster,
+    Silent,
+    TlsRefused,
+    TooOld,
+    Unreachable,
+)
 from kbroker.client.trust import why_not_accepted
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.protocol.frames import decode_response, encode_request
@@ -71,6 +80,7 @@ class Connection:
         self.admit: Callable[[Message], Awaitable[None]] | None = (
             None  # sees each request first, and may raise
         )
+        self.cluster_id: str | None = None  # as Metadata has reported it here, once that has passed the check
         self._client_id = client_id
         self._reader, self._writer = reader, writer
         self._tls = writer.get_extra_info("sslcontext")
@@ -216,10 +226,19 @@ class Connection:
             if not future.done():
                 future.set_exception(self._failed)
 
-    async def negotiate(self) -> None:
-        """Ask for the versions the broker knows."""
+    async def negotiate(self, expected: tuple[str, int] | None = None) -> None:
+        """Ask for the broker's versions. OtherCluster if it is not the `expected` cluster and broker (KIP-1242)."""
         asked = ApiVersionsRequest(client_software_name=OWN_SOFTWARE, client_software_version=__version__)
-        answer = await self._ask(asked, 3, CONNECT_SECONDS_MAX)
+        if expected is not None:
+            asked.cluster_id, asked.node_id = expected
+        answer = await self._ask(asked, 3 if expected is None else 5, CONNECT_SECONDS_MAX)
+        if expected is not None and answer.error_code == ErrorCode.REBOOTSTRAP_REQUIRED:
+            raise OtherCluster(
+                f"broker {expected[1]} of cluster {expected[0]} advertises {self.address}, where another broker "
+                "listens: set its advertised.listeners to an address at which clients reach it, or forward that very port"
+            )
+        if expected is not None and answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
+            answer = await self._ask(asked, 3, CONNECT_SECONDS_MAX)
         if answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
             answer = await self._ask(ApiVersionsRequest(), 0, CONNECT_SECONDS_MAX)
         self.versions = {api.api_key: (api.min_version, api.max_version) for api in answer.api_keys}
@@ -300,12 +319,13 @@ async def connect(
     sasl: Credentials | None = None,
     *,
     via: Address | None = None,
+    expected: tuple[str, int] | None = None,
 ) -> Connection:
     """Return a connection that knows the broker's versions and has logged in. Raises Unreachable or LoginRefused.
 
-    With `via` the socket goes there, and the certificate must still name `address`.
+    With `via` the socket goes there, and the certificate must still name `address`. `expected`: see `negotiate`.
     """
-    connection = await _open(address, tls, client_id, via or address)
+    connection = await _open(address, tls, client_id, via or address, expected)
     if sasl is not None:
         try:
             await connection.log_in(sasl)
@@ -327,7 +347,13 @@ async def _check_needs_no_login(address: Address, tls: ssl.SSLContext | None) ->
             raise LoginRefused(f"{address} wants a SASL login ({', '.join(offered)})", Cause.SASL_EXPECTED)
 
 
-async def _open(address: Address, tls: ssl.SSLContext | None, client_id: str, via: Address) -> Connection:
+async def _open(
+    address: Address,
+    tls: ssl.SSLContext | None,
+    client_id: str,
+    via: Address,
+    expected: tuple[str, int] | None = None,
+) -> Connection:
     try:
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
             reader, writer = await asyncio.open_connection(
@@ -338,7 +364,7 @@ async def _open(address: Address, tls: ssl.SSLContext | None, client_id: str, vi
     writer.transport.set_write_buffer_limits(high=4 * STREAM_BYTES)
     connection = Connection(address, reader, writer, client_id)
     try:
-        await connection.negotiate()
+        await connection.negotiate(expected)
     except Silent:
         await connection.close()
         why = f"{address} did not answer within {CONNECT_SECONDS_MAX:.0f} s, though it takes connections"

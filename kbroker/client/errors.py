@@ -61,6 +61,10 @@ class GivenUp(Unreachable):
     """A broker opened no connection within the short wait. It is not tried again."""
 
 
+class OtherCluster(Unreachable):
+    """An address leads to another cluster than the named one, which has got no request. `detail`: its id, if known."""
+
+
 class LoginRefused(ClientError):
     """The SASL login failed, or the listener wants one. Another attempt ends the same way."""
 

@@ -39,6 +39,12 @@ class ClientSettings:
         default_factory=Changes, compare=False
     )  # shared by all clients of these settings
 
+    @property
+    def target(self) -> str:
+        """The cluster as questions and results name it."""
+        servers = ",".join(map(str, self.bootstrap))
+        return f"cluster {servers} (from {self.origin})" if self.origin else f"cluster {servers}"
+
     def context(self) -> ssl.SSLContext | None:
         """The TLS context, or None for plain text. ClientError where the files do not make one."""
         if not self.tls:

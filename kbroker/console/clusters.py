@@ -9,8 +9,8 @@ from contextlib import aclosing, asynccontextmanager
 from typing import NamedTuple
 
 from kbroker.client.cluster import NEXT_ADDRESS_SECONDS, Cluster
-from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError, LoginRefused, Unreachable
+from kbroker.client.identity import NamedCluster, Successor
 from kbroker.client.sasl import DEFAULT_MECHANISM, Credentials
 from kbroker.client.settings import ClientSettings
 from kbroker.console.visitors import Visitor
@@ -37,7 +37,9 @@ class Clusters:
     def __init__(self, settings: ClientSettings) -> None:
         self.settings = settings
         self._tls = settings.context()
-        self._seen: list[Address] = []  # from Metadata: pages go on when the bootstrap server is down
+        self.named = NamedCluster(
+            settings.bootstrap, Successor.ANY
+        )  # `kbroker dev` has a new id at each start
         self._idle: dict[Visitor, _Opened] = {}
         self._mechanisms: tuple[list[str], float] = ([], 0.0)  # with the time until which they count
         self._is_own_login_refused, self._own_login_checked_until = False, 0.0
@@ -54,7 +56,6 @@ class Clusters:
             await opened.cluster.refresh()
             async with self._connecting(opened.cluster):
                 await opened.cluster.metadata([])
-            self._seen = list(opened.cluster.brokers.values())
             yield opened.cluster
         except BaseException:
             await opened.cluster.aclose()
@@ -65,8 +66,8 @@ class Clusters:
     async def mechanisms(self) -> list[str]:
         """Return the SASL mechanisms that the brokers offer: none if they ask for no login."""
         if time.monotonic() > self._mechanisms[1]:
-            async with aclosing(self._new(None)) as cluster, self._connecting(cluster):
-                offered = await (await cluster.any()).sasl_handshake(DEFAULT_MECHANISM)
+            async with aclosing(self._without_login()) as cluster, self._connecting(cluster):
+                offered = await (await cluster.contact()).sasl_handshake(DEFAULT_MECHANISM)
             self._mechanisms = (offered, time.monotonic() + REUSE_SECONDS)
         return self._mechanisms[0]
 
@@ -92,8 +93,8 @@ class Clusters:
         async with self._reaching:
             if time.monotonic() > self._reach_checked_until:
                 try:
-                    async with aclosing(self._new(None)) as cluster, self._connecting(cluster):
-                        await cluster.any()
+                    async with aclosing(self._without_login()) as cluster, self._connecting(cluster):
+                        await cluster.contact()
                 except ClientError:
                     self._is_reached = False
                 else:
@@ -108,10 +109,24 @@ class Clusters:
         ]
         await asyncio.gather(*[self._idle.pop(visitor).cluster.aclose() for visitor in over])
 
+    def _without_login(self) -> Cluster:
+        """Return a cluster whose id is not checked, since a listener with SASL tells it only after a login."""
+        cluster = self._new(None)
+        cluster.named = NamedCluster(cluster.bootstrap)
+        return cluster
+
     def _new(self, sasl: Credentials | None) -> Cluster:
-        addresses = list(dict.fromkeys([*self.settings.bootstrap, *self._seen]))
+        # With the advertised addresses, pages go on while the bootstrap server is down.
+        addresses = list(dict.fromkeys([*self.settings.bootstrap, *self.named.advertised]))
         cluster = Cluster(
-            addresses, self._tls, sasl=sasl, client_id=CLIENT_ID, retry_seconds=RETRY_SECONDS, impatient=True
+            addresses,
+            self._tls,
+            sasl=sasl,
+            client_id=CLIENT_ID,
+            retry_seconds=RETRY_SECONDS,
+            impatient=True,
+            changes=self.settings.changes,
+            named=self.named,
         )
         cluster.short_wait_seconds = SHORT_WAIT_SECONDS
         return cluster

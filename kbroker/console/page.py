@@ -224,8 +224,9 @@ class Page:
 
     @property
     def is_confirmed(self) -> bool:
-        """Whether the person has answered `confirm`."""
-        return self.is_post and "confirmed" in self.fields
+        """Whether the person has answered `confirm`. A cluster that has replaced the one in question asks anew."""
+        is_same_cluster = self.fields.get("cluster_id", "") in ("", self.cluster.cluster_id)
+        return self.is_post and "confirmed" in self.fields and is_same_cluster
 
     def done(self, target: str, sentence: str, command: str) -> Response:
         """Lead to the page that shows a change, with a notice above it."""

@@ -18,6 +18,8 @@ from kbroker.client.errors import (
     SENTENCES,
     ClientError,
     LoginRefused,
+    OtherCluster,
+    ReadOnly,
     TlsRefused,
     TooOld,
     code_of,
@@ -83,7 +85,8 @@ class SideError(ClientError):
         self.code = error.code if isinstance(error, KafkaError) else None
         # Another attempt ends the same way, until somebody changes a login or a right.
         self.is_refusal = (
-            isinstance(error, LoginRefused | TlsRefused | TooOld) or (side, self.code) in _RIGHTS
+            isinstance(error, LoginRefused | OtherCluster | ReadOnly | TlsRefused | TooOld)
+            or (side, self.code) in _RIGHTS
         )
         if isinstance(error, ClientError):
             super().__init__(f"the {side}: {error}", error.cause, error.detail)

@@ -133,7 +133,7 @@ class Logins:
     async def prepare(self) -> None:
         """Ask the brokers for their mechanisms. ClientError if none of them takes a password or a token."""
         async with aclosing(self._cluster(None)) as cluster:
-            offered = await (await cluster.any()).sasl_handshake(DEFAULT_MECHANISM)
+            offered = await (await cluster.contact()).sasl_handshake(DEFAULT_MECHANISM)
         self._mechanisms = [mechanism for mechanism in MECHANISMS if mechanism in offered]
         self._takes_tokens = OAUTHBEARER in offered
         if not (self._mechanisms or self._takes_tokens):
@@ -254,7 +254,9 @@ class Logins:
 
     def _cluster(self, credentials: Credentials | None) -> Cluster:
         addresses = list(dict.fromkeys([*self._own.bootstrap, *self._own.brokers.values()]))
-        return Cluster(addresses, self._own.tls, sasl=credentials, client_id="kbroker-registry")
+        # Another cluster must not vouch for a user. Without a login, no broker tells its cluster.
+        named = None if credentials is None else self._own.named
+        return Cluster(addresses, self._own.tls, sasl=credentials, client_id="kbroker-registry", named=named)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from contextlib import aclosing, asynccontextmanager, closing
 
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
+from kbroker.client.identity import NamedCluster, Successor
 from kbroker.client.settings import ClientSettings
 from kbroker.errors import StartError
 from kbroker.net.loop import LoopClock
@@ -56,13 +57,18 @@ async def serving(
 
     ClientError or KafkaError says why the registry cannot start.
     """
+    settings.changes.require_writable("no registry is started, which writes to its topic")
     try:
         require_libraries()
         write_line = writer_of(site.audit_log or ("stderr" if site.is_shared else "off"), "--audit-log")
     except (MissingLibrary, StartError) as error:
         raise ClientError(str(error)) from None
     audit = AuditLog(write_line, node_id=None, clock=LoopClock(asyncio.get_running_loop()))
-    cluster = Cluster(settings.bootstrap, settings.context(), sasl=settings.sasl, client_id=CLIENT_ID)
+    # A registry writes the schemas that its topic lacks, which must not go into an unrelated cluster.
+    named = NamedCluster(settings.bootstrap, Successor.RESTORED)
+    cluster = Cluster(
+        settings.bootstrap, settings.context(), sasl=settings.sasl, client_id=CLIENT_ID, named=named
+    )
     store = Store(SchemaTopic(cluster, topic))
     logins = Logins(cluster) if site.has_logins else None
     async with aclosing(cluster):

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 from kbroker.cli.fixes import fix_of
 from kbroker.client.connection import Address
-from kbroker.client.errors import ClientError, RegistryRefusal
+from kbroker.client.errors import ClientError, ReadOnly, RegistryRefusal
 from kbroker.client.schemas.http import BadResponse, Http
 from kbroker.client.schemas.names import schema_name
 from kbroker.client.schemas.registry import NewSchema, Registry
@@ -34,7 +34,7 @@ async def check_registry(registry: Registry, subject: str) -> AsyncIterator[Find
             yield ok("registry", f"{registry.settings} has {len(subjects)} subject(s)")
             try:
                 id, _ = await registry.register(subject, SCHEMA, normalize=False)
-            except RegistryRefusal as refusal:  # it is read-only, or the user may not write
+            except (RegistryRefusal, ReadOnly) as refusal:  # it is read-only, or the user may not write
                 cure = "to test a registration, log in as a user who may write, to a registry in the mode READWRITE"
                 yield warning("registry: register", str(refusal), cure)
                 for each in subjects[:1]:

@@ -19,7 +19,7 @@ from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.consumer import Chunk, Consumer
-from kbroker.client.errors import ClientError, LoginRefused, code_of, error_of
+from kbroker.client.errors import ClientError, LoginRefused, OtherCluster, ReadOnly, code_of, error_of
 from kbroker.client.health import NO_MAJORITY_CURE, Health
 from kbroker.client.settings import ClientSettings
 from kbroker.client.survey import Survey, survey
@@ -92,6 +92,7 @@ async def examine(
         client_id=reach.client_id,
         retry_seconds=TIMEOUT_MS / 1000,
         routes=routes,
+        changes=reach.changes,
     )
     try:
         async with cluster:
@@ -101,6 +102,8 @@ async def examine(
                 yield finding
     except LoginRefused as error:
         yield failed("login", str(error), fix_of(error))
+    except OtherCluster as error:
+        yield failed("cluster", str(error), "correct -b, or the brokers' advertised.listeners")
     except (ClientError, KafkaError) as error:
         yield failed("cluster", say(error), "see the broker's log at this moment")
 
@@ -155,12 +158,14 @@ async def _examine_cluster(
             for node, address in new
         )
     )
+    are_usable = all(each.usable for each in looked)
     for (node, address), found in zip(new, looked, strict=True):
         for finding in found.findings:
             yield finding
         if found.usable:
-            yield await _same_cluster(cluster, node, address, tls)
-    if not surveyed.quorum.has_majority or not all(each.usable for each in looked):
+            yield (finding := await _same_cluster(cluster, node, address))
+            are_usable &= finding.status != "failed"
+    if not surveyed.quorum.has_majority or not are_usable:
         return  # a round trip would say it again, in other words
     for address in known:
         if address.host not in LOOPBACK and any(at.host in LOOPBACK for at in cluster.brokers.values()):
@@ -172,8 +177,11 @@ async def _examine_cluster(
     for finding in await check_acls(cluster):
         yield finding
     yield await _coordinator(cluster)
-    async for finding in _round_trip(cluster, trip):
-        yield finding
+    try:
+        async for finding in _round_trip(cluster, trip):
+            yield finding
+    except ReadOnly as error:
+        yield warning("round trip", str(error), "test it with another profile")
 
 
 async def _probe(
@@ -223,17 +231,16 @@ def _check_metadata(cluster: Cluster, found: Survey) -> list[Finding]:
     return findings + check_health(Health(found))
 
 
-async def _same_cluster(cluster: Cluster, node: int, address: Address, tls: ssl.SSLContext | None) -> Finding:
+async def _same_cluster(cluster: Cluster, node: int, address: Address) -> Finding:
     check = f"broker {node}: cluster"
-    async with Cluster([address], tls, sasl=cluster.sasl, retry_seconds=0, routes=cluster.routes) as there:
-        answer = await there.metadata([])
-    if answer.cluster_id == cluster.cluster_id:
-        return ok(check, f"{address} is of the same cluster")
-    return failed(
-        check,
-        f"{address} is of another cluster ({answer.cluster_id})",
-        f"set advertised.listeners of broker {node} to its own address",
-    )
+    try:
+        await cluster.at(address)
+    except OtherCluster as error:
+        found = f"of another cluster ({error.detail})" if error.detail else "another broker's"
+        return failed(
+            check, f"{address} is {found}", f"set advertised.listeners of broker {node} to its own address"
+        )
+    return ok(check, f"{address} is of the same cluster")
 
 
 async def _coordinator(cluster: Cluster) -> Finding:

@@ -58,7 +58,7 @@ async def target_of(session: Session) -> AsyncIterator[Side]:
     """Give the connected target, and log to stderr."""
     logs.to_stderr()
     with errors_of(TARGET):
-        target = Side(TARGET, session.cluster())
+        target = Side(TARGET, session.cluster(follows_restore=True))
     async with aclosing(target.cluster):
         await check_target(target)
         yield target
@@ -79,7 +79,7 @@ async def mirror_of(
     clock, rate = loop_clock(), (megabytes_per_second or math.inf) * 1e6
     try:
         with errors_of(SOURCE):
-            source = Side(SOURCE, Session(_settings_of(origin), "text").cluster())
+            source = Side(SOURCE, Session(_settings_of(origin), "text").cluster(follows_restore=True))
         async with aclosing(source.cluster), target_of(session) as target:
             await check_source(source, target)
             topics = TopicSync(

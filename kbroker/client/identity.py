@@ -1,0 +1,92 @@
+"""`NamedCluster`: the identity of the cluster that the user has named, against which each connection is checked.
+
+A client connects to the addresses that brokers advertise. If `advertised.listeners` is wrong, or a port is forwarded,
+another cluster may listen there, and would get the user's requests. So the first Metadata response from a bootstrap
+server fixes the cluster's id, and every later connection must report that id before it carries another request.
+Metadata works with every Kafka. It needs a login, so brokers that know KIP-1242 are also asked before they get one.
+
+The id at a bootstrap server changes if the cluster is restored from a backup or set up anew, but also if the address
+now leads elsewhere. `Successor` says which of these a client follows. None follows while the old cluster still answers.
+
+Invariants:
+- Only an address that the user has named can set or change the id.
+- All clients of one process that mean the same cluster share one `NamedCluster`, so a reconnection forgets nothing.
+
+Clusters with the same id, such as containers without CLUSTER_ID, cannot be told apart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import Enum, auto
+
+from kbroker.client.connection import Address
+from kbroker.client.errors import OtherCluster
+
+
+class Successor(Enum):
+    """The clusters that may take the named one's place at its bootstrap servers."""
+
+    NONE = auto()  # a command: its question and its offsets were about the first cluster
+    RESTORED = auto()  # a service that writes by itself: only a cluster that was restored from the named one
+    ANY = auto()  # a service that only does what a person asks for
+
+
+class NamedCluster:
+    """The bootstrap servers, and what they have reported of their cluster."""
+
+    def __init__(self, addresses: Sequence[Address], successor: Successor = Successor.NONE) -> None:
+        self.addresses = tuple(addresses)
+        self.successor = successor
+        self.id: str | None = None  # until the first response; empty for a broker that reports none
+        self.advertised: dict[
+            Address, list[int]
+        ] = {}  # the ids of the brokers, by the last Metadata response
+        self.members: dict[Address, None] = {}  # the addresses that have passed the check, the earliest first
+        self.are_addresses_compared = False  # whether all bootstrap servers were asked for their id
+
+    def has_id(self, cluster_id: str | None) -> bool:
+        """Tell whether an id is this cluster's."""
+        if self.id is None or cluster_id is None or self.id == cluster_id:
+            return cluster_id is not None and self.id == cluster_id
+        from kbroker.model import same_cluster_id  # the usual command starts without this module
+
+        return same_cluster_id(self.id, cluster_id)
+
+    def note_brokers(self, brokers: Iterable[tuple[int, Address]]) -> None:
+        """Keep the brokers of a checked Metadata response."""
+        self.advertised = {}
+        for node, address in brokers:
+            self.advertised.setdefault(address, []).append(node)
+
+    def expected_at(self, address: Address) -> tuple[str, int] | None:
+        """Return the cluster and the broker that an address must prove to be before it gets a login, if any."""
+        nodes = self.advertised.get(address, [])
+        is_trusted = address in self.addresses or address in self.members
+        return (self.id, nodes[0]) if self.id and len(nodes) == 1 and not is_trusted else None
+
+    def may_be_replaced_at(self, address: Address) -> bool:
+        """Tell whether another id at this address can be a successor's."""
+        return self.successor is not Successor.NONE and address in self.addresses and address in self.members
+
+    def refusal(self, address: Address, found: str) -> OtherCluster:
+        """Return the error for an address that has reported another id."""
+        if address not in self.addresses:
+            nodes = ", ".join(map(str, self.advertised.get(address, [])))
+            broker = f"broker {nodes}" if nodes else "a broker"
+            return OtherCluster(
+                f"{broker} of cluster {self.id} advertises {address}, where another cluster ({found}) listens: set "
+                "its advertised.listeners to an address at which clients reach it, or forward that very port",
+                detail=found,
+            )
+        if address in self.members:
+            return OtherCluster(
+                f"{address} was of cluster {self.id}, and is now of another cluster ({found}): check forwarded ports "
+                "and advertised.listeners, or start this command again if the cluster was replaced on purpose",
+                detail=found,
+            )
+        return OtherCluster(
+            f"the bootstrap servers name two clusters: {next(iter(self.members))} is of {self.id}, and {address} of "
+            f"{found}; give the addresses of one, as in its advertised.listeners",
+            detail=found,
+        )
