@@ -6,11 +6,15 @@ Reads the files that the user names. No message contains a value that may be sec
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kbroker.bootstrap import PROTOCOLS, Servers, parse_servers
+from kbroker.cli.indirect_options import Unresolved, jaas_line, resolved
 from kbroker.client.connection import CLIENT_ID, Address
 from kbroker.client.errors import ClientError
 from kbroker.client.options import EFFECTIVE, REGISTRY_FAMILIES, is_known, meant_by
@@ -32,6 +36,16 @@ NAME_SHOWN_MAX = 60
 PRIVATE_KEY, CERTIFICATE = "PRIVATE KEY-----", "CERTIFICATE-----"
 # Options whose values are such texts: one of them is a secret.
 PEM_TEXTS = ("ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates")
+# With one of these options, the JAAS file is not read.
+_OWN_LOGIN = (
+    "sasl.jaas.config",
+    "sasl.username",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.credentials.client.id",
+)
+
+# Gets the cluster's name and the user's, and returns the password.
+AskPassword = Callable[[str, str], str]
 
 
 def reach(
@@ -44,16 +58,22 @@ def reach(
     key: Path | None,
     sasl_user: str | None = None,
     sasl_mechanism: str | None = None,
-    password: str | None = None,
     file: Path | None = None,
     by_variable: bool = False,
     environment: Mapping[str, str] = os.environ,
+    takes_password_variables: bool = True,
+    ask_password: AskPassword | None = None,
 ) -> ClientSettings:
     """Flags above the properties, which were read from `file`. `by_variable`: no flag gave `bootstrap`."""
     if LIBRDKAFKA_BOOTSTRAP in properties:
         properties = {BOOTSTRAP: properties[LIBRDKAFKA_BOOTSTRAP], **properties}
     if file is not None:
         _check_names(properties, file, addressed=bootstrap is not None)
+    general = ("security.protocol", "client.id", *([BOOTSTRAP] if bootstrap is None else []))
+    properties = {**properties, **resolved(properties, general, environment)}
+    if by_variable:
+        with suppress(ClientError):  # only the notice needs the file's address
+            properties = {**properties, **resolved(properties, (BOOTSTRAP,), environment)}
     servers = _servers(bootstrap, properties, file, VARIABLE if by_variable else "--bootstrap-server")
     protocol = properties.get("security.protocol", "PLAINTEXT").strip().upper()
     if protocol not in PROTOCOLS:
@@ -61,7 +81,47 @@ def reach(
     protocols = (protocol, servers.protocol or "")
     has_sasl = sasl_user is not None or sasl_mechanism or any(each.startswith("SASL") for each in protocols)
     has_tls = tls or any(each.endswith("SSL") for each in protocols) or any((ca, cert, key))
+    options, typed = _tls_options(properties, environment, has_tls=has_tls, ca=ca, cert=cert, key=key)
+    identification = options.get("ssl.endpoint.identification.algorithm", "https")
+    is_of_file = bootstrap is None and file is not None and BOOTSTRAP in properties
+    settings = ClientSettings(
+        bootstrap=tuple(Address(*each) for each in servers.addresses),
+        client_id=properties.get("client.id", CLIENT_ID),
+        tls=has_tls,
+        check_host=identification.strip().lower() not in ("", "none"),
+        ssl_options=options,
+        typed=typed,
+        notice=_notice(servers, properties, file) if by_variable else "",
+        origin=VARIABLE if by_variable else str(file) if is_of_file else "",
+    )
+    try:
+        settings = replace(settings, registry_options=resolved(properties, REGISTRY_FAMILIES, environment))
+    except ClientError as error:
+        settings = replace(settings, registry_fault=str(error))
+    if not has_sasl:
+        return settings
+    login = _login_options(properties, sasl_user, sasl_mechanism, environment)
+    variables = environment if takes_password_variables else {}
+    ask = ask_password and partial(ask_password, settings.target)
+    return replace(settings, sasl=_credentials(login, sasl_user, variables, ask))
+
+
+def _tls_options(
+    properties: Mapping[str, str],
+    environment: Mapping[str, str],
+    *,
+    has_tls: bool,
+    ca: Path | None,
+    cert: Path | None,
+    key: Path | None,
+) -> tuple[dict[str, str], dict[str, str]]:
+    """Return Java's ssl.* options, and for sentences about them what the user typed in their place."""
     options = {name: value for name, value in properties.items() if name.startswith("ssl.")}
+    try:
+        options = resolved(properties, ("ssl.",), environment)
+    except ClientError:
+        if has_tls:
+            raise
     typed: dict[str, str] = {}
     if ca is not None:
         options.pop("ssl.truststore.location", None)
@@ -79,25 +139,7 @@ def reach(
         typed["ssl.key.password"] = "ssl.key.password in a file for --command-config"
     elif has_tls:
         options |= _librdkafka_keystore(options, typed)
-    identification = options.get("ssl.endpoint.identification.algorithm", "https")
-    return ClientSettings(
-        bootstrap=tuple(Address(*each) for each in servers.addresses),
-        client_id=properties.get("client.id", CLIENT_ID),
-        tls=has_tls,
-        check_host=identification.strip().lower() not in ("", "none"),
-        ssl_options=options,
-        typed=typed,
-        sasl=_credentials(properties, sasl_user, sasl_mechanism, password, environment) if has_sasl else None,
-        notice=_notice(servers, properties, file) if by_variable else "",
-        origin=VARIABLE
-        if by_variable
-        else str(file)
-        if bootstrap is None and BOOTSTRAP in properties and file
-        else "",
-        registry_options={
-            name: value for name, value in properties.items() if name.startswith(REGISTRY_FAMILIES)
-        },
-    )
+    return options, typed
 
 
 def _librdkafka_truststore(options: Mapping[str, str], typed: dict[str, str]) -> dict[str, str]:
@@ -140,24 +182,44 @@ def _librdkafka_pem(options: Mapping[str, str], prefix: str) -> str:
     return text
 
 
-def _credentials(
-    properties: Mapping[str, str],
-    user: str | None,
-    mechanism: str | None,
-    password: str | None,
-    environment: Mapping[str, str],
-) -> Credentials:
-    from kbroker.client.sasl import credentials_of
-
+def _login_options(
+    properties: Mapping[str, str], user: str | None, mechanism: str | None, environment: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the options of the login: the flags, above the properties, above the JAAS file."""
     if user == "":  # what a shell makes of "$UNSET": it must not mean the file's user
         raise ClientError("--sasl-user is empty: give a name, or leave it out")
+    try:
+        options = {**properties, **resolved(properties, ("sasl.", "https."), environment)}
+    except Unresolved:
+        if user is None:
+            raise
+        # The flag replaces the file's login, whose secret may be somebody else's.
+        options = {name: value for name, value in properties.items() if "${" not in value}
+    flags = {"sasl.username": user, "sasl.mechanism": mechanism}
+    options |= {name: value for name, value in flags.items() if value}
+    if not any(map(options.get, _OWN_LOGIN)):
+        named = (options.get("sasl.mechanism") or options.get("sasl.mechanisms", "")).strip().upper()
+        if line := jaas_line(named, environment):
+            options["sasl.jaas.config"] = line
+    return options
+
+
+def _credentials(
+    options: dict[str, str], user: str | None, variables: Mapping[str, str], ask: Callable[[str], str] | None
+) -> Credentials:
+    """Return the credentials. Variables and the terminal give the password of --sasl-user, or one that a file lacks."""
+    from kbroker.client.sasl import credentials_of
+
     file = None
-    if user or not properties.keys() & {"sasl.password", "sasl.jaas.config"}:
-        password = password or environment.get(PASSWORD_VARIABLE)
-        if not password and (name := environment.get(PASSWORD_FILE_VARIABLE)):
+    if user or not options.keys() & {"sasl.password", "sasl.jaas.config"}:
+        password = variables.get(PASSWORD_VARIABLE)
+        if not password and (name := variables.get(PASSWORD_FILE_VARIABLE)):
             file = Path(name)
-    flags = {"sasl.username": user, "sasl.mechanism": mechanism, "sasl.password": password}
-    return credentials_of({**properties, **{name: value for name, value in flags.items() if value}}, file)
+        elif not password and ask and options.get("sasl.username"):
+            password = ask(options["sasl.username"])
+        if password:
+            options = options | {"sasl.password": password}
+    return credentials_of(options, file)
 
 
 def _check_names(properties: Mapping[str, str], file: Path, *, addressed: bool) -> None:

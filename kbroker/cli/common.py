@@ -27,6 +27,7 @@ from kbroker.cli import GivenPath
 from kbroker.cli.output import Row, Table, on_terminal, print_json, printable, show
 
 if TYPE_CHECKING:
+    from kbroker.cli.client_settings import AskPassword
     from kbroker.client.cluster import Cluster
     from kbroker.client.settings import ClientSettings
 
@@ -230,7 +231,9 @@ def login_options(command: F) -> F:
 
 def login_of(given: dict[str, Any]) -> ClientSettings:
     """Return the settings of `login_options`, whose addresses mean nothing. Raises ClientError."""
-    return reach_of(given | {"bootstrap": "unused.invalid", "password": _ask_password(given["sasl_user"])})
+    return reach_of(
+        given | {"bootstrap": "unused.invalid"}, ask=lambda _, user: ask_password(f"Password of {user}")
+    )
 
 
 def check_text(given: Any) -> None:
@@ -313,7 +316,9 @@ def run(
 
     with stdout_written():
         try:
-            reach = reach_of(connection | {"password": _ask_password(connection.get("sasl_user"))})
+            reach = reach_of(
+                connection, ask=lambda target, user: ask_password(f"{target}: password of {user}")
+            )
             if reach.notice:
                 click.echo(printable(reach.notice), err=True)
             session = Session(reach, output, yes=yes)
@@ -364,14 +369,6 @@ def stdout_written() -> Iterator[None]:
         raise Failure(f"stdout cannot be written: {error.strerror}") from None
 
 
-def _ask_password(user: str | None) -> str | None:
-    """Ask on a terminal for the password of --sasl-user, unless a variable has it."""
-    is_given = os.environ.get("KBROKER_PASSWORD") or os.environ.get("KBROKER_PASSWORD_FILE")
-    if not user or is_given or not sys.stderr.isatty():
-        return None
-    return str(click.prompt(f"Password of {printable(user)}", hide_input=True, err=True))
-
-
 async def _run_until_sigterm(verb: Coroutine[Any, Any, None]) -> None:
     """SIGTERM ends a verb as Ctrl-C does: a group is left, a temporary topic deleted."""
     import asyncio
@@ -386,15 +383,18 @@ async def _run_until_sigterm(verb: Coroutine[Any, Any, None]) -> None:
     await verb
 
 
-def reach_of(connection: dict[str, Any]) -> ClientSettings:
-    """Build the ClientSettings (addresses, client id, TLS, SASL) that a verb's connection options describe."""
+def reach_of(connection: dict[str, Any], *, ask: AskPassword | None = None) -> ClientSettings:
+    """Build the ClientSettings (addresses, client id, TLS, SASL) that a verb's connection options describe.
+
+    `ask` is called for a missing password, on a terminal.
+    """
     from kbroker.cli.client_settings import load_properties, reach
 
     given = dict(connection)
     file = given.pop("command_config")
     if "properties" not in given:  # a caller that has read the file passes its options: a pipe is read once
         given["properties"] = load_properties(file)
-    return reach(file=file, **given)
+    return reach(file=file, ask_password=ask if sys.stderr.isatty() else None, **given)
 
 
 def leave(code: int) -> NoReturn:

@@ -7,13 +7,13 @@ bootstrap.servers client.id security.protocol ssl.cipher.suites ssl.enabled.prot
 ssl.endpoint.identification.algorithm ssl.key.password ssl.keystore.certificate.chain ssl.keystore.key
 ssl.keystore.location ssl.keystore.password ssl.keystore.type ssl.truststore.certificates ssl.truststore.location
 ssl.truststore.password ssl.truststore.type sasl.jaas.config sasl.mechanism sasl.mechanisms sasl.password
-sasl.username
+sasl.username config.providers
 """
 _OTHERS = """
 acks allow.auto.create.topics auto.commit.interval.ms auto.offset.reset batch.size buffer.memory
 bootstrap.resolve.timeout.ms metadata.cluster.check.enable partitioner.rack.aware
 check.crcs client.dns.lookup client.rack compression.gzip.level compression.lz4.level compression.type
-compression.zstd.level config.providers connections.max.idle.ms default.api.timeout.ms delivery.timeout.ms
+compression.zstd.level connections.max.idle.ms default.api.timeout.ms delivery.timeout.ms
 enable.auto.commit enable.idempotence enable.metrics.push exclude.internal.topics fetch.max.bytes
 fetch.max.wait.ms fetch.min.bytes group.id group.instance.id group.protocol group.remote.assignor
 heartbeat.interval.ms interceptor.classes isolation.level key.deserializer key.serializer linger.ms
@@ -32,7 +32,7 @@ EFFECTIVE = frozenset(_EFFECTIVE.split())
 WITHOUT_EFFECT = frozenset(_OTHERS.split())
 # Families with more names than these: librdkafka has some of its own.
 REGISTRY_FAMILIES = ("schema.registry.", "basic.auth.", "bearer.auth.")
-_FAMILIES = ("sasl.", "ssl.", "security.", "https.", *REGISTRY_FAMILIES)
+_FAMILIES = ("sasl.", "ssl.", "security.", "https.", "config.providers.", *REGISTRY_FAMILIES)
 
 # How alike a name must be to one that has an effect, to be taken for a mistyped one. No option of librdkafka's is:
 # the nearest, ssl.key.location, has 0.86.

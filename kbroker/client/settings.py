@@ -35,6 +35,7 @@ class ClientSettings:
     sasl: Credentials | None = None
     # The properties of a schema registry, which only the subcommands that use one read.
     registry_options: Mapping[str, str] = field(default_factory=dict, repr=False)
+    registry_fault: str = ""  # why they cannot be read
     changes: Changes = field(
         default_factory=Changes, compare=False
     )  # shared by all clients of these settings

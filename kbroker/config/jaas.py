@@ -22,6 +22,7 @@ _TOKEN = re.compile(
 )
 _ESCAPE = re.compile(r"\\(?:([0-3][0-7]{2}|[0-7]{1,2})|(.))", re.DOTALL)
 _ESCAPED = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
+_NAME = r"[\w.-]+"
 _PROPERTY = re.compile(r"\$\{(?!\{)([^}]*)\}")
 # Variables with options of the JVM. A later one overrides an earlier one.
 _JVM_VARIABLES = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "KAFKA_OPTS")
@@ -63,6 +64,19 @@ def parse_file(text: str) -> dict[str, list[LoginModule]]:
             modules.append(parser.module())
         parser.skip(";")
     return sections
+
+
+def line_of(module: str, options: Mapping[str, str]) -> str:
+    """Return the value of `sasl.jaas.config` for a login module."""
+
+    def quoted(text: str) -> str:
+        return '"' + re.sub(r'["\\\r\n]', lambda found: f"\\{ord(found[0]):03o}", text) + '"'
+
+    pairs = (
+        f" {name if re.fullmatch(_NAME, name) else quoted(name)}={quoted(text)}"
+        for name, text in options.items()
+    )
+    return f"{module} required{''.join(pairs)};"
 
 
 def system_properties(environment: Mapping[str, str]) -> dict[str, str]:

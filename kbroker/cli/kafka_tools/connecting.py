@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from argparse import Namespace
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
@@ -12,6 +13,7 @@ from kbroker.cli import common
 from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure, Session
 from kbroker.cli.fixes import say
+from kbroker.cli.indirect_options import resolved
 from kbroker.cli.kafka_tools.flags import Parser, warn
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import Disconnected, TlsRefused, Unreachable
@@ -19,6 +21,17 @@ from kbroker.client.errors import Disconnected, TlsRefused, Unreachable
 # Kafka's admin client waits this long for a broker. Compose files rely on it: they create topics while the broker starts.
 TIMEOUT_OPTION, TIMEOUT_MS = "default.api.timeout.ms", 60_000
 PAUSE_SECONDS = 0.1
+# The options that the tools read themselves.
+_OF_TOOLS = (
+    TIMEOUT_OPTION,
+    "group.id",
+    "enable.auto.commit",
+    "auto.offset.reset",
+    "isolation.level",
+    "allow.auto.create.topics",
+    "acks",
+    "compression.type",
+)
 
 
 def client_parser(tool: str, description: str, *, config_flags: Sequence[str] = ()) -> Parser:
@@ -43,6 +56,12 @@ def client_parser(tool: str, description: str, *, config_flags: Sequence[str] = 
     return parser
 
 
+def client_properties(flags: Namespace) -> dict[str, str]:
+    """Return the options of --command-config and --command-property. `run` resolves those of the connection."""
+    properties = load_properties(flags.command_config) | dict(getattr(flags, "command_property", ()))
+    return properties | resolved(properties, _OF_TOOLS, os.environ)
+
+
 def run(
     flags: Namespace,
     action: Callable[[Cluster, Namespace], Awaitable[None]],
@@ -53,7 +72,7 @@ def run(
 ) -> None:
     """Wait until the cluster has so many brokers, then run `action`. `properties` stand for those of the file."""
     if properties is None:
-        properties = load_properties(flags.command_config)
+        properties = client_properties(flags)
     seconds = (_timeout_ms(properties) if wait_ms is None else wait_ms) / 1000
 
     async def verb(session: Session) -> None:

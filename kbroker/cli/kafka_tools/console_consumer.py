@@ -10,7 +10,7 @@ from pathlib import Path
 
 from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure
-from kbroker.cli.kafka_tools.connecting import PAUSE_SECONDS, client_parser, run
+from kbroker.cli.kafka_tools.connecting import PAUSE_SECONDS, client_parser, client_properties, run
 from kbroker.cli.kafka_tools.flags import (
     INT64_MAX,
     Parser,
@@ -40,7 +40,7 @@ FORMATTERS = (
 def main(args: Sequence[str]) -> None:
     """Run the tool."""
     flags = _parser().read(args)
-    properties = load_properties(flags.command_config) | dict(flags.command_property)
+    properties = client_properties(flags)
     flags.group = _group(flags, properties)
     one_of(flags, "--topic", "--include")
     if flags.partition is not None:

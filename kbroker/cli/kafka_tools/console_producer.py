@@ -10,7 +10,7 @@ from pathlib import Path
 
 from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure
-from kbroker.cli.kafka_tools.connecting import client_parser, run
+from kbroker.cli.kafka_tools.connecting import client_parser, client_properties, run
 from kbroker.cli.kafka_tools.flags import Parser, choose, is_true, number, one_of, with_defaults
 from kbroker.cli.produce import ACKS, CODECS, chunks_of, random_turn, send_all
 from kbroker.cli.records.sources import now_ms, send_records
@@ -36,7 +36,7 @@ def main(args: Sequence[str]) -> None:
     """Run the tool."""
     flags = _parser().read(args)
     one_of(flags, "--topic")
-    properties = load_properties(flags.command_config) | dict(flags.command_property)
+    properties = client_properties(flags)
     acks = choose("acks", flags.request_required_acks or properties.get("acks", "all"), ACKS)
     codecs = {name: compression.CODECS[name] for name in CODECS}
     codec = choose(

@@ -5,8 +5,7 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Sequence
 
-from kbroker.cli.client_settings import load_properties
-from kbroker.cli.kafka_tools.connecting import client_parser, run
+from kbroker.cli.kafka_tools.connecting import client_parser, client_properties, run
 from kbroker.cli.kafka_tools.flags import number, warn
 from kbroker.client.cluster import Cluster
 
@@ -28,7 +27,7 @@ def main(args: Sequence[str]) -> None:
         cure="kbroker uses no ZooKeeper; wait with `cub kafka-ready -b HOST:PORT 1 SECONDS`",
     )
     flags = parser.read(args)
-    properties = load_properties(flags.command_config)
+    properties = client_properties(flags)
     if flags.security_protocol:
         properties["security.protocol"] = flags.security_protocol
     run(flags, _report, properties=properties, wait_ms=flags.seconds * 1000, brokers=flags.brokers)

@@ -1,4 +1,4 @@
-"""Connects to the two clusters. The source gets only what --from names: no default, no flag and no variable."""
+"""Connects to the two clusters. The source gets only what --from names: none of the target's flags and variables."""
 
 from __future__ import annotations
 
@@ -131,5 +131,5 @@ def _settings_of(origin: str) -> ClientSettings:
         ca=None,
         cert=None,
         key=None,
-        environment={},
+        takes_password_variables=False,
     )

@@ -59,6 +59,8 @@ def registry_settings(
     settings: ClientSettings, url: str | None, *, by: str, user_info: str = ""
 ) -> RegistrySettings | None:
     """Return the registry at `url`, which the option `by` gave, else that of the properties; None without both."""
+    if settings.registry_fault:
+        raise ClientError(settings.registry_fault)
     options = settings.registry_options
     if url is None:
         url, by = options.get(URL), URL

@@ -1,0 +1,71 @@
+"""Client options whose values stand elsewhere, as in Kafka's tools: placeholders of config providers, and a JAAS file."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from kbroker.client.errors import ClientError
+from kbroker.errors import StartError
+
+PROVIDERS = "config.providers"
+JAAS_PROPERTY, JAAS_SECTION = "java.security.auth.login.config", "KafkaClient"
+
+
+class Unresolved(ClientError):
+    """A placeholder whose value is not at hand."""
+
+
+def resolved(
+    properties: Mapping[str, str], prefixes: tuple[str, ...], environment: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the options that begin with one of the prefixes, with their placeholders replaced.
+
+    The caller names only options that it uses, so that a missing secret of another one stops nothing.
+    """
+    options = {name: value for name, value in properties.items() if name.startswith(prefixes)}
+    for name in [name for name, value in options.items() if "${" in value]:
+        from kbroker.config.providers import resolve
+
+        _check_providers_are_declared(name, properties)
+        try:
+            options[name] = resolve(name, properties, environment).strip()  # Kafka trims each value
+        except StartError as error:
+            raise Unresolved(str(error)) from None
+    return options
+
+
+def _check_providers_are_declared(option: str, properties: Mapping[str, str]) -> None:
+    """Refuse a placeholder that would be sent as it stands. A password may contain ${...} by chance."""
+    declared = [name.strip() for name in properties.get(PROVIDERS, "").split(",")]
+    for name in re.findall(r"\$\{([\w.-]+):[^}]+\}", properties[option]):
+        is_meant = name in ("env", "file", "dir", "directory") or f"{PROVIDERS}.{name}.class" in properties
+        if is_meant and name not in declared:
+            raise ClientError(
+                f"{option} has a placeholder of the provider {name}, which is not declared: add {name} to "
+                f"{PROVIDERS}, and name its class in {PROVIDERS}.{name}.class"
+            )
+
+
+def jaas_line(mechanism: str, environment: Mapping[str, str]) -> str:
+    """Return the client's entry in the JAAS file of KAFKA_OPTS, as a value of sasl.jaas.config; empty without a file."""
+    from kbroker.config import jaas
+    from kbroker.config.login_modules import LOGIN_MODULES, OAUTHBEARER
+    from kbroker.config.text import read_text
+
+    system = jaas.system_properties(environment)
+    path = system.get(JAAS_PROPERTY, "").removeprefix("=").strip("\"'").removeprefix("file:")
+    if not path:
+        return ""
+    try:
+        modules = jaas.parse_file(read_text(path)).get(JAAS_SECTION)
+        if not modules and mechanism == OAUTHBEARER:  # a token from a file needs no entry
+            return ""
+        if not modules:
+            raise ValueError(f"it has no section {JAAS_SECTION}: add one, or set sasl.jaas.config")
+        module = next((each for each in modules if each.name == LOGIN_MODULES.get(mechanism)), modules[0])
+        return jaas.line_of(module.name, jaas.expanded(module, system))
+    except StartError as error:
+        raise ClientError(f"-D{JAAS_PROPERTY}: {error}") from None
+    except ValueError as error:
+        raise ClientError(f"-D{JAAS_PROPERTY}: {path}: {error}") from None
