@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 BOOTSTRAP_VARIABLE = "KBROKER_TEST_BOOTSTRAP"
+_PROFILE_VARIABLE = "KBROKER_PROFILE"
 # The report of a test shows so much of the end of each log of its cluster.
 REPORTED_LOG_CHARS = 8000
 _BROKERS_ATTRIBUTE = "kbroker_cluster_brokers"
@@ -63,6 +64,7 @@ def _start_early(config: pytest.Config, options: Any) -> None:
 
 def _start_broker(config: pytest.Config, options: Any) -> Any:
     """Start the broker of the whole run."""
+    _ignore_profiles(config)
     if bootstrap := os.environ.get(BOOTSTRAP_VARIABLE):
         from kbroker.testing import ExternalBroker
 
@@ -77,6 +79,14 @@ def _start_broker(config: pytest.Config, options: Any) -> Any:
             raise
         why = str(error).replace("(--port)", "(--kbroker-port=0 takes any free port)")
         raise pytest.UsageError(f"kbroker_port={port}: {why}") from None
+
+
+def _ignore_profiles(config: pytest.Config) -> None:
+    """Turn the user's profiles off for the rest of the run: a test's `kbroker topic delete` must not reach production."""
+    if os.environ.get(_PROFILE_VARIABLE) != "":
+        environment = pytest.MonkeyPatch()
+        environment.setenv(_PROFILE_VARIABLE, "")
+        config.add_cleanup(environment.undo)
 
 
 def _port(config: pytest.Config, options: Any) -> int:
@@ -233,6 +243,7 @@ def kafka_broker_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..
         )
     from kbroker.testing import Broker
 
+    _ignore_profiles(request.config)
     with ExitStack() as brokers:  # stops each of them, the newest first, even if another does not stop
 
         def start(config: dict[str, Any] | None = None, **options: Any) -> Any:
@@ -250,6 +261,7 @@ def kafka_faults(request: pytest.FixtureRequest) -> Iterator[Any]:
         pytest.skip(f"{BOOTSTRAP_VARIABLE} is set: faults on command are kbroker's only")
     from kbroker.testing import FaultyBroker
 
+    _ignore_profiles(request.config)
     broker = FaultyBroker().start()
     try:
         _OwnBrokers.of(request).add_broker(broker)
@@ -265,6 +277,7 @@ def kafka_cluster(request: pytest.FixtureRequest) -> Iterator[Any]:
         pytest.skip(f"{BOOTSTRAP_VARIABLE} is set: brokers that a test can kill are kbroker's only")
     from kbroker.testing import Cluster
 
+    _ignore_profiles(request.config)
     with Cluster(3) as cluster:
         setattr(request.node, _BROKERS_ATTRIBUTE, cluster.brokers)
         _OwnBrokers.of(request).add_broker(cluster)

@@ -20,7 +20,12 @@ from tests.support import clients
 from tests.support.times import FileTimes
 from tools.stages import TIMES_VARIABLE
 
-pytest_plugins = ["tests.support.no_cloud", "tests.support.first_collector", "tests.support.slow_files"]
+pytest_plugins = [
+    "tests.support.no_cloud",
+    "tests.support.no_profiles",
+    "tests.support.first_collector",
+    "tests.support.slow_files",
+]
 
 settings.register_profile(
     "kbroker",

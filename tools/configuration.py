@@ -44,10 +44,12 @@ It does not try ports, the data directory, other brokers or the bucket.
 | `KBROKER_LOG` | `kbroker start` | `text` (default) or `json`: the form of log lines on stderr |
 | `KBROKER_LOG_LEVEL` | `kbroker start` | `debug`, `info` (default), `warning` or `error` |
 | `KBROKER_BOOTSTRAP` | client subcommands | the cluster to talk to, where no `-b` is given |
+| `KBROKER_PROFILE` | client subcommands | the [profile](cli.md#profiles) in place of the current one; if empty, none |
 | `KBROKER_PASSWORD` | client subcommands | the password of `--sasl-user`; without it, a terminal asks |
 | `KBROKER_PASSWORD_FILE` | client subcommands | in its place, a file with the password, which each login reads anew |
 | `KBROKER_CONSOLE_TOKEN` | `kbroker console`, `kbroker dev` | the token of the console's link; at least 16 characters |
 | `KBROKER_TEST_BOOTSTRAP` | pytest fixtures | run the tests against the Kafka at this address |
+| `XDG_CONFIG_HOME` | client subcommands | parent of the folder `kbroker/profiles` (default: `~/.config`) |
 | `XDG_DATA_HOME` | `kbroker start` | parent of the data directory, where none is given (default: `~/.local/share`) |
 """
 

@@ -82,6 +82,11 @@ VERBS = {
         "mirror",
         "Replicate another cluster's topics and groups, with the same offsets.",
     ),
+    "profile": Verb(
+        "kbroker.cli.profile",
+        "profile",
+        "Save connections to clusters under a name, and switch between them.",
+    ),
     "doctor": Verb(
         "kbroker.cli.doctor",
         "doctor",
@@ -90,7 +95,7 @@ VERBS = {
     "completion": Verb(
         "kbroker.cli.completion",
         "completion",
-        "Print what makes a shell complete verbs, options and topics.",
+        "Print the Tab completion script for a shell.",
     ),
     "backup": Verb(
         "kbroker.cli.backup",

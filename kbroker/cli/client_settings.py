@@ -15,9 +15,11 @@ from typing import TYPE_CHECKING
 
 from kbroker.bootstrap import PROTOCOLS, Servers, parse_servers
 from kbroker.cli.indirect_options import Unresolved, jaas_line, resolved
+from kbroker.cli.profiles import Choice, Profiles, exposure_of
+from kbroker.client.changes import Changes
 from kbroker.client.connection import CLIENT_ID, Address
 from kbroker.client.errors import ClientError
-from kbroker.client.options import EFFECTIVE, REGISTRY_FAMILIES, is_known, meant_by
+from kbroker.client.options import EFFECTIVE, READ_ONLY, REGISTRY_FAMILIES, is_known, meant_by
 from kbroker.client.settings import ClientSettings
 
 if TYPE_CHECKING:
@@ -59,12 +61,16 @@ def reach(
     sasl_user: str | None = None,
     sasl_mechanism: str | None = None,
     file: Path | None = None,
+    origin: str = "",
     by_variable: bool = False,
     environment: Mapping[str, str] = os.environ,
     takes_password_variables: bool = True,
     ask_password: AskPassword | None = None,
 ) -> ClientSettings:
-    """Flags above the properties, which were read from `file`. `by_variable`: no flag gave `bootstrap`."""
+    """Flags above the properties, which were read from `file`. `by_variable`: no flag gave `bootstrap`.
+
+    `origin` stands for the file in questions and refusals.
+    """
     if LIBRDKAFKA_BOOTSTRAP in properties:
         properties = {BOOTSTRAP: properties[LIBRDKAFKA_BOOTSTRAP], **properties}
     if file is not None:
@@ -84,6 +90,7 @@ def reach(
     options, typed = _tls_options(properties, environment, has_tls=has_tls, ca=ca, cert=cert, key=key)
     identification = options.get("ssl.endpoint.identification.algorithm", "https")
     is_of_file = bootstrap is None and file is not None and BOOTSTRAP in properties
+    origin = origin or str(file)
     settings = ClientSettings(
         bootstrap=tuple(Address(*each) for each in servers.addresses),
         client_id=properties.get("client.id", CLIENT_ID),
@@ -91,8 +98,10 @@ def reach(
         check_host=identification.strip().lower() not in ("", "none"),
         ssl_options=options,
         typed=typed,
-        notice=_notice(servers, properties, file) if by_variable else "",
-        origin=VARIABLE if by_variable else str(file) if is_of_file else "",
+        notice=_notice(servers, properties, file, environment) if by_variable else "",
+        origin=VARIABLE if by_variable else origin if is_of_file else "",
+        changes=Changes(origin if is_read_only(properties, file) else ""),
+        tls_files=_tls_files(properties, {"--ca": ca, "--cert": cert, "--key": key}, file) if has_tls else {},
     )
     try:
         settings = replace(settings, registry_options=resolved(properties, REGISTRY_FAMILIES, environment))
@@ -104,6 +113,58 @@ def reach(
     variables = environment if takes_password_variables else {}
     ask = ask_password and partial(ask_password, settings.target)
     return replace(settings, sasl=_credentials(login, sasl_user, variables, ask))
+
+
+def reach_by_profile(
+    choice: Choice, *, ask_password: AskPassword | None = None, takes_password_variables: bool = True
+) -> ClientSettings:
+    """Return the settings of a profile. No flag and no variable has a part in its addresses."""
+    origin, properties = (
+        f"profile {choice.name}",
+        load_properties(choice.file, f"the profile {choice.name} in"),
+    )
+    if not properties.get(BOOTSTRAP, properties.get(LIBRDKAFKA_BOOTSTRAP)):
+        _check_names(properties, choice.file, addressed=False)
+        raise ClientError(f"{choice.file} names no cluster: write {BOOTSTRAP}=HOST:PORT into it")
+    settings = reach(
+        bootstrap=None,
+        properties=properties,
+        tls=False,
+        ca=None,
+        cert=None,
+        key=None,
+        file=choice.file,
+        origin=origin,
+        ask_password=ask_password,
+        takes_password_variables=takes_password_variables,
+    )
+    servers = ",".join(map(str, settings.bootstrap))
+    notice = f"using {origin}: {servers}{', read-only' * bool(settings.changes.read_only_by)}"
+    if choice.is_typed:
+        variable = os.environ.get(VARIABLE, "")
+        notice = f"--profile overrides {VARIABLE}: asking {servers}, not {variable}" * (
+            variable not in ("", servers)
+        )
+    notice = "\n".join(filter(None, (notice, exposure_of(choice.file))))
+    return replace(settings, profile=choice.name, is_profile_typed=choice.is_typed, notice=notice)
+
+
+def is_read_only(properties: Mapping[str, str], file: Path | None) -> bool:
+    """Tell whether the properties forbid changes. Anything doubtful is refused, since it would allow them."""
+    for name in properties.keys() - {READ_ONLY}:
+        letters = "".join(filter(str.isalpha, name.lower()))
+        if (
+            letters == "readonly"
+            or (letters.startswith("kbroker") and "only" in letters)
+            or meant_by(name) == READ_ONLY
+        ):
+            raise ClientError(f"{file}: {_short(name)} is no option: did you mean {READ_ONLY}=true?")
+    value = properties.get(READ_ONLY, "false")
+    if value.lower() not in ("true", "false"):
+        raise ClientError(
+            f"{file}: {READ_ONLY} is {_short(value)}: write true or false, and nothing behind it"
+        )
+    return value.lower() == "true"
 
 
 def _tls_options(
@@ -140,6 +201,15 @@ def _tls_options(
     elif has_tls:
         options |= _librdkafka_keystore(options, typed)
     return options, typed
+
+
+def _tls_files(
+    properties: Mapping[str, str], flags: Mapping[str, Path | None], file: Path | None
+) -> dict[str, Path]:
+    """Return the flags that another command needs for the same TLS, with absolute paths."""
+    has_options = any(name.startswith("ssl.") for name in properties) and file is not None and file.is_file()
+    given = {"--command-config": file if has_options else None, **flags}
+    return {flag: path.absolute() for flag, path in given.items() if path is not None}
 
 
 def _librdkafka_truststore(options: Mapping[str, str], typed: dict[str, str]) -> dict[str, str]:
@@ -272,16 +342,21 @@ def _check_means_no_cluster(properties: Mapping[str, str], file: Path) -> None:
         )
 
 
-def _notice(servers: Servers, properties: Mapping[str, str], file: Path | None) -> str:
-    """Return a notice if KBROKER_BOOTSTRAP overrides different bootstrap servers in the file; else an empty string."""
-    named = properties.get(BOOTSTRAP)
+def _notice(
+    servers: Servers, properties: Mapping[str, str], file: Path | None, environment: Mapping[str, str]
+) -> str:
+    """Return a notice if KBROKER_BOOTSTRAP overrides the file's servers or a profile; else an empty string."""
+    named, used = properties.get(BOOTSTRAP), ",".join(str(Address(*each)) for each in servers.addresses)
+    if file is None:
+        with suppress(ClientError):
+            if profile := Profiles(environment).in_effect():
+                return f"{VARIABLE} overrides profile {profile}: asking {used}"
     if not named:
         return ""
     try:
         same = {*parse_servers(named).addresses} == {*servers.addresses}
     except ValueError:
         same = False
-    used = ",".join(str(Address(*each)) for each in servers.addresses)
     return "" if same else f"{VARIABLE} overrides {file}: asking {used}, not {named}"
 
 

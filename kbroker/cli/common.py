@@ -2,7 +2,7 @@
 
 A subcommand is a coroutine that gets a `Session`. `remote` gives it the connection options, and runs it in stages:
 
-1. The options, variables and files become `ClientSettings`. A notice on stderr reports an override.
+1. The options, variables, files and profiles become `ClientSettings`. A notice on stderr reports an override.
 2. The coroutine runs. It may ask with `session.confirm`, whose question names the cluster.
 3. If it has changed something, a last line on stderr names the cluster again. Stdout stays as scripts know it.
 
@@ -95,7 +95,7 @@ class Session:
 
     def confirm(self, question: str) -> None:
         """Ask before a change, if `will_ask`. Any answer but yes ends the subcommand. Needs `yes_option`."""
-        self.reach.changes.require_writable("nothing was changed")
+        self.reach.changes.require_writable()
         if self.will_ask:
             ask(self.target, question)
 
@@ -134,21 +134,31 @@ def _file_option(flag: str, help: str) -> Callable[[Any], Any]:
     )
 
 
+def complete_profiles(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Return the names of the profiles that begin so."""
+    from kbroker.cli.profiles import Profiles
+    from kbroker.client.errors import ClientError
+
+    with suppress(ClientError):
+        return [name for name in Profiles().names() if name.startswith(incomplete)]
+    return []
+
+
 _LOGIN = (
     _file_option(
         "--command-config",
-        "A client.properties of Kafka's: bootstrap.servers, security.protocol, sasl.*, ssl.*.",
+        "Client properties, as for Kafka's tools: bootstrap.servers, security.protocol, sasl.*, ssl.*.",
     ),
-    click.option("--tls", is_flag=True, is_eager=True, help="Speak TLS."),
-    _file_option("--ca", "Trust the certificates in this PEM file [default: the system's]. Implies --tls."),
-    _file_option("--cert", "Our own certificate chain, PEM. Implies --tls."),
-    _file_option("--key", "Its private key, PEM [default: it is in --cert's file]."),
+    click.option("--tls", is_flag=True, is_eager=True, help="Connect with TLS."),
+    _file_option("--ca", "The CA certificates to trust, in PEM [default: the system's]. Implies --tls."),
+    _file_option("--cert", "The client certificate for mTLS, with its chain, in PEM. Implies --tls."),
+    _file_option("--key", "The client certificate's private key, in PEM [default: in the file of --cert]."),
     click.option(
         "--sasl-user",
         metavar="NAME",
         is_eager=True,
-        help="Log in as this user. The password is $KBROKER_PASSWORD, is in $KBROKER_PASSWORD_FILE, "
-        "or is asked for on a terminal.",
+        help="The SASL username. The password comes from $KBROKER_PASSWORD, the file in $KBROKER_PASSWORD_FILE, "
+        "or a prompt.",
     ),
     click.option(
         "--sasl-mechanism",
@@ -156,6 +166,13 @@ _LOGIN = (
         is_eager=True,
         help="PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER [default: SCRAM-SHA-512].",
     ),
+)
+output_option = click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["text", "json"], case_sensitive=False),
+    default="text",
+    help="text: tables on a terminal, tab-separated lines elsewhere; json: one document, or a line for each record.",
 )
 _CONNECTION = (
     click.option(
@@ -165,16 +182,18 @@ _CONNECTION = (
         metavar="HOST:PORT",
         envvar="KBROKER_BOOTSTRAP",
         is_eager=True,
-        help="A broker to begin with, several with commas [default: localhost:9092; env: KBROKER_BOOTSTRAP].",
+        help="The bootstrap servers, separated by commas [default: the current profile, else localhost:9092; "
+        "env: KBROKER_BOOTSTRAP].",
+    ),
+    click.option(
+        "--profile",
+        metavar="NAME",
+        is_eager=True,
+        shell_complete=complete_profiles,
+        help="Connect with this profile, in place of all other connection options [env: KBROKER_PROFILE].",
     ),
     *_LOGIN,
-    click.option(
-        "-o",
-        "--output",
-        type=click.Choice(["text", "json"], case_sensitive=False),
-        default="text",
-        help="text: tables on a terminal, tab-separated lines elsewhere; json: one document, or a line for each record.",
-    ),
+    output_option,
 )
 # For a subcommand that calls `session.confirm`. The value goes to the session, not to the subcommand.
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
@@ -183,6 +202,7 @@ TEXT_BYTES_MAX = 32_767  # of a string in a request
 NOT_CHECKED = ("key_separator", "form", "files", "record_key")
 CONNECTION_OPTIONS = (
     "bootstrap",
+    "profile",
     "command_config",
     "tls",
     "ca",
@@ -220,6 +240,24 @@ def remote(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None
     for option in reversed(_CONNECTION):
         command = option(command)
     return command
+
+
+def local(command: Callable[..., None]) -> Callable[..., None]:
+    """Give a command that asks no cluster the messages and exit codes of those that do."""
+
+    @functools.wraps(command)
+    def guarded(**given: Any) -> None:
+        from kbroker.cli.fixes import say
+        from kbroker.client.errors import ClientError
+
+        check_text(list(given.values()))
+        with stdout_written():
+            try:
+                command(**given)
+            except ClientError as error:
+                raise Failure(printable(say(error))) from None
+
+    return guarded
 
 
 def login_options(command: F) -> F:
@@ -319,8 +357,8 @@ def run(
             reach = reach_of(
                 connection, ask=lambda target, user: ask_password(f"{target}: password of {user}")
             )
-            if reach.notice:
-                click.echo(printable(reach.notice), err=True)
+            for line in reach.notice.splitlines():
+                click.echo(printable(line), err=True)
             session = Session(reach, output, yes=yes)
             with _naming_target(session, is_kafka_tool=is_kafka_tool):
                 asyncio.run(_run_until_sigterm(verb(session)))
@@ -388,13 +426,18 @@ def reach_of(connection: dict[str, Any], *, ask: AskPassword | None = None) -> C
 
     `ask` is called for a missing password, on a terminal.
     """
-    from kbroker.cli.client_settings import load_properties, reach
+    from kbroker.cli.client_settings import load_properties, reach, reach_by_profile
+    from kbroker.cli.profiles import choose
 
-    given = dict(connection)
+    given, ask = dict(connection), ask if sys.stderr.isatty() else None
+    if "profile" in given:  # Kafka's tools and `recover` have none
+        if (choice := choose(given)) is not None:
+            return reach_by_profile(choice, ask_password=ask)
+        del given["profile"]
     file = given.pop("command_config")
     if "properties" not in given:  # a caller that has read the file passes its options: a pipe is read once
         given["properties"] = load_properties(file)
-    return reach(file=file, ask_password=ask if sys.stderr.isatty() else None, **given)
+    return reach(file=file, ask_password=ask, **given)
 
 
 def leave(code: int) -> NoReturn:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Mapping
 from contextlib import closing
 from functools import partial
@@ -33,7 +34,9 @@ INSTALL = {
 )
 @click.argument("shell", type=click.Choice(list(INSTALL)))
 def completion(shell: str) -> None:
-    """Print what makes a shell complete verbs, options and topics.
+    """Print the Tab completion script for a shell.
+
+    It completes subcommands, options, and the names of topics, groups, subjects and profiles.
 
     \b
     Examples:
@@ -75,9 +78,10 @@ def _names(params: Mapping[str, Any], incomplete: str, ask: Any) -> list[str]:
     from kbroker.errors import KafkaError
 
     connection = {name: params.get(name) for name in CONNECTION_OPTIONS}
+    connection["by_variable"] = connection["bootstrap"] == os.environ.get("KBROKER_BOOTSTRAP", "")
     try:
         names = asyncio.run(ask(reach_of(connection)))
-    except (ClientError, KafkaError, TimeoutError):
+    except (ClientError, KafkaError, TimeoutError, click.UsageError):
         return []  # a half-typed line is no place for a sentence
     return sorted(name for name in names if name.startswith(incomplete))
 

@@ -33,16 +33,22 @@ _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
     help=f"Listen on this address [default: {LOOPBACK}]. Beyond loopback it needs --url, and --https-cert or "
     "--behind-proxy.",
 )
-@click.option("--url", metavar="URL", help="The address that people open: https://HOST or https://HOST:PORT.")
+@click.option("--url", metavar="URL", help="The console's public URL: https://HOST or https://HOST:PORT.")
 @click.option(
     "--https-cert", type=_FILE, metavar="FILE", help="Serve HTTPS with this certificate chain, PEM."
 )
 @click.option(
     "--https-key", type=_FILE, metavar="FILE", help="Its private key, PEM [default: in --https-cert's file]."
 )
-@click.option("--behind-proxy", is_flag=True, help="Serve plain HTTP to a proxy that has the TLS of --url.")
-@click.option("--read-only", is_flag=True, help="Offer and accept no changes.")
-@registry_option("List the schemas of this registry, and decode Avro and Protobuf by them")
+@click.option(
+    "--behind-proxy", is_flag=True, help="Serve plain HTTP behind a proxy that terminates TLS for --url."
+)
+@click.option(
+    "--read-only",
+    is_flag=True,
+    help="Hide the forms for changes, and refuse them. A read-only profile implies it.",
+)
+@registry_option("The schema registry for listing schemas, and for decoding Avro and Protobuf")
 @click.option("--socket-fd", type=int, hidden=True)  # a listening socket of `kbroker dev`
 @click.option("--registry-fd", type=int, hidden=True)  # another one, for its schema registry
 @remote
@@ -66,12 +72,14 @@ async def console(
     \b
     Examples:
       kbroker console
+      kbroker console --profile prod --read-only
     """
     from kbroker.cli.fixes import say
     from kbroker.console.server import serve
 
     if not host.strip() or host.count(":") == 1:
         raise click.UsageError("--listen takes an address such as 0.0.0.0, and --port the port")
+    read_only = read_only or bool(session.reach.changes.read_only_by)
     site = Site(chosen_token(), host, url, behind_proxy, https_cert, https_key, read_only)
     if port is None and url is not None:
         port = DEFAULT_PORT  # no other one will do: the address or its proxy names it

@@ -74,6 +74,10 @@ async def doctor(
     found: list[Finding] = []
     trip = Trip(topic, secrets.token_hex(6), each_broker)
     routes = dict(map(_route, connect_to))
+    if routes and session.reach.profile and session.reach.sasl is not None:
+        raise click.UsageError(
+            "--connect-to would send the profile's login to another address: give -b and the login in its place"
+        )
     walks = [examine(session.reach, trip, routes) if bucket is None else _probe(bucket, trip.token)]
     if schema_registry is not None or console is not None:
         from kbroker.cli.diagnosis import services

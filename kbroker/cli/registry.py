@@ -43,7 +43,11 @@ _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
 @click.option(
     "--https-key", type=_FILE, metavar="FILE", help="Its private key, PEM [default: in --https-cert's file]."
 )
-@click.option("--behind-proxy", is_flag=True, help="Serve plain HTTP to a proxy that has TLS. Users log in.")
+@click.option(
+    "--behind-proxy",
+    is_flag=True,
+    help="Serve plain HTTP behind a proxy that terminates TLS. Users must log in.",
+)
 @click.option("--insecure", is_flag=True, help="Ask for no login: everybody may read and change all schemas.")
 @click.option(
     "--host-name",
@@ -79,7 +83,7 @@ async def registry(
 
     \b
     Examples:
-      kbroker registry
+      kbroker registry -b localhost:9092 --port 8081
     """
     from kbroker.observe.logs import to_stderr
     from kbroker.registry.server import serve

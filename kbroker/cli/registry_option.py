@@ -34,13 +34,52 @@ def is_typed() -> bool:
 
 def settings_of(reach: ClientSettings, flag: str | None) -> RegistrySettings | None:
     """Return the registry of the flag, else of the variable, else of the properties; None without all three."""
-    url = (os.environ.get(VARIABLE) or None) if flag is None else flag
-    if url is None and not reach.registry_options:
+    variable = None if reach.is_profile_typed else os.environ.get(VARIABLE) or None
+    url = variable if flag is None else flag
+    if url is None and not (reach.registry_options or reach.registry_fault):
         return None
     from kbroker.client.schemas.settings import registry_settings
 
-    by = VARIABLE if flag is None else FLAG
-    return registry_settings(reach, url, by=by, user_info=os.environ.get(LOGIN_VARIABLE, ""))
+    by, user_info = VARIABLE if flag is None else FLAG, os.environ.get(LOGIN_VARIABLE, "")
+    if reach.profile:
+        return _with_profile(reach, url, by, user_info)
+    return registry_settings(reach, url, by=by, user_info=user_info)
+
+
+def _with_profile(reach: ClientSettings, url: str | None, by: str, user_info: str) -> RegistrySettings | None:
+    """Return the profile's registry. One without a registry may go with another, which gets none of its logins."""
+    from dataclasses import replace
+
+    from kbroker.client.errors import ClientError
+    from kbroker.client.schemas.settings import registry_settings
+
+    own = registry_settings(reach, None, by=by)
+    if own is not None and not (own.login or own.token or own.inherits_login):
+        own = registry_settings(reach, None, by=by, user_info=user_info)
+    if url is None:
+        return own
+    other = registry_settings(replace(reach, registry_options={}), url, by=by, user_info=user_info)
+    assert other is not None
+    if own is not None and own.endpoints != other.endpoints:
+        raise ClientError(
+            f"the profile {reach.profile} has the schema registry {own}, and {by} names {other}: leave one out, or name "
+            "the brokers with -b, which takes no profile"
+        )
+    if own is None and other.inherits_login and reach.sasl is not None:
+        raise ClientError(
+            f"the login of the profile {reach.profile} is not sent to {other}: create the profile with {FLAG} {other}"
+        )
+    return own or other
+
+
+def target_of(reach: ClientSettings, flag: str | None, settings: RegistrySettings) -> str:
+    """Return a registry as questions and results name it, with the origin of its address."""
+    is_in_file = "schema.registry.url" in reach.registry_options
+    if reach.profile and is_in_file:
+        return f"schema registry {settings} (from profile {reach.profile})"
+    if flag is None and os.environ.get(VARIABLE) and not reach.is_profile_typed:
+        return f"schema registry {settings} (from {VARIABLE}{', which overrides the file' * is_in_file})"
+    return f"schema registry {settings}"
 
 
 def registry_of(reach: ClientSettings, flag: str | None) -> Registry | None:

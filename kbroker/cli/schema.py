@@ -25,7 +25,7 @@ from kbroker.cli.output import (
     prints,
     styled,
 )
-from kbroker.cli.registry_option import registry_option, required_registry
+from kbroker.cli.registry_option import registry_option, required_registry, target_of
 from kbroker.client.errors import RegistryRefusal
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def with_registry(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..
     @functools.wraps(verb)
     async def connected(session: Session, schema_registry: str | None, **given: Any) -> None:
         with closing(required_registry(session.reach, schema_registry)) as registry:
-            session.target = f"schema registry {registry.settings}"
+            session.target = target_of(session.reach, schema_registry, registry.settings)
             await verb(session, registry, **given)
 
     command: Callable[..., None] = registry_option("The schema registry; by default localhost:8081")(

@@ -51,7 +51,7 @@ password_option = click.option(
 
 
 def _new_password(session: Session, name: str, file: BinaryIO | None) -> str:
-    session.reach.changes.require_writable("nothing was changed")
+    session.reach.changes.require_writable()
     if file is not None or not sys.stdin.isatty():
         with awaiting_input():
             return _password_in((file or sys.stdin.buffer).read(PASSWORD_BYTES_MAX + 1))

@@ -13,6 +13,7 @@ from enum import IntEnum
 from typing import Any
 
 from kbroker.client.errors import ReadOnly
+from kbroker.client.options import READ_ONLY
 
 
 class Effect(IntEnum):
@@ -34,28 +35,24 @@ class Changes:
         self.read_only_by = read_only_by
         self.strongest = Effect.READ
 
-    def admit(self, effect: Effect, request: str) -> None:
+    def admit(self, effect: Effect) -> None:
         """Note a request that is about to be sent. Raises ReadOnly."""
         if effect is not Effect.READ:
-            self.require_writable(f"{request} is not sent")
+            self.require_writable()
             self.strongest = max(self.strongest, effect)
 
-    def require_writable(self, consequence: str) -> None:
+    def require_writable(self, consequence: str = "nothing was changed") -> None:
         """Raise ReadOnly if changes are forbidden."""
         if self.read_only_by:
             raise ReadOnly(
-                f"{self.read_only_by} is read-only, so {consequence}: for changes, use a profile without --read-only"
+                f"{self.read_only_by} is read-only, so {consequence}: use another profile, or remove {READ_ONLY} from "
+                "its file"
             )
-
-
-def api_of(request: Any) -> str:
-    """Return the name of a request's API."""
-    return type(request).__name__.removesuffix("Request")
 
 
 def effect_of(request: Any) -> Effect:
     """Return the effect of a request of Kafka's protocol."""
-    api = api_of(request)
+    api = type(request).__name__.removesuffix("Request")
     if api.startswith(_READING) or api.endswith("Describe") or getattr(request, "validate_only", False):
         return Effect.READ
     if api == "Metadata":

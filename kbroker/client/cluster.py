@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
-from kbroker.client.changes import Changes, Effect, api_of, effect_of
+from kbroker.client.changes import Changes, Effect, effect_of
 from kbroker.client.connection import CLIENT_ID, Address, Connection, connect
 from kbroker.client.errors import (
     ClientError,
@@ -336,11 +336,11 @@ class Cluster:
         effect = effect_of(request)
         if effect is Effect.READ:
             return
-        self._changes.require_writable(f"{api_of(request)} is not sent")
+        self._changes.require_writable()
         async with self._comparing:
             if not self.named.are_addresses_compared:
                 await self._compare_bootstrap_servers()
-        self._changes.admit(effect, api_of(request))
+        self._changes.admit(effect)
 
     async def _compare_bootstrap_servers(self) -> None:
         named = self.named

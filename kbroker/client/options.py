@@ -28,7 +28,8 @@ share.acknowledgement.mode share.acquire.mode socket.connection.setup.timeout.ma
 socket.connection.setup.timeout.ms transaction.timeout.ms transaction.two.phase.commit.enable
 transactional.id value.deserializer value.serializer
 """
-EFFECTIVE = frozenset(_EFFECTIVE.split())
+READ_ONLY = "kbroker.read.only"  # of this client alone
+EFFECTIVE = frozenset([*_EFFECTIVE.split(), READ_ONLY])
 WITHOUT_EFFECT = frozenset(_OTHERS.split())
 # Families with more names than these: librdkafka has some of its own.
 REGISTRY_FAMILIES = ("schema.registry.", "basic.auth.", "bearer.auth.")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kbroker.client.changes import Changes
@@ -32,6 +33,9 @@ class ClientSettings:
     typed: Mapping[str, str] = field(default_factory=dict)
     notice: str = ""  # what the user may not expect of the addresses
     origin: str = ""  # of the addresses, where no flag gave them: a variable, a file or a profile
+    profile: str = ""  # the name of the profile that has given all of these settings
+    is_profile_typed: bool = False  # by --profile
+    tls_files: Mapping[str, Path] = field(default_factory=dict)  # by the flags that have named them
     sasl: Credentials | None = None
     # The properties of a schema registry, which only the subcommands that use one read.
     registry_options: Mapping[str, str] = field(default_factory=dict, repr=False)

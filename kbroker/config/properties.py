@@ -1,9 +1,9 @@
-"""Reader of Kafka's `server.properties`: Java's properties format. Knows no option."""
+"""Reader and writer of Java's properties format, as in Kafka's `server.properties`. Knows no option."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from kbroker.config.text import decode_text
 from kbroker.errors import StartError
@@ -12,6 +12,7 @@ _BLANK = " \t\f"
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 _TRIMMED = "".join(map(chr, range(0x21)))  # what Java's String.trim() takes away
 _KEPT_BYTE = re.compile("[\udc80-\udcff]")  # of bytes that are not UTF-8
+_NOT_IN_KEY, _NOT_IN_VALUE = re.compile(r"[^A-Za-z0-9._-]"), re.compile(r"[^ -~]|\\")
 # With a line's number, stands for the key of a line that must not be shown.
 STRAY = "line#"
 
@@ -54,6 +55,19 @@ def parse_lines(data: bytes, path: str) -> dict[str, tuple[str, int]]:
                 "or \\\\u for a backslash"
             ) from None
     return values
+
+
+def properties_text(comment: str, options: Mapping[str, str]) -> str:
+    """Return a file's text, in ASCII: Java reads a properties file as Latin-1."""
+
+    def escape(found: re.Match[str]) -> str:
+        return "".join(f"\\u{unit}" for unit in found[0].encode("utf-16-be").hex(" ", 2).split())
+
+    lines = [
+        f"{_NOT_IN_KEY.sub(escape, name)}={_NOT_IN_VALUE.sub(escape, value)}\n"
+        for name, value in options.items()
+    ]
+    return f"# {comment}\n{''.join(lines)}"
 
 
 def _of_latin(byte: int) -> str:

@@ -178,6 +178,7 @@ async def _admit(page: Page, handler: Handler, use: Use) -> Response:
     if use is not Use.ENTER and not (page.person or page.holder):
         return await login.turn_away(page)
     if use is Use.CHANGE and page.console.site.read_only:
+        page.console.clusters.settings.changes.require_writable("this console changes nothing")
         return _error(page, 403, "This console runs with --read-only. Use the command line for changes.")
     if page.is_post:
         await page.read_form(is_login=use is Use.ENTER)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Mapping
 
@@ -26,14 +27,29 @@ class Commands:
         user: str | None,
         mechanism: str | None,
         registry: RegistrySettings | None = None,
+        *,
+        is_shared: bool = False,
     ) -> None:
+        """`is_shared`: the commands are for other machines, which have neither this one's files nor its profiles."""
         self._registry = [] if registry is None else ["--schema-registry", str(registry)]
         self._inherits_login = bool(registry and registry.inherits_login and user)
-        self._login: list[str] = []
-        self._connection = ["-b", ",".join(map(str, settings.bootstrap)), *["--tls"] * settings.tls]
+        files = {flag: str(path) for flag, path in settings.tls_files.items()}
+        if is_shared:  # such a console has no client certificate
+            files = {"--ca": os.path.basename(files.get("--ca", "ca.pem"))} if files else {}
+        self._login = [word for pair in files.items() for word in pair]
         if user and mechanism:
-            self._login = ["--sasl-user", user, "--sasl-mechanism", mechanism]
-        self._connection += self._login
+            self._login += ["--sasl-user", user, "--sasl-mechanism", mechanism]
+        self._connection = [
+            "-b",
+            ",".join(map(str, settings.bootstrap)),
+            *["--tls"] * settings.tls,
+            *self._login,
+        ]
+        if settings.profile and not is_shared and user == (settings.sasl and settings.sasl.user):
+            self._connection = self._login = ["--profile", settings.profile]
+            self._inherits_login = False
+        elif settings.profile and user:  # flags for a login are refused beside the current profile
+            self._login = self._connection
 
     def of(self, verb: str, name: str | None = None, *options: str) -> str:
         """Return the command of a verb, such as "topic delete", for a topic or a group."""

@@ -19,6 +19,8 @@ from kbroker.client.errors import (
     ClientError,
     Disconnected,
     LoginRefused,
+    OtherCluster,
+    ReadOnly,
     RegistryDown,
     RegistryRefusal,
     Unreachable,
@@ -102,6 +104,7 @@ class Page:
             login.user if login else None,
             login.mechanism if login else None,
             self.console.catalogs.settings,
+            is_shared=self.console.site.is_shared,
         )
 
     @property
@@ -201,11 +204,14 @@ class Page:
     def render(self, template: str, *, status: int = 200, **values: Any) -> Response:
         """Answer with a page."""
         visitor, notice_id = self.person or self.holder, self._cookie("notice")
+        silent = self.cluster.silent.values() if hasattr(self, "cluster") and status == 200 else ()
+        # A page goes without a broker that does not answer, but waiting does not bring back this one.
+        problem = self._problem or next((each for each in silent if isinstance(each, OtherCluster)), None)
         html = self.console.templates.get_template(template).render(
             page=self,
             visitor=visitor,
             notice=visitor.take_notice(notice_id) if visitor else None,
-            problem=self._problem and self.console.explain(self._problem),
+            problem=problem and self.console.explain(problem),
             **values,
         )
         body = html.encode(errors="backslashreplace")  # an escape in a search can name half a character
@@ -264,7 +270,7 @@ def status_of(error: BaseException) -> int:
     """Return the HTTP status for an error."""
     if isinstance(error, RegistryRefusal) and error.status in (403, 404):
         return error.status
-    if is_denial(error) or isinstance(error, LoginRefused):
+    if is_denial(error) or isinstance(error, LoginRefused | ReadOnly):
         return 403
     if isinstance(error, Missing) or (isinstance(error, KafkaError) and error.code in _MISSING):
         return 404

@@ -4,6 +4,7 @@ import json
 import shlex
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -35,3 +36,15 @@ def test_a_record_with_control_characters_is_printable_in_its_command():
 
     assert command.isprintable()
     assert value == json.loads(shlex.split(command)[2])["value"]
+
+
+@pytest.mark.parametrize(("is_shared", "ca"), [(False, "/etc/kafka/root.pem"), (True, "root.pem")])
+def test_a_command_names_the_ca_by_its_path_or_for_other_machines_by_its_name(is_shared, ca):
+    files = {"--ca": Path("/etc/kafka/root.pem")}
+    settings = ClientSettings((Address("kafka", 9093),), tls=True, tls_files=files)
+
+    command = Commands(settings, "ann", "PLAIN", is_shared=is_shared).of("topic list")
+
+    assert (
+        f"kbroker topic list -b kafka:9093 --tls --ca {ca} --sasl-user ann --sasl-mechanism PLAIN" == command
+    )

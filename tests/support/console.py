@@ -66,12 +66,12 @@ class Running(NamedTuple):
 
 @contextmanager
 def console(
-    servers: str, *options: str, limits: Mapping[str, float] = PATIENT, **variables: str
+    servers: str | None, *options: str, limits: Mapping[str, float] = PATIENT, **variables: str
 ) -> Iterator[Running]:
     """Run a console with `limits` in place of its own. It must end well at SIGTERM, without a traceback in its log."""
     port = () if "--port" in options else ("--port", "0")
     program = [sys.executable, "-P", "-c", _WITH_LIMITS.format(limits=limits)] if limits else KBROKER
-    command = [*program, "console", "-b", servers, *port, *options]
+    command = [*program, "console", *(("-b", servers) if servers else ()), *port, *options]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=os.environ | variables
     ) as process:

@@ -80,7 +80,11 @@ def run(
             await _wait_for(cluster, brokers, seconds)
             await action(cluster, flags)
 
-    connection = {name: getattr(flags, name) for name in common.CONNECTION_OPTIONS if name != "bootstrap"}
+    connection = {
+        name: getattr(flags, name)
+        for name in common.CONNECTION_OPTIONS
+        if name not in ("bootstrap", "profile")
+    }
     connection |= {"bootstrap": flags.bootstrap_server, "properties": properties}
     common.run(verb, connection, "text", is_kafka_tool=True)
 

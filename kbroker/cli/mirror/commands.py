@@ -55,8 +55,9 @@ def _selecting(*, needs_source: bool = True) -> Callable[[F], F]:
         "--from",
         "origin",
         required=needs_source,
-        metavar="FILE|HOST:PORT",
-        help="The source cluster: a client.properties with bootstrap.servers, or the address of a PLAINTEXT listener.",
+        metavar="FILE|HOST:PORT|PROFILE",
+        help="The source cluster: a client.properties with bootstrap.servers, the address of a PLAINTEXT listener, "
+        "or the name of a profile.",
     )
     included = click.option(
         "-t",

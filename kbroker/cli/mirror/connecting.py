@@ -8,13 +8,22 @@ import os
 import re
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from kbroker.bootstrap import parse_servers
-from kbroker.cli.client_settings import BOOTSTRAP, LIBRDKAFKA_BOOTSTRAP, load_properties, reach
+from kbroker.cli.client_settings import (
+    BOOTSTRAP,
+    LIBRDKAFKA_BOOTSTRAP,
+    load_properties,
+    reach,
+    reach_by_profile,
+)
 from kbroker.cli.common import Failure, Session
 from kbroker.cli.output import printable
+from kbroker.cli.profiles import Choice, Profiles
 from kbroker.client import admin
+from kbroker.client.connection import CLIENT_ID as CLI_CLIENT_ID
 from kbroker.client.errors import Cause, ClientError
 from kbroker.client.settings import ClientSettings
 from kbroker.mirror.copier import Copier
@@ -120,8 +129,13 @@ def _settings_of(origin: str) -> ClientSettings:
             parse_servers(origin)
         except ValueError as error:
             raise ClientError(f"--from: {error}") from None
+    elif origin in (store := Profiles()).names():
+        settings = reach_by_profile(
+            Choice(origin, store.file_of(origin), is_typed=True), takes_password_variables=False
+        )
+        return replace(settings, client_id=CLIENT_ID) if settings.client_id == CLI_CLIENT_ID else settings
     else:
-        raise ClientError(f"--from {origin!r} is neither a file nor HOST:PORT")
+        raise ClientError(f"--from {origin!r} is neither a file nor HOST:PORT, nor the name of a profile")
     properties.setdefault("client.id", CLIENT_ID)
     return reach(
         bootstrap=None,

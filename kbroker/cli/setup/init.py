@@ -5,13 +5,17 @@ from __future__ import annotations
 import os
 import secrets
 import shlex
+import sys
 from datetime import UTC, datetime
 from pathlib import Path
 
 import click
 
 from kbroker.cli import GivenPath
-from kbroker.cli.common import Failure
+from kbroker.cli.client_settings import load_properties
+from kbroker.cli.common import Failure, agrees, local
+from kbroker.cli.profiles import Profiles
+from kbroker.cli.proposals import command_line
 from kbroker.cli.setup import files
 from kbroker.cli.setup.certs import parse_hosts
 from kbroker.cli.setup.layout import ADMIN, CERTS, DEFAULT_FOLDER, USERS_FILE, Layout, members_of
@@ -27,7 +31,7 @@ PORT_MAX = 65_535
 @click.argument(
     "folder", metavar="[DIR]", default=DEFAULT_FOLDER, type=GivenPath(path_type=Path, file_okay=False)
 )
-@click.option("--secure", is_flag=True, help="TLS, SCRAM and ACLs, with an authority and the user admin.")
+@click.option("--secure", is_flag=True, help="Set up TLS, SCRAM and ACLs, with a CA and the user admin.")
 @click.option(
     "--host",
     "hosts",
@@ -43,14 +47,19 @@ PORT_MAX = 65_535
     default=9092,
     help="The port for clients. Brokers of a cluster reach each other on the next one [default: 9092].",
 )
-def init(folder: Path, secure: bool, hosts: list[str], port: int) -> None:
+@click.option(
+    "--profile", metavar="NAME", help="Also create this profile for the cluster [default: ask on a terminal]."
+)
+@local
+def init(folder: Path, secure: bool, hosts: list[str], port: int, profile: str | None) -> None:
     """Write ready settings for brokers and their clients.
 
-    They go to DIR [default: kafka]. No file is overwritten.
+    They go to DIR [default: kafka]. No file is overwritten, and the current profile stays as it is.
 
     \b
     Examples:
-      kbroker init --secure
+      kbroker init
+      kbroker init shop --secure --host kafka.example.com --profile shop
     """
     layout = Layout(Path(os.path.abspath(folder)), members_of(hosts, port), secure)
     _check(layout)
@@ -60,6 +69,8 @@ def init(folder: Path, secure: bool, hosts: list[str], port: int) -> None:
     for name in (*servers, *others, *([CERTS] if secure else [])):
         if os.path.lexists(folder / name):
             raise Failure(f"{folder / name} exists, and nothing was written: name another folder")
+    if profile is not None and os.path.lexists(Profiles().file_of(profile)):
+        raise Failure(f"the profile {profile} exists, and nothing was written: give --profile another name")
     if secure:
         _issue_certificates(layout)
     for name, text in (servers | others).items():
@@ -70,6 +81,27 @@ def init(folder: Path, secure: bool, hosts: list[str], port: int) -> None:
         ignored = "".join(f"/{name}\n" for name in (CERTS, *others, "data", "data-*"))
         files.create(folder / ".gitignore", ignored.encode(), files.PUBLIC)
     click.echo(_summary(folder, layout))
+    _offer_profile(layout.folder / "client.properties", profile)
+
+
+def _offer_profile(file: Path, name: str | None) -> None:
+    """Create the profile that --profile or an answer asks for. Otherwise print the command for one."""
+    store = Profiles()
+    if name is None:
+        name = store.free_name(file.parent.name)
+        if not (
+            sys.stdin.isatty()
+            and sys.stdout.isatty()
+            and agrees(f"Create the profile {name} for this cluster?")
+        ):
+            command = command_line("profile", "create", name, "--command-config", str(file))
+            click.echo(f"a profile for this cluster: {command}", err=True)
+            return
+    store.save(name, load_properties(file))
+    click.echo(
+        f"created profile {name}: use it with --profile {name}, or after: kbroker profile use {name}",
+        err=True,
+    )
 
 
 def _check(layout: Layout) -> None:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
 from kbroker.config.listeners import is_loopback
+from kbroker.config.properties import properties_text
 from kbroker.model import host_port
 from kbroker.security.authority import broker_name
 
@@ -46,8 +46,6 @@ KAFKA_PYTHON_PRODUCER = {
     "request_timeout_ms": 3000,
     "metadata_max_age_ms": 3000,
 }
-
-_ESCAPED = re.compile(r"[^ -~]|\\")
 
 
 class Member(NamedTuple):
@@ -88,10 +86,12 @@ class Layout:
         """Return a broker's server.properties."""
         own = {"node.id": str(member.node_id), "log.dirs": str(self.folder / f"data{self._suffix(member)}")}
         sections = [
-            _properties(f"kbroker start --config {self.server_file(member)}", own | self._listeners(member))
+            properties_text(
+                f"kbroker start --config {self.server_file(member)}", own | self._listeners(member)
+            )
         ]
         if len(self.members) > 1:
-            sections.append(_properties("The cluster: equal on all brokers.", self._cluster()))
+            sections.append(properties_text("The cluster: equal on all brokers.", self._cluster()))
         if self.secure:
             sections += self._security(member)
         return "\n".join(sections)
@@ -121,13 +121,13 @@ class Layout:
                 "ssl_cafile": self._trusted(),
             }
         return {
-            "client.properties": _properties(
+            "client.properties": properties_text(
                 "For Java clients, Kafka's tools and kbroker --command-config.", java
             ),
             "kcat.conf": "".join(f"{name}={value}\n" for name, value in librdkafka.items()),
             "librdkafka.json": _json(librdkafka),
             "kafka-python.json": _json(python),
-            "java-producer.properties": _properties(
+            "java-producer.properties": properties_text(
                 "For Java producers that soon leave a silent broker: docs/clients.md has the price.",
                 java | JAVA_PRODUCER,
             ),
@@ -179,11 +179,11 @@ class Layout:
             "super.users": f"User:{ADMIN}",
         }
         return [
-            _properties(
+            properties_text(
                 "`kbroker certs renew` in this folder replaces the keystore, without a restart.", tls
             ),
-            _properties("`kbroker user` adds further users.", users),
-            _properties("Other users may do only what `kbroker acl` allows them.", rights),
+            properties_text("`kbroker user` adds further users.", users),
+            properties_text("Other users may do only what `kbroker acl` allows them.", rights),
         ]
 
     def _truststore(self) -> dict[str, str]:
@@ -193,15 +193,5 @@ class Layout:
         return str(self.folder / CERTS / "ca.pem")
 
 
-def _properties(comment: str, options: Mapping[str, str]) -> str:
-    """Write options in ASCII: Java reads a properties file as Latin-1."""
-    lines = [f"{name}={_ESCAPED.sub(_escape, value)}\n" for name, value in options.items()]
-    return f"# {comment}\n{''.join(lines)}"
-
-
 def _json(options: Mapping[str, object]) -> str:
     return json.dumps(options, indent=2) + "\n"
-
-
-def _escape(match: re.Match[str]) -> str:
-    return "".join(f"\\u{unit}" for unit in match[0].encode("utf-16-be").hex(" ", 2).split())

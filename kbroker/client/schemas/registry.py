@@ -225,9 +225,7 @@ class Registry:
     async def register(self, subject: str, schema: NewSchema, *, normalize: bool) -> tuple[int, int | None]:
         """Add a version, unless the subject has this schema. Return its id and its version."""
         path, query = f"/subjects/{_segment(subject)}", "?normalize=true" * normalize
-        self.settings.changes.admit(
-            Effect.ADMIN, "the schema"
-        )  # the other POST requests only look up or compare
+        self.settings.changes.admit(Effect.ADMIN)  # the other POST requests only look up or compare
         id = (await self._call("POST", f"{path}/versions{query}", _Id, schema)).id
         try:
             return id, (await self._call("POST", path + query, Stored, schema)).version
@@ -255,7 +253,7 @@ class Registry:
         subject: str = "",
     ) -> T:
         if method not in ("GET", "POST"):
-            self.settings.changes.admit(Effect.ADMIN, f"{method} {path}")
+            self.settings.changes.admit(Effect.ADMIN)
         body = (
             b"" if sent is None else json.dumps(sent if isinstance(sent, dict) else _fields_of(sent)).encode()
         )

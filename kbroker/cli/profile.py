@@ -1,0 +1,259 @@
+"""`kbroker profile ...`: create, list, use, print and delete the named connections of the command line."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from kbroker.cli import profiles
+from kbroker.cli.common import (
+    Failure,
+    ask,
+    ask_password,
+    complete_profiles,
+    local,
+    login_options,
+    output_option,
+    yes_option,
+)
+from kbroker.cli.output import Column, Table, print_json, printable, prints, show
+from kbroker.cli.profiles import Profiles
+from kbroker.client.errors import Cause, ClientError
+from kbroker.client.options import READ_ONLY
+
+REGISTRY_URL = "schema.registry.url"
+
+PROFILES = Table(
+    "One row for each profile.",
+    Column("profile", "profile", "The profile's name."),
+    Column("current", "current", "Whether subcommands that name no cluster use it."),
+    Column("bootstrap_servers", "brokers", "Its bootstrap servers; unknown if its file cannot be read."),
+    Column("schema_registry", "schema registry", "The address of its registry, if it has one."),
+    Column("read_only", "read-only", "Whether it refuses changes."),
+)
+
+name_argument = click.argument("name", shell_complete=complete_profiles)
+
+
+@click.group()
+def profile() -> None:
+    """Save connections to clusters under a name, and switch between them.
+
+    A subcommand uses the profile of --profile, else that of $KBROKER_PROFILE, else the current one. The last two apply
+    only without -b, $KBROKER_BOOTSTRAP and --command-config.
+    """
+
+
+@profile.command()
+@click.argument("name")
+@click.option(
+    "-b",
+    "--bootstrap-server",
+    "bootstrap",
+    metavar="HOST:PORT",
+    help="The bootstrap servers, separated by commas [default: those of --command-config].",
+)
+@login_options
+@click.option(
+    "--schema-registry",
+    metavar="URL",
+    help="The cluster's schema registry. Its login is copied from $KBROKER_SCHEMA_REGISTRY_LOGIN.",
+)
+@click.option("--read-only", is_flag=True, help="Refuse everything that changes the cluster or its registry.")
+@click.option("--use", is_flag=True, help="Also make it the current profile.")
+@click.option("--replace", is_flag=True, help="Overwrite a profile of this name.")
+@local
+def create(
+    name: str, schema_registry: str | None, read_only: bool, use: bool, replace: bool, **flags: Any
+) -> None:
+    """Create a profile. The file of --command-config and the password are copied into it.
+
+    The cluster is not contacted: `kbroker doctor --profile NAME` tests the connection.
+
+    \b
+    Examples:
+      kbroker profile create local -b localhost:9092 --use
+      kbroker profile create prod --command-config prod.properties --read-only
+    """
+    from kbroker.cli.client_settings import load_properties
+    from kbroker.cli.profile_text import with_flags
+    from kbroker.cli.registry_option import LOGIN_VARIABLE
+
+    store = Profiles()
+    if os.path.lexists(store.file_of(name)) and not replace:
+        raise Failure(f"the profile {name} exists already: add --replace to overwrite it")
+    options = with_flags(load_properties(flags["command_config"]), flags)
+    if schema_registry is not None:
+        options[REGISTRY_URL] = schema_registry
+        if login := os.environ.get(LOGIN_VARIABLE):
+            is_source = login.strip().upper() == "SASL_INHERIT"
+            options["basic.auth.credentials.source" if is_source else "basic.auth.user.info"] = login
+    if read_only:
+        options[READ_ONLY] = "true"
+    file = store.save(name, _checked(options, flags["command_config"] or store.file_of(name)))
+    click.echo(printable(f"created profile {name} in {file}"))
+    if use:
+        _use(store, name)
+    elif store.current() != name:
+        click.echo(f"use it with --profile {name}, or by default after: kbroker profile use {name}", err=True)
+
+
+def _checked(options: dict[str, str], file: Path) -> dict[str, str]:
+    """Refuse options that no subcommand could use. Return them with the password of a variable or of the terminal."""
+    from kbroker.cli.client_settings import reach
+    from kbroker.cli.indirect_options import Unresolved
+    from kbroker.cli.profile_text import with_login
+    from kbroker.client.schemas.settings import registry_settings
+
+    def ask_for(target: str, user: str) -> str:
+        question = f"Password of {user} (none: ask at each use)"
+        return ask_password(question, default="", show_default=False) if sys.stdin.isatty() else ""
+
+    lacks_password = "sasl.username" in options and not options.keys() & {"sasl.password", "sasl.jaas.config"}
+    try:
+        settings = reach(
+            bootstrap=None,
+            properties=options,
+            tls=False,
+            ca=None,
+            cert=None,
+            key=None,
+            file=file,
+            ask_password=ask_for,
+        )
+        settings.context()
+        if not settings.registry_fault:
+            registry_settings(settings, None, by=REGISTRY_URL)
+    except Unresolved as error:  # the secret may exist only where the profile is used
+        click.echo(printable(f"warning: {error}"), err=True)
+        return options
+    except ClientError as error:
+        if not (lacks_password and error.cause is Cause.CREDENTIALS_MISSING and options["sasl.username"]):
+            raise
+        click.echo("no password is stored: subcommands ask for it, or take $KBROKER_PASSWORD", err=True)
+        return options
+    login = settings.sasl
+    if login is not None and login.password and lacks_password:
+        return with_login(options, login.mechanism, login.user, login.password)
+    return options
+
+
+@profile.command("list")
+@output_option
+@local
+@prints(PROFILES)
+def list_(output: str) -> None:
+    """List the profiles.
+
+    \b
+    Examples:
+      kbroker profile list
+    """
+    store = Profiles()
+    current = store.in_effect()
+    rows = [
+        {"profile": name, "current": name == current} | _summary(store.file_of(name))
+        for name in store.names()
+    ]
+    show(PROFILES, rows, as_json=output == "json")
+
+
+def _summary(file: Path) -> dict[str, Any]:
+    from kbroker.cli.client_settings import BOOTSTRAP, LIBRDKAFKA_BOOTSTRAP, is_read_only, load_properties
+    from kbroker.cli.profile_text import without_secrets
+
+    try:
+        options = load_properties(file, "the profile")
+        read_only = is_read_only(options, file)
+    except ClientError as error:  # one damaged file does not hide the others
+        click.echo(printable(f"warning: {error}"), err=True)
+        return dict.fromkeys(("bootstrap_servers", "schema_registry", "read_only"))
+    return {
+        "bootstrap_servers": options.get(BOOTSTRAP, options.get(LIBRDKAFKA_BOOTSTRAP)),
+        "schema_registry": without_secrets(options).get(REGISTRY_URL),
+        "read_only": read_only,
+    }
+
+
+@profile.command()
+@name_argument
+@local
+def use(name: str) -> None:
+    """Make a profile the current one, in all shells.
+
+    \b
+    Examples:
+      kbroker profile use staging
+    """
+    _use(Profiles(), name)
+
+
+def _use(store: Profiles, name: str) -> None:
+    store.set_current(name)
+    click.echo(f"the current profile is {name}")
+    if os.environ.get("KBROKER_BOOTSTRAP"):
+        click.echo("warning: KBROKER_BOOTSTRAP overrides it in this shell: unset that variable", err=True)
+    if store.in_effect() != name:
+        click.echo(f"warning: {profiles.VARIABLE} overrides it in this shell: unset that variable", err=True)
+
+
+@profile.command()
+@local
+def clear() -> None:
+    """Use no profile by default, so that subcommands ask localhost:9092 again.
+
+    \b
+    Examples:
+      kbroker profile clear
+    """
+    Profiles().set_current(None)
+    click.echo("there is no current profile")
+
+
+@profile.command("print")
+@click.argument("name", required=False, shell_complete=complete_profiles)
+@output_option
+@local
+def print_(name: str | None, output: str) -> None:
+    """Print the file and the options of a profile, or of the current one. Secrets are hidden.
+
+    \b
+    Examples:
+      kbroker profile print prod
+    """
+    from kbroker.cli.client_settings import load_properties
+    from kbroker.cli.profile_text import without_secrets
+
+    store = Profiles()
+    if name is None and (name := store.in_effect()) is None:
+        raise Failure("there is no current profile: name one of `kbroker profile list`")
+    file = store.existing(name)
+    options = without_secrets(load_properties(file, "the profile"))
+    if output == "json":
+        print_json({"profile": name, "file": str(file), "properties": options})
+    else:
+        for line in (f"# {file}", *(f"{key}={value}" for key, value in options.items())):
+            click.echo(printable(line))
+
+
+@profile.command()
+@name_argument
+@yes_option
+@local
+def delete(name: str, yes: bool) -> None:
+    """Delete a profile with its stored password. The cluster is not changed.
+
+    \b
+    Examples:
+      kbroker profile delete staging
+    """
+    store = Profiles()
+    file = store.existing(name)
+    if not yes and sys.stdin.isatty() and sys.stdout.isatty():
+        ask(f"profile {name}", f"delete {file}?")
+    store.delete(name)
+    click.echo(f"deleted profile {name}")

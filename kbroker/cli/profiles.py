@@ -1,0 +1,193 @@
+"""The profiles of the command line: where they are stored, and which one a subcommand takes.
+
+A profile is a client.properties file in a private folder, `~/.config/kbroker/profiles/NAME.properties`. So the reader of
+--command-config serves it too, with its checks and config providers. The file `current` beside it names the profile
+that `kbroker profile use` has chosen.
+
+A subcommand's cluster comes from the first of these: --profile; -b, KBROKER_BOOTSTRAP or --command-config;
+KBROKER_PROFILE; the current profile; localhost. So a script that names its cluster never meets a profile.
+
+Invariant: a profile is taken whole or not at all. No flag or variable combines its login with another address.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import click
+
+from kbroker.client.errors import ClientError
+
+VARIABLE = "KBROKER_PROFILE"
+SUFFIX, CURRENT = ".properties", "current"
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_LOGIN_OPTIONS = ("tls", "ca", "cert", "key", "sasl_user", "sasl_mechanism")
+
+
+class Profiles:
+    """The folder of one user's profiles. It need not exist."""
+
+    def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
+        base = environment.get("XDG_CONFIG_HOME", "")
+        if not os.path.isabs(base):  # XDG's specification says to ignore a relative one
+            base = os.path.join(environment.get("HOME") or os.path.expanduser("~"), ".config")
+        self.folder = Path(base, "kbroker", "profiles")
+        self._variable = environment.get(VARIABLE)
+
+    def names(self) -> list[str]:
+        """Return the names of all profiles, sorted."""
+        try:
+            files = os.listdir(self.folder)
+        except (FileNotFoundError, NotADirectoryError):
+            return []
+        except OSError as error:
+            raise ClientError(f"{self.folder} cannot be read: {error.strerror}") from None
+        return sorted(
+            filter(_NAME.fullmatch, (each.removesuffix(SUFFIX) for each in files if each.endswith(SUFFIX)))
+        )
+
+    def file_of(self, name: str) -> Path:
+        """Return the place of a profile, whether it exists or not."""
+        if not _NAME.fullmatch(name):
+            raise ClientError(
+                f"{name[:80]!r} cannot be the name of a profile: use up to 64 letters, digits, '.', '_' and '-'"
+            )
+        return self.folder / f"{name}{SUFFIX}"
+
+    def existing(self, name: str, named_by: str = "") -> Path:
+        """Return the file of a profile. ClientError if there is none."""
+        file = self.file_of(name)
+        if not os.path.lexists(file):
+            from kbroker.cli.output import did_you_mean
+
+            names = self.names()
+            hint = (
+                did_you_mean(name, names, otherwise=", ".join(names)) or ": kbroker profile create adds one"
+            )
+            raise ClientError(f"there is no profile {name}{named_by}{hint}")
+        return file
+
+    def current(self) -> str | None:
+        """Return the name that `kbroker profile use` has stored."""
+        file = self.folder / CURRENT
+        if not os.path.exists(
+            file
+        ):  # also where the home is somebody else's, as after sudo or in a container
+            return None
+        from kbroker.config.text import read_text
+        from kbroker.errors import StartError
+
+        try:
+            return read_text(str(file)).strip() or None
+        except StartError as error:
+            raise ClientError(f"{error}; kbroker profile clear removes it") from None
+
+    def in_effect(self) -> str | None:
+        """Return the profile of a subcommand that names no cluster. An empty variable turns profiles off."""
+        return self.current() if self._variable is None else self._variable.strip() or None
+
+    def set_current(self, name: str | None) -> None:
+        """Store the current profile, or that there is none."""
+        if name is None:
+            self._remove(self.folder / CURRENT)
+        else:
+            self.existing(name)
+            self._write(self.folder / CURRENT, f"{name}\n")
+
+    def free_name(self, wish: str) -> str:
+        """Return a valid name that no profile has, as near to `wish` as it can be."""
+        base = wish if _NAME.fullmatch(f"{wish}-999") else "kafka"
+        names = itertools.chain([base], (f"{base}-{number}" for number in itertools.count(2)))
+        return next(name for name in names if not os.path.lexists(self.file_of(name)))
+
+    def save(self, name: str, options: Mapping[str, str]) -> Path:
+        """Write a profile with these client properties, and return its file."""
+        from kbroker.config.properties import properties_text
+
+        file = self.file_of(name)
+        self._write(
+            file, properties_text("A profile of kbroker, in the format of a client.properties.", options)
+        )
+        return file
+
+    def delete(self, name: str) -> None:
+        """Remove a profile. If it is the current one, there is none afterwards."""
+        file = self.existing(name)
+        if self.current() == name:
+            self.set_current(None)
+        self._remove(file)
+
+    def _write(self, file: Path, text: str) -> None:
+        """Replace a file in one step. Others can read it at no moment."""
+        import tempfile
+
+        try:
+            self.folder.mkdir(0o700, parents=True, exist_ok=True)
+            handle, temporary = tempfile.mkstemp(dir=self.folder, prefix=".")
+            try:
+                with os.fdopen(handle, "w", encoding="ascii") as opened:
+                    opened.write(text)
+                    opened.flush()
+                    os.fsync(handle)
+                os.replace(temporary, file)
+            finally:
+                Path(temporary).unlink(missing_ok=True)
+        except OSError as error:
+            raise ClientError(
+                f"{file} cannot be written: {error.strerror}; XDG_CONFIG_HOME names another place"
+            ) from None
+
+    def _remove(self, file: Path) -> None:
+        try:
+            file.unlink(missing_ok=True)
+        except OSError as error:
+            raise ClientError(f"{file} cannot be removed: {error.strerror}") from None
+
+
+class Choice(NamedTuple):
+    """The profile that a subcommand takes."""
+
+    name: str
+    file: Path
+    is_typed: bool  # by --profile, which also overrides the variables that name a cluster or a registry
+
+
+def choose(options: Mapping[str, Any], environment: Mapping[str, str] = os.environ) -> Choice | None:
+    """Return the profile for a subcommand's connection options, if one applies. A mixture is a usage error."""
+    profiles, name = Profiles(environment), options["profile"]
+    login = [f"--{each.replace('_', '-')}" for each in _LOGIN_OPTIONS if options[each] not in (None, False)]
+    has_address = options["bootstrap"] is not None
+    if name is not None:
+        mixed = ["-b"] * (has_address and not options["by_variable"])
+        mixed += ["--command-config"] * (options["command_config"] is not None) + login
+        if mixed:
+            raise click.UsageError(
+                f"--profile names the whole connection: leave out {mixed[0]}, or --profile"
+            )
+        if not name.strip():
+            raise click.UsageError(
+                "--profile is empty: give a name, or leave it out (is a shell's variable not set?)"
+            )
+        return Choice(name, profiles.existing(name), is_typed=True)
+    if has_address or options["command_config"] is not None or (name := profiles.in_effect()) is None:
+        return None
+    if login:
+        raise click.UsageError(
+            f"the profile {name} names the whole connection: leave out {login[0]}, or name the cluster with -b HOST:PORT"
+        )
+    named_by = f", which {VARIABLE} names" if VARIABLE in environment else ", which is the current one"
+    return Choice(name, profiles.existing(name, named_by), is_typed=False)
+
+
+def exposure_of(file: Path) -> str:
+    """Return a warning if other users may read or change a profile, as after a copy or a restore; else an empty string."""
+    try:
+        is_open = file.stat().st_mode & 0o077 and file.resolve().parent.stat().st_mode & 0o011
+    except OSError:
+        return ""  # reading it says why
+    return f"warning: other users have access to {file}: run chmod 600 on it" if is_open else ""
