@@ -16,12 +16,12 @@ from kbroker.cli.output import (
     TERMINAL,
     Column,
     Format,
+    Row,
     Table,
     did_you_mean,
     printable,
     prints,
 )
-from kbroker.config.units import is_ambiguous, number_of, unit_of, with_amount
 
 # Kafka's entity types, which are also the flags.
 TYPES = {"user": "user", "client-id": "client id", "ip": "IP address"}
@@ -37,6 +37,13 @@ DEFAULT = "<default>"
 # The names by type. An empty name is the type's default.
 Entity = Mapping[str, str]
 
+
+def _with_amount(limit: float, row: Row) -> str:
+    from kbroker.config.units import with_amount
+
+    return with_amount(row["key"], limit)
+
+
 LIMITS = Table(
     "One row for each quota. JSON has one object for each entity, with `entity` and `limits`. "
     "There, `null` names the default.",
@@ -49,7 +56,7 @@ LIMITS = Table(
         "limit",
         "limit",
         "Its value, which each broker enforces separately. A terminal adds a byte rate's unit.",
-        Format(is_right=True, on_terminal=lambda limit, row: with_amount(row["key"], limit)),
+        Format(is_right=True, on_terminal=_with_amount),
         (TERMINAL, PIPE),
     ),
 )
@@ -112,6 +119,7 @@ async def set_(session: Session, entity: Entity, assignments: dict[str, str]) ->
       kbroker quota set --default-client-id request_percentage=50
     """
     from kbroker.client.quotas import alter_quotas
+    from kbroker.config.units import with_amount
 
     _check_keys(entity, assignments)
     if entity.get("user", "").startswith("User:"):
@@ -217,6 +225,8 @@ def _check_keys(entity: Entity, keys: Iterable[str]) -> None:
 
 
 def _limit_in(key: str, text: str) -> float:
+    from kbroker.config.units import is_ambiguous, number_of, unit_of
+
     unit = unit_of(key)
     if is_ambiguous(text) and (unit or key in KEYS_OF_ADDRESSES):  # the others may be fractions
         raise click.UsageError(

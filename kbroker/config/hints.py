@@ -37,12 +37,9 @@ def with_cure(
         listed = LISTED if "topic" in words else ""
         cure = listed if capitals is None else f"names are written in small letters: {capitals.lower()}"
     else:
+        fits = INT_MAX if "type INT" in words else None
         cures = (
-            _cure_of_number(
-                name, value.strip(), fits=INT_MAX if "type INT" in words else None, takes_units=takes_units
-            )
-            if value.strip()
-            else clearing.format(name)
+            _cure_of_value(name, value.strip(), clearing, fits=fits, takes_units=takes_units)
             for name, value in configs.items()
             if f"for configuration {name}:" in words
         )
@@ -50,7 +47,9 @@ def with_cure(
     return KafkaError(error.code, f"{words.rstrip('.')}; {cure}") if cure else error
 
 
-def _cure_of_number(name: str, text: str, *, fits: int | None, takes_units: bool) -> str:
+def _cure_of_value(name: str, text: str, clearing: str, *, fits: int | None, takes_units: bool) -> str:
+    if not text:
+        return clearing.format(name)
     unit = unit_of(name)
     if unit is None:
         return ""

@@ -21,6 +21,7 @@ from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Missing, Page
 from kbroker.console.tables import Keys, Order
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.sizes import counted
 
@@ -200,19 +201,10 @@ async def configure(page: Page) -> Response:
             await _alter(page, setting, [] if setting else [key], validate_only=not page.is_confirmed)
             if page.is_confirmed:
                 return page.done(back, f"Changed {key} of {name}.", command)
-            value = setting.get(key)
-            losses = await losses_of(page.cluster, admin.TOPIC, {name: {key: value}})
-            was = "hidden" if config.is_sensitive else with_amount(key, config.value or "empty")
+            new = setting and with_amount(key, setting[key] or "nothing")
             return page.confirm(
-                question=f"Reset {key} of {name}?"
-                if value is None
-                else f"Set {key} of {name} to {with_amount(key, value or 'nothing')}?",
-                consequence=" ".join(
-                    [
-                        f"It is {was} now. The change holds at once.",
-                        *(f"{each[0].upper()}{each[1:]}." for each in losses),
-                    ]
-                ),
+                question=f"Set {key} of {name} to {new}?" if new else f"Reset {key} of {name}?",
+                consequence=await _consequence(page, config, setting.get(key)),
                 button="Change the config",
                 command=command,
                 back=back,
@@ -220,6 +212,14 @@ async def configure(page: Page) -> Response:
     return page.render(
         "configure.html", config=config, is_own=config.config_source == OF_THE_TOPIC, back=back
     )
+
+
+async def _consequence(page: Page, config: DescribeConfigsResourceResult, value: str | None) -> str:
+    """Name a config's present value, and the records that a new one deletes. None stands for the default."""
+    losses = await losses_of(page.cluster, admin.TOPIC, {page.name: {config.name: value}})
+    present = "hidden" if config.is_sensitive else with_amount(config.name, config.value or "empty")
+    sentences = [f"It is {present} now.", "The change holds at once."]
+    return " ".join(sentences + [f"{each[0].upper()}{each[1:]}." for each in losses])
 
 
 async def _alter(page: Page, setting: dict[str, str], deleting: list[str], *, validate_only: bool) -> None:
