@@ -84,6 +84,8 @@ def _section(path: str, command: click.Command) -> Iterator[str]:
     yield from _paragraphs(command)
     if examples := examples_of(command):
         yield "\n".join(["```console", *(f"$ {each}" for each in examples), "```"])
+    if command.epilog:
+        yield from map(_paragraph, command.epilog.split("\n\n"))
     options = _options_of(command)
     shared = {_option_row(each) for each in _connection_options()}
     connects = shared <= {_option_row(each) for each in options}
@@ -100,10 +102,12 @@ def _help_of(command: click.Command) -> str:
 
 
 def _paragraphs(command: click.Command) -> list[str]:
-    return [
-        f"```text\n{each[2:]}\n```" if each.startswith("\b") else _markdown(" ".join(each.split()))
-        for each in _help_of(command).partition(EXAMPLES)[0].strip("\n").split("\n\n")
-    ]
+    return list(map(_paragraph, _help_of(command).partition(EXAMPLES)[0].strip("\n").split("\n\n")))
+
+
+def _paragraph(text: str) -> str:
+    """Return a paragraph of help as Markdown. One that click does not rewrap keeps its lines."""
+    return f"```text\n{text[2:]}\n```" if text.startswith("\b\n") else _markdown(" ".join(text.split()))
 
 
 def _usage(command: click.Command) -> Iterator[str]:
