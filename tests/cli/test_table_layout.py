@@ -100,7 +100,7 @@ def screen(monkeypatch):
         return state.is_terminal
 
     paths = [
-        path.relative_to(CLI.parents[1]) for path in CLI.rglob("*.py") if "on_terminal" in path.read_text()
+        path.relative_to(CLI.parents[1]) for path in CLI.rglob("*.py") if "on_terminal()" in path.read_text()
     ]
     for module in [import_module(".".join(path.with_suffix("").parts)) for path in paths]:
         monkeypatch.setattr(module, "on_terminal", on_terminal)
@@ -150,6 +150,7 @@ def tables_of_a_mirror(name):
 def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length):
     name = "n" * length
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     (tmp_path / "password").write_text(PASSWORD)
     (tmp_path / "note.avsc").write_text('"string"')
     with (
@@ -202,6 +203,7 @@ SET_UP = [
     "user create NAME --password-file password",
     "schema register NAME note.avsc",
     "quota set --user NAME --client-id NAME producer_byte_rate=1000000000",
+    "profile create production -b kafka-0.kafka-headless.production.svc.cluster.local:9092 --read-only",
     "certs authority",
     "certs broker kafka-0.kafka-headless.production.svc.cluster.local,10.0.0.7",
 ]
@@ -225,5 +227,6 @@ TABLES = [
     "acl list",
     "quota list",
     "certs show",
+    "profile list",
     "schema list",
 ]
