@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kbroker.bootstrap import PROTOCOLS, Servers, parse_servers
-from kbroker.cli.indirect_options import Unresolved, jaas_line, resolved
+from kbroker.cli.indirect_options import jaas_line, resolved
 from kbroker.cli.profiles import Choice, Profiles, exposure_of
 from kbroker.client.changes import Changes
 from kbroker.client.connection import CLIENT_ID, Address
@@ -119,10 +119,8 @@ def reach_by_profile(
     choice: Choice, *, ask_password: AskPassword | None = None, takes_password_variables: bool = True
 ) -> ClientSettings:
     """Return the settings of a profile. No flag and no variable has a part in its addresses."""
-    origin, properties = (
-        f"profile {choice.name}",
-        load_properties(choice.file, f"the profile {choice.name} in"),
-    )
+    origin = f"profile {choice.name}"
+    properties = load_properties(choice.file, f"the {origin} in")
     if not properties.get(BOOTSTRAP, properties.get(LIBRDKAFKA_BOOTSTRAP)):
         _check_names(properties, choice.file, addressed=False)
         raise ClientError(f"{choice.file} names no cluster: write {BOOTSTRAP}=HOST:PORT into it")
@@ -138,14 +136,13 @@ def reach_by_profile(
         ask_password=ask_password,
         takes_password_variables=takes_password_variables,
     )
-    servers = ",".join(map(str, settings.bootstrap))
-    notice = f"using {origin}: {servers}{', read-only' * bool(settings.changes.read_only_by)}"
-    if choice.is_typed:
-        variable = os.environ.get(VARIABLE, "")
-        notice = f"--profile overrides {VARIABLE}: asking {servers}, not {variable}" * (
-            variable not in ("", servers)
-        )
-    notice = "\n".join(filter(None, (notice, exposure_of(choice.file))))
+    servers, variable = ",".join(map(str, settings.bootstrap)), os.environ.get(VARIABLE, "")
+    lines = [exposure_of(choice.file)]
+    if not choice.is_typed:
+        lines.append(f"using {origin}: {servers}{', read-only' if settings.changes.read_only_by else ''}")
+    elif variable not in ("", servers):
+        lines.append(f"--profile overrides {VARIABLE}: asking {servers}, not {variable}")
+    notice = "\n".join(filter(None, lines))
     return replace(settings, profile=choice.name, is_profile_typed=choice.is_typed, notice=notice)
 
 
@@ -260,7 +257,7 @@ def _login_options(
         raise ClientError("--sasl-user is empty: give a name, or leave it out")
     try:
         options = {**properties, **resolved(properties, ("sasl.", "https."), environment)}
-    except Unresolved:
+    except ClientError:
         if user is None:
             raise
         # The flag replaces the file's login, whose secret may be somebody else's.

@@ -3,7 +3,8 @@
 A client connects to the addresses that brokers advertise. If `advertised.listeners` is wrong, or a port is forwarded,
 another cluster may listen there, and would get the user's requests. So the first Metadata response from a bootstrap
 server fixes the cluster's id, and every later connection must report that id before it carries another request.
-Metadata works with every Kafka. It needs a login, so brokers that know KIP-1242 are also asked before they get one.
+Metadata works with every Kafka. It needs a login, so an advertised address is first asked by KIP-1242, which
+kbroker answers before a login. Kafka 4.4 does not.
 
 The id at a bootstrap server changes if the cluster is restored from a backup or set up anew, but also if the address
 now leads elsewhere. `Successor` says which of these a client follows. None follows while the old cluster still answers.

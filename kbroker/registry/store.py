@@ -12,7 +12,7 @@ from math import inf
 from typing import TypeVar
 
 from kbroker.client.admin import EARLIEST, LATEST
-from kbroker.client.errors import ClientError
+from kbroker.client.errors import ClientError, OtherCluster
 from kbroker.client.producer import TOO_LARGE
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe.logs import get_logger
@@ -91,7 +91,7 @@ class Store:
 
     async def follow(self) -> None:
         """Read the changes of other instances, repair the topic and check its configs, until cancelled."""
-        was_failing = False
+        was_failing = was_refused = False
         while True:
             if time.monotonic() > self._kept_up_at + UPKEEP_SECONDS and not was_failing:
                 self._kept_up_at = time.monotonic()
@@ -105,13 +105,14 @@ class Store:
                 if self._replay.write_backs or self._replay.repairs():
                     await self._repair()
             except (KafkaError, ClientError, Refusal) as error:
-                if not was_failing:
+                is_refused = isinstance(error, OtherCluster)  # needs an operator, also after a long outage
+                if not was_failing or (is_refused and not was_refused):
                     logger.warning("topic cannot be followed", topic=self.topic.name, reason=error)
-                was_failing = True
+                was_failing, was_refused = True, was_refused or is_refused
             else:
                 if was_failing:
                     logger.info("topic is followed again", topic=self.topic.name)
-                was_failing = False
+                was_failing = was_refused = False
 
     def expect_deletion(self) -> None:
         """Write no schema back when the topic is deleted next: a test resets its broker."""

@@ -18,6 +18,7 @@ from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
 from tests.support.console import Visitor, console
 from tests.support.raw_client import address_of
+from tests.support.registry import RegistryProcess, record
 from tests.support.waiting import eventually
 
 SASL = {
@@ -136,6 +137,27 @@ async def test_a_login_does_not_go_to_an_advertised_address_of_another_cluster(m
     assert [str(at)] == logins
 
 
+async def test_a_broker_without_kip_1242_is_checked_after_the_login(monkeypatch):
+    encode = connection.encode_request
+
+    def in_an_unknown_version(request, version, *rest):
+        first, *others = encode(request, version, *rest)
+        is_new = (request.API_KEY, version) == (18, 5)
+        return [first[:6] + b"\0\x63" + first[8:] if is_new else first, *others]
+
+    monkeypatch.setattr(connection, "encode_request", in_an_unknown_version)
+    with Broker(SASL) as other, reserve_port() as port:
+        at = Address(*port.getsockname())
+        options = {
+            "listeners": f"SASL_PLAINTEXT://{at}",
+            "advertised.listeners": f"SASL_PLAINTEXT://{other.bootstrap_servers}",
+        }
+        with Broker(SASL | options):
+            async with cluster.Cluster([at], sasl=Credentials("PLAIN", "ann", "secret")) as client:
+                with pytest.raises(OtherCluster, match="where another cluster"):
+                    await client.controller()
+
+
 async def test_listing_topics_takes_one_request(broker, monkeypatch):
     asked, ask = [], connection.Connection.ask
 
@@ -221,3 +243,16 @@ def test_the_mirror_names_the_side_that_advertises_another_cluster(cli, broker, 
 
     assert f"the {side}: broker 0 of cluster" in done.err
     assert "of-third" not in broker.topics()
+
+
+@pytest.mark.slow
+def test_a_registry_writes_no_schema_into_an_unrelated_cluster_at_its_address():
+    with reserve_port() as held, contextlib.ExitStack() as stack:
+        port = held.getsockname()[1]
+        with Broker(port=port) as first:
+            registry = stack.enter_context(RegistryProcess(first.bootstrap_servers))
+            registry.api.register("orders-value", record("id"))
+        with Broker(port=port) as second:
+            eventually(registry.log, such_that=lambda log: "is now of another cluster" in log)
+
+            assert [] == second.topics()
