@@ -280,6 +280,7 @@ many-seeds:
 	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--backup SIM_LIMIT=7200
 	@$(MAKE) seeds SEEDS=1000 SEED_OPTIONS=--histories SIM_LIMIT=7200
 	@$(MAKE) seeds SEEDS=100 SEED_OPTIONS=--overload SIM_LIMIT=7200
+	@$(MAKE) seeds SEEDS=150 SEED_OPTIONS=--retention SIM_LIMIT=7200
 
 # These mostly wait for clients, so more of them run than there are cores.
 recipes-and-chaos: $(DEV_STAMP)

@@ -176,6 +176,9 @@ class Disk(Protocol):
     def changed_ns(self, path: str) -> int:
         """Return the time of the last change of a file or folder, which no copy can keep (ctime)."""
 
+    def modified_ms(self, path: str) -> int:
+        """Return the time of the last write to a file, which a change of its name or owner leaves as it is (mtime)."""
+
     def mkdir(self, folder: str) -> None:
         """Create a folder in one that exists. FileExistsError if it is there."""
 
@@ -207,6 +210,9 @@ class Disk(Protocol):
         """Hand a file's dirty pages to the disk, where the system has a call for it. Makes nothing durable; may block."""
 
     def free_bytes(self, folder: str) -> int: ...
+
+    def unused_bytes(self, folder: str) -> int:
+        """Return the free bytes with those that are reserved for root. They rise also while `free_bytes` stays at 0."""
 
     def total_bytes(self, folder: str) -> int: ...
 

@@ -10,6 +10,7 @@ from kbroker.cli.common import Failure
 from kbroker.client import admin, replicas
 from kbroker.client.cluster import Cluster
 from kbroker.client.log_dirs import disk_use
+from kbroker.client.survey import rooms
 
 POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.1, 2.0
 DEFAULT_CONFIG = 5  # a config's source: nobody has set it
@@ -24,8 +25,14 @@ async def change_replication_factor(cluster: Cluster, name: str | None, factor: 
         if any(len(each.replica_nodes) > factor for each in topic.partitions):
             await _check_min_insync(cluster, topic.name or "", factor)
     racks = {each.node_id: each.rack for each in told.brokers}
-    cordoned = [node for node, disk in (await disk_use(cluster, or_nothing=True)).items() if disk.cordoned]
-    if targets := replicas.plan(topics, racks, factor, moving, cordoned):
+    disks = await disk_use(cluster, or_nothing=True)
+    cordoned = [node for node, disk in disks.items() if disk.cordoned]
+    sizes = dict(
+        sorted((each for disk in disks.values() for each in disk.sizes.items()), key=lambda each: each[1])
+    )
+    if targets := replicas.plan(
+        topics, racks, factor, moving, cordoned, rooms=await rooms(cluster), sizes=sizes
+    ):
         await replicas.reassign(cluster, targets)
     names, shown, pause = {each.name for each in topics}, 0, POLL_SECONDS_MIN
     while (left := sum(each in names for each, _ in await replicas.moves(cluster))) and wait:

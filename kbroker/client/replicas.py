@@ -24,11 +24,14 @@ def plan(
     factor: int,
     moving: Targets,
     cordoned: Container[int] = (),
+    *,
+    rooms: Mapping[int, int] | None = None,
+    sizes: Mapping[tuple[str, int], int] | None = None,
 ) -> Targets:
     """Return new replicas for the partitions that neither have `factor` nor move to as many. `racks`: of live brokers.
 
     Replicas in sync stay where they are. The others are spread over racks and brokers, and so are preferred leaders.
-    `cordoned` brokers get no new ones.
+    `cordoned` brokers get no new ones. Within a rack, brokers whose `rooms` take a partition's size go first.
     """
     targets: Targets = {}
     changing = {
@@ -44,8 +47,13 @@ def plan(
         for broker in each.replica_nodes
     )
     led: Counter[int] = Counter()
+    left = dict(rooms or {})
     for place, partition in changing.items():
-        chosen = _choose(partition, racks, factor, held, cordoned)
+        size = (sizes or {}).get(place, 0)
+        full = {broker for broker, room in left.items() if room < size}
+        chosen = _choose(partition, racks, factor, held, cordoned, full)
+        for broker in (left.keys() & chosen).difference(partition.replica_nodes):
+            left[broker] -= size
         held.update(
             each
             for each in chosen
@@ -63,6 +71,7 @@ def _choose(
     factor: int,
     held: Counter[int],
     cordoned: Container[int],
+    full: Container[int],
 ) -> list[int]:
     takers = [each for each in racks if each not in cordoned]
     candidates = sorted({*takers, *partition.replica_nodes})
@@ -75,7 +84,8 @@ def _choose(
 
     def cost(broker: int) -> tuple[int, ...]:
         in_rack = sum(racks.get(each) == racks.get(broker) for each in chosen)
-        return broker not in partition.isr_nodes, broker not in partition.replica_nodes, in_rack, held[broker]
+        is_new = broker not in partition.replica_nodes
+        return broker not in partition.isr_nodes, is_new, in_rack, is_new and broker in full, held[broker]
 
     while len(chosen) < factor:
         chosen.append(min((each for each in candidates if each not in chosen), key=cost))

@@ -83,6 +83,7 @@ class Survey:
     min_in_sync: Mapping[str, MinInSync] = field(default_factory=dict)
     refusals: Mapping[Place, Refusal] = field(default_factory=dict)
     demotions: Mapping[int, str] = field(default_factory=dict)  # the reasons, by broker
+    above_share: Mapping[int, str] = field(default_factory=dict)  # the reasons, by broker
     disks: Mapping[int, DiskUse] = field(default_factory=dict)
     moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
     plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)  # the controller's
@@ -115,6 +116,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         min_in_sync=await _min_in_sync(cluster, answer.topics),
         refusals={(each.topic, each.partition): each for some in refusals.values() for each in some.refusals},
         demotions={each.broker_id: each.reason for some in refusals.values() for each in some.demotions},
+        above_share={node: each.above_share for node, each in refusals.items() if each.above_share},
         disks=disks,
         moves=moves or {},
         plan=plan or DescribeMovesResponse(),
@@ -122,6 +124,12 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         histories=histories,
         losses=await _losses(cluster) if with_plan else (),
     )
+
+
+async def rooms(cluster: Cluster) -> dict[int, int]:
+    """Return the bytes of new replicas that each broker can take. Only kbroker tells them, from 0.14 on."""
+    answers = await cluster.ask_each(list(cluster.brokers), lambda node: _refusals(cluster, node))
+    return {node: each.room_bytes for node, each in answers.items() if each.room_bytes >= 0}
 
 
 async def _quorum(cluster: Cluster) -> Quorum:

@@ -266,7 +266,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_move_disk_percent_max: int = option(
         "kbroker.move.disk.percent.max", INT, 80, at_least=1, at_most=100, dynamic=CLUSTER_WIDE,
-        doc="A balance, a removal or a rebuild fills no disk beyond this share.",
+        doc="A balance, a removal or a rebuild fills no disk beyond this share, unless its broker "
+        "deletes records to make room (kbroker.retention.disk.percent).",
     )  # fmt: skip
     kbroker_rebuild_after_ms: int = option(
         "kbroker.rebuild.after.ms", LONG, 15 * MINUTE_MS, at_least=10_000, also=-1, dynamic=CLUSTER_WIDE,
@@ -1071,7 +1072,7 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_retention_disk_min_age_ms: int = option(
         "kbroker.retention.disk.min.age.ms", LONG, HOUR_MS, at_least=0, dynamic=CLUSTER_WIDE,
-        doc="Age below which kbroker.retention.disk.percent deletes no record.",
+        doc="Time after its arrival in which kbroker.retention.disk.percent deletes no record.",
     )  # fmt: skip
     kbroker_fsync_before_ack: bool = option(
         "kbroker.fsync.before.ack", BOOLEAN, True,

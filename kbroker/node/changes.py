@@ -55,6 +55,7 @@ class Changes:
         for kind, name in change.configs_changed:
             if kind == ResourceType.BROKER:
                 services.settings.apply_dynamic(name, services.cluster.state.config(kind, name))
+                services.disk_retention.settings_changed()
         if change.quotas_changed:
             self._follow_quotas()
         if change.acls_added or change.acls_removed or change.level_changed:

@@ -36,7 +36,6 @@ from kbroker.node.changes import Changes
 from kbroker.node.precedence import Precedence
 from kbroker.node.registration import Registration, note_removed_log
 from kbroker.node.restore.restoring import Restoring
-from kbroker.node.usage import measure_usage
 from kbroker.observe import logs
 from kbroker.observe.health import Health
 from kbroker.peers.calls import PeerCalls
@@ -311,7 +310,7 @@ class Membership:
         self.log.on_change(self._eviction_guard.state_changed)
         self._guard_evictions()
         self._heartbeats.registered(epoch, ready=True)
-        self.seat.start(partial(measure_usage, services))
+        self.seat.start(services.disk_retention.survey.usage)
         await self._asking.until(self.leased, LEASE_SECONDS)
         state, links = self.log.state, self.links
         if not state.topics or self._restoring.has_restored:

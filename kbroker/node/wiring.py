@@ -16,7 +16,6 @@ from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.cooperative import Awaited, Done
 from kbroker.coordination.calls import Calls
-from kbroker.coordination.disk_retention import DiskRetention
 from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.errors import KafkaError
 from kbroker.groups.coordinator import GroupCoordinator
@@ -26,6 +25,7 @@ from kbroker.observe.health import Health
 from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import LogMaintenance
 from kbroker.replication.replicas import Replicas
+from kbroker.retention.disk_retention import DiskRetention
 from kbroker.seams import Clock
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.fetch_sessions import FetchSessions

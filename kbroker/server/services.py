@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from kbroker.cluster.log import ReplicatedLog
     from kbroker.config import Settings
     from kbroker.cooperative import Awaited
-    from kbroker.coordination.disk_retention import DiskRetention
     from kbroker.coordination.feature_gate import FeatureGate
     from kbroker.groups.coordinator import GroupCoordinator
     from kbroker.model import BrokerId
     from kbroker.replication.replicas import Replicas
+    from kbroker.retention.disk_retention import DiskRetention
     from kbroker.seams import Clock, Random
     from kbroker.server.authentication.authenticator import Authenticator
     from kbroker.server.authorization.authorizer import Authorizer

@@ -86,6 +86,7 @@ class PartitionLog(WrittenLog):
 
     __slots__ = (
         "_active",
+        "_ending_base",
         "_folder",
         "_segments",
         "_start",
@@ -131,6 +132,7 @@ class PartitionLog(WrittenLog):
         self.end = 0
         self.flushed = 0
         self.roll_bytes = 0  # of the last segment; set when it is loaded or made
+        self._ending_base = -1  # of the segment that takes no further batch, whatever its size
         self.truncations = 0  # how often written bytes were taken out
         self.broken = None  # we broke a promise here: no more writes
         self.lost = False  # it ends, or has a hole, below what was once flushed: the disk lost something
@@ -353,6 +355,14 @@ class PartitionLog(WrittenLog):
         self.roll_bytes = self.segment_bytes
         if self.segments and self.start - self.segments[-1].base > self.end - self.start:
             self.roll_bytes = min(self.roll_bytes, SEGMENT_BYTES_MIN)
+        if self.segments and self.segments[-1].base == self._ending_base:
+            self.roll_bytes = 0
+
+    def end_segment(self) -> None:
+        """Have the next batch begin a new segment. An idle log gets no further file."""
+        if self.segments and self.segments[-1].size:
+            self._ending_base = self.segments[-1].base
+            self._set_roll_bytes()
 
     def activate(self) -> Segment | None:
         """Load the last segment and what else appending needs. None when there is no segment yet."""

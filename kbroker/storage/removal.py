@@ -29,7 +29,7 @@ RemoveFile = Callable[[str], None]
 class _Removal:
     """One removal: `prepare` runs on the loop, and then `remove` in a thread."""
 
-    __slots__ = ("prepare", "remove", "what")
+    __slots__ = ("prepare", "remove", "segment_bytes", "what")
 
     def __init__(
         self, what: object, prepare: Callable[[], None], remove: Callable[[RemoveFile], None]
@@ -37,6 +37,7 @@ class _Removal:
         self.what = what
         self.prepare = prepare
         self.remove = remove
+        self.segment_bytes = 0
 
 
 class Removals:
@@ -54,11 +55,16 @@ class Removals:
         self._due: deque[_Removal] = deque()
         self._begun = 0  # since the last turn that was left to `_due`
         self._released = False
+        # lengths of segments, but for those in the folders of deleted partitions
+        self.waiting_bytes = 0
+        self.removed_bytes = 0  # since the start
 
     def add_files(self, paths: list[str], delay_ms: int, segments: Sequence[Segment]) -> None:
         """Remove files, those of `segments`, after `delay_ms`."""
-        remove = partial(_remove_files, self._disk, paths)
-        self._wait(_Removal(paths, partial(_close, segments), remove), delay_ms)
+        removal = _Removal(paths, partial(_close, segments), partial(_remove_files, self._disk, paths))
+        removal.segment_bytes = sum(each.size for each in segments)
+        self.waiting_bytes += removal.segment_bytes
+        self._wait(removal, delay_ms)
 
     def add_folder(self, path: str, delay_ms: int | None, prepare: Callable[[], None]) -> None:
         """Remove a folder after `delay_ms` (None: now), once `prepare` has raised no OSError."""
@@ -115,11 +121,12 @@ class Removals:
 
     def _ended(self, removal: _Removal, _: None, error: BaseException | None) -> None:
         self._freeing.go_on()
-        if error is None:
-            return
-        if passes(error) and not self._released:
+        if error is not None and passes(error) and not self._released:
             logger.warning("not removed yet", what=removal.what, error=str(error))
-            self._wait(removal, RETRY_MS)
+            return self._wait(removal, RETRY_MS)
+        self.waiting_bytes -= removal.segment_bytes
+        if error is None:
+            self.removed_bytes += removal.segment_bytes
         else:
             logger.warning("not removed; the next start tries again", what=removal.what, error=str(error))
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
-from kbroker.storage.segment_size import SEGMENT_BYTES_MIN
-from kbroker.storage.segments.lookup import SearchedLog, check_last_crc
-from kbroker.storage.segments.scan import Damaged
+from kbroker.storage.segment_size import EARLY_BYTES_MIN, SEGMENT_BYTES_MIN
+from kbroker.storage.segments.lookup import check_last_crc
 from kbroker.storage.segments.segment import Segment, count_below
 
 if TYPE_CHECKING:
@@ -28,7 +27,7 @@ class Offsets(NamedTuple):
 class Old(NamedTuple):
     """A segment that may go before its time."""
 
-    age_ms: int  # of the newest record in it and in the segments before it
+    age_ms: int  # of the newest record up to its end, by its timestamp or, if that is later, by its arrival
     end: int  # the offset behind it
     size: int
 
@@ -72,34 +71,35 @@ def removable(segments: list[Segment], log_end: int, *, urgent: bool) -> list[tu
     return found
 
 
+def bytes_below_start(segments: list[Segment], start: int, log_end: int) -> int:
+    """Return the bytes of the segments whose records are all deleted."""
+    count = len(segments) if start == log_end else count_below(segments, start)
+    return sum(segment.size for segment in segments[:count]) if count else 0
+
+
 def oldest(
     segments: Segments, now_ms: int, offsets: Offsets, *, age_ms_min: int, bytes_max: int
 ) -> list[Old]:
-    """Return the first segments whose records all have a minimum age, until they have `bytes_max`. Raises Damaged."""
+    """Return the first segments whose records all arrived `age_ms_min` ago, until they have `bytes_max`.
+
+    Timestamps are the producers' word, so they decide only the order. Raises Damaged and OSError.
+    """
     found: list[Old] = []
-    for number, (end, size) in enumerate(removable(segments.all, offsets.end, urgent=False)):
+    for number, segment in enumerate(segments.all):
+        end = segments.end_of(number, offsets.end)
         if end <= offsets.start:
             continue
         if bytes_max <= 0 or end > min(offsets.committed, offsets.flushed):
             break
-        age_ms = segments.age_ms(number, now_ms)
-        if age_ms is None or age_ms < age_ms_min:
+        if segment is segments.all[-1] and segment.size < EARLY_BYTES_MIN:  # that would free next to nothing
             break
-        found.append(Old(min(age_ms, found[-1].age_ms) if found else age_ms, end, size))
-        bytes_max -= size
+        written_ms = segment.written_ms()
+        if written_ms is None or now_ms - written_ms < age_ms_min:
+            break
+        age_ms = max(now_ms - written_ms, segments.age_ms(number, now_ms) or 0)
+        found.append(Old(min(age_ms, found[-1].age_ms) if found else age_ms, end, segment.size))
+        bytes_max -= segment.size
     return found
-
-
-def has_sound_timestamps(log: SearchedLog, disk: Disk, below: int) -> bool:
-    """Check the batches that give the segments below an offset their age, and report damage to the log."""
-    try:
-        for segment in log.segments:
-            if segment.base < below:
-                check_last_crc(disk, segment)
-    except Damaged as error:
-        log.damaged(error)
-        return False
-    return True
 
 
 def _is_worth_a_roll(last: Segment, *, urgent: bool) -> bool:

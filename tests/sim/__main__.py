@@ -14,7 +14,7 @@ from functools import partial
 
 from tests.sim.faults.damage import FILE_WEIGHTS, MOMENTS
 from tests.sim.faults.kinds import ALL, BUCKET, GROUPS, KINDS, STAYING, kinds_named
-from tests.sim.runs import backup, histories, overload
+from tests.sim.runs import backup, histories, overload, retention
 from tests.sim.runs.run import FAULT_SECONDS, STAYING_SHARE, WORK, Outcome, run_seed
 
 # Fewer seeds may miss a kind of fault or work by chance.
@@ -36,6 +36,8 @@ def main() -> int:
         run, kinds = histories.run_seed, ()
     if given.overload:
         run, kinds = overload.run_seed, ()
+    if given.retention:
+        run, kinds = retention.run_seed, ()
     outcomes = []
     if given.seed is not None:
         outcomes.append(run(given.seed, show_log=True))
@@ -50,9 +52,8 @@ def main() -> int:
                     print(f"seed {outcome.seed}: {outcome.failure}", flush=True)
                 if not len(outcomes) % PROGRESS_SEEDS:
                     print(f"{len(outcomes):,} of {given.seeds:,} seeds run", flush=True)
-    passed = report(
-        outcomes, tuple(dict.fromkeys(kinds)), staying=staying > 0, more=histories.WORK * given.histories
-    )
+    more = histories.WORK * given.histories + retention.WORK * given.retention
+    passed = report(outcomes, tuple(dict.fromkeys(kinds)), staying=staying > 0, more=more)
     print(f"{'passed' if passed else 'FAILED'} in {time.monotonic() - began:.0f} s")
     return 0 if passed else 1
 
@@ -73,7 +74,7 @@ def report(
         ("Damage, by the broker's state and by file", damaged, DETAILED_SEEDS_MIN),
         ("Work done", WORK if tuple(kinds) == ALL else (), COVERING_SEEDS_MIN),
         ("Work of the backup", backup.WORK if BUCKET.keys() <= set(kinds) else (), COVERING_SEEDS_MIN),
-        ("Recoveries, restores and old disks", more, COVERING_SEEDS_MIN),
+        ("Work of this kind of run", more, COVERING_SEEDS_MIN),
     ):
         missing += [name for name in names if not counts[name] and len(outcomes) >= seeds_min]
         _print_counts(title, {name: counts.pop(name, 0) for name in names})
@@ -114,6 +115,7 @@ def _arguments() -> argparse.Namespace:
         help="recover or restore the cluster, and bring the old disks back",
     )
     add("--overload", action="store_true", help="no faults, but more records than the disks can write")
+    add("--retention", action="store_true", help="small disks at their share, beside moves and a rebuild")
     add("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
     given = parser.parse_args()
     if min(given.seeds, given.jobs) < 1:

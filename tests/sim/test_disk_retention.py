@@ -5,11 +5,16 @@ from contextlib import contextmanager
 import pytest
 
 from kbroker.config import Settings
-from kbroker.coordination import other_bytes
-from kbroker.coordination.disk_retention import may_lose_records
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages.own import AlterMovesRequest, DescribeMovesRequest, DescribeRefusalsRequest
+from kbroker.protocol.records import build_batch, record
+from kbroker.retention import deletions, feedback, survey
+from kbroker.retention.deletions import may_lose_records
+from kbroker.storage.segments.segment import Segment
 from tests.sim.cluster import SimCluster
+from tests.sim.runs.retention import run_seed
 from tests.sim.test_backup import saved
-from tests.sim.test_replication import create, move, replica, set_for_brokers, until_in_sync, view, write
+from tests.sim.test_replication import create, replica, set_for_brokers, until_in_sync, view, write
 from tests.sim.world.bucket import URL
 
 PERCENT, MIN_AGE = "kbroker.retention.disk.percent", "kbroker.retention.disk.min.age.ms"
@@ -54,7 +59,7 @@ def test_all_replicas_lose_what_a_leader_or_a_follower_has_too_much(size, short)
         assert [3] * size == starts(sim)
         assert all(2 * sim[each].disk.used() <= sim[each].disk.capacity for each in short)
         assert 3 == sim[0].node.services.disk_retention.deleted_records
-        assert 1 == len(sim[0].lines("records deleted for disk space"))
+        assert 3 == len(sim[0].lines("records deleted for disk space"))
 
 
 def test_the_oldest_segments_of_all_topics_go_first():
@@ -171,8 +176,8 @@ def take_snapshot(broker, monkeypatch):
     monkeypatch.setattr(disk, "remove", remove_and_keep)
 
 
-@pytest.mark.parametrize("size", [1, 3])
-def test_deletions_stop_while_a_snapshot_keeps_their_blocks(size, monkeypatch):
+@pytest.mark.parametrize("size, lost", [(1, 1), (3, 2)])
+def test_deletions_stop_while_a_snapshot_keeps_their_blocks(size, lost, monkeypatch):
     with loaded(size) as sim:
         for broker in sim.brokers:
             take_snapshot(broker, monkeypatch)
@@ -180,7 +185,7 @@ def test_deletions_stop_while_a_snapshot_keeps_their_blocks(size, monkeypatch):
         sim.run(50)
         write(sim, VALUE)
         sim.run(5)
-        assert ([2] * size, 1) == (starts(sim), len(sim[0].lines("deletions free no space")))
+        assert ([lost] * size, 1) == (starts(sim), len(sim[0].lines("deletions free too little")))
 
         monkeypatch.undo()
         for broker in sim.brokers:
@@ -188,17 +193,17 @@ def test_deletions_stop_while_a_snapshot_keeps_their_blocks(size, monkeypatch):
             exceed(broker, 1)
         sim.run(8)
 
-        assert [3] * size == starts(sim)
+        assert [lost + 1] * size == starts(sim)
 
 
-@pytest.mark.parametrize("keeps_more, start", [(True, 4), (False, 6)])
+@pytest.mark.parametrize("keeps_more, start", [(True, 2), (False, 4)])
 def test_one_segment_shows_later_whether_deletions_free_space_again(keeps_more, start, monkeypatch):
-    monkeypatch.setattr(other_bytes, "FIRST_TRIAL_SECONDS", 60)
+    monkeypatch.setattr(feedback, "FIRST_TRIAL_SECONDS", 60)
     with loaded() as sim:
         take_snapshot(sim[0], monkeypatch)
         exceed(sim[0], 3)
         sim.run(50)
-        assert [3] == starts(sim)
+        assert [1] == starts(sim)
 
         if not keeps_more:
             monkeypatch.undo()
@@ -237,19 +242,18 @@ def test_a_follower_that_a_full_disk_has_put_out_of_sync_is_freed_once_the_optio
         assert all(0 < start < 10 for start in starts(sim))
 
 
-@pytest.mark.parametrize("is_moved", [True, False])
-def test_a_copy_that_does_not_fit_its_disk_deletes_nothing(is_moved):
-    with loaded(3, {PERCENT: "80"}, replicas=(0, 1) if is_moved else None) as sim:
+def why_above(sim, broker):
+    return sim.wait(sim.client.ask(broker, DescribeRefusalsRequest())).above_share
+
+
+def test_a_wiped_disk_that_is_too_small_for_its_copy_deletes_nothing():
+    with loaded(3, {PERCENT: "80"}) as sim:
         for _ in range(30):
             write(sim, VALUE)
-        if is_moved:
-            sim[2].disk.capacity = 30 * len(VALUE)
-            move(sim, 0, 1, 2)
-        else:
-            sim[2].kill()
-            sim[2].wipe()
-            sim[2].disk.capacity = 30 * len(VALUE)
-            sim.start()
+        sim[2].kill()
+        sim[2].wipe()
+        sim[2].disk.capacity = 30 * len(VALUE)
+        sim.start()
         sim.run(30)
         assert sim[2].lines("log directory full")
 
@@ -258,6 +262,7 @@ def test_a_copy_that_does_not_fit_its_disk_deletes_nothing(is_moved):
         sim.run(10)
 
         assert ([0, 0, 0], {0, 1}) == (starts(sim), set(view(sim).isr))
+        assert "being copied again" in why_above(sim, sim[2])
 
 
 @pytest.mark.parametrize("size", [1, 3])
@@ -271,6 +276,134 @@ def test_records_stay_until_the_backup_has_them(size):
         assert [0] * size == starts(sim)
 
         saved(sim)
-        sim.run(3)
+        sim.run(45)  # the disk has shrunk, which counts after 40 s
 
         assert all(start > 10 for start in starts(sim))
+
+
+def test_a_broker_tells_why_it_stays_above_its_share_until_it_is_below():
+    with loaded(options={MIN_AGE: "20000"}) as sim:
+        exceed(sim[0], 3)
+        sim.run(5)
+        assert "0 B may. The rest: 1.9 MiB younger than" in why_above(sim, sim[0])
+
+        sim.run(25)
+
+        assert "" == why_above(sim, sim[0])
+
+
+def write_dated(sim, topic, seconds_ahead):
+    batch = build_batch([record(VALUE, timestamp=sim.client.now_ms + 1000 * seconds_ahead)])
+    sim.wait(sim.client.produce_batch(topic, 0, batch))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_backfill_stays_for_the_minimum_age_after_its_arrival(restarts):
+    with loaded(options={MIN_AGE: "60000"}) as sim:
+        sim.run(60)
+        sim.wait(sim.client.create_topic("backfill", replicas=[[0]], config=SEGMENTS))
+        for _ in range(5):
+            write_dated(sim, "backfill", -86_400)
+        if restarts:
+            sim.stop()
+            sim.start()
+        exceed(sim[0], 3)
+
+        sim.run(50)
+
+        assert ([3], 0) == (starts(sim), sim[0].node.partitions.get("backfill", 0).log.start)
+
+
+def test_a_timestamp_in_the_future_shields_no_partition():
+    with loaded(options={MIN_AGE: "5000"}) as sim:
+        write_dated(sim, "t", 3500)
+        write(sim, VALUE)
+        sim.wait(sim.client.create_topic("newer", replicas=[[0]], config=SEGMENTS))
+        for _ in range(15):
+            write_dated(sim, "newer", 0)
+        sim.run(10)
+        exceed(sim[0], 12)
+
+        sim.run(50)
+
+        assert ([12], 0) == (starts(sim), sim[0].node.partitions.get("newer", 0).log.start)
+
+
+@pytest.mark.parametrize(
+    "options, config",
+    [
+        ({PERCENT: "70", MIN_AGE: "10000"}, {}),
+        ({PERCENT: "70", MIN_AGE: "10000"}, {"segment.bytes": str(1 << 30)}),
+        ({"log.retention.check.interval.ms": "1000"}, {"retention.ms": "10000", "file.delete.delay.ms": "0"}),
+    ],
+    ids=["by usage", "by usage, with a segment size", "by time"],
+)
+def test_partitions_whose_active_segments_alone_would_fill_the_disk_roll_early(options, config):
+    with SimCluster(1, voters=0, options=options) as sim:
+        sim[0].disk.capacity = 20_000_000
+        sim.start()
+        sim.wait(sim.client.create_topic("t", 40, 1, config=config))
+
+        for _ in range(120):
+            for index in range(40):
+                sim.wait(sim.client.produce("t", index, bytes(8000)))
+            sim.run(1)
+
+        assert not sim[0].lines("log directory full")
+        assert len(sim[0].files("t-*/*.log")) <= 5 * 40
+
+
+def with_a_full_third_broker(sim):
+    """Give broker 2, which lacks "t", a topic of its own and a disk that is at its share."""
+    sim.wait(sim.client.create_topic("own", replicas=[[2]], config=SEGMENTS))
+    for _ in range(15):
+        write_dated(sim, "own", 0)
+    sim.run(1)
+    exceed(sim[2], 0)
+    return sim[2].node.partitions.get("own", 0).log
+
+
+def test_an_added_replica_that_does_not_fit_below_the_share_is_refused():
+    with loaded(3, replicas=(0, 1)) as sim:
+        own = with_a_full_third_broker(sim)
+
+        with pytest.raises(KafkaError, match=r"broker 2 would get 1.9 MiB.*disk.percent=50"):
+            sim.wait(sim.client.reassign("t", 0, [0, 1, 2]))
+
+        sim.run(10)
+        assert ((0, 1), 0) == (view(sim).replicas, own.start)
+
+
+def test_a_removal_tells_what_it_deletes_and_makes_that_room():
+    with loaded(4, replicas=(0, 1, 3)) as sim:
+        with_a_full_third_broker(sim)
+        plan = sim.wait(sim.client.ask_controller(DescribeMovesRequest(remove=[3])))
+
+        sim.wait(sim.client.ask_controller(AlterMovesRequest(remove=[3])))
+
+        assert [0, 0, 10, 0] == [round(each.deleted_bytes / len(VALUE) + 0.1) for each in plan.brokers]
+        sim.until(lambda: (0, 1, 2) == view(sim).replicas)
+        sim.run(10)
+        assert 0 <= sim[2].disk.capacity // 2 - sim[2].disk.used() < len(VALUE)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_a_random_run_deletes_only_what_is_needed_and_may_go(seed):
+    assert run_seed(seed).failure is None
+
+
+DEFECTS = {
+    "young record deleted": (Segment, "written_ms", lambda segment: 0),
+    "protected record deleted": (survey, "may_lose_records", lambda *_: True),
+    "too much deleted": (survey.Deletable, "oldest", lambda self, size: {k: v[-1] for k, v in self.segments.items()}),
+    "rebuild that fits does not end": (survey.Deletable, "size_bytes", property(lambda self: 400_000)),
+}  # fmt: skip
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("harm", DEFECTS)
+def test_the_random_runs_find_a_planted_defect(harm, monkeypatch):
+    monkeypatch.setattr(*DEFECTS[harm])
+    monkeypatch.setattr(deletions, "may_lose_records", lambda *_: True)
+
+    assert any(harm in (run_seed(seed).failure or "") for seed in range(20))

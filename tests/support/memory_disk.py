@@ -25,7 +25,7 @@ class Crashed(BaseException):
 class _Inode:
     """A file's bytes: as a reader sees them, and as they are on the disk."""
 
-    __slots__ = ("changed", "data", "dirty_bytes", "stable", "unwritten")
+    __slots__ = ("changed", "data", "dirty_bytes", "modified_ms", "stable", "unwritten")
 
     def __init__(self) -> None:
         self.data = bytearray()
@@ -33,6 +33,7 @@ class _Inode:
         self.dirty_bytes = 0  # written since
         self.unwritten: list[tuple[int, int]] = []  # ranges of a failed sync, which count as clean
         self.changed = 0
+        self.modified_ms = 0
 
     def put(self, raw: bytes, at: int) -> None:
         if raw:
@@ -126,6 +127,7 @@ class MemoryFile:
         inode.dirty(self.size)
         disk = self._disk
         disk.touch(inode)
+        inode.modified_ms = disk.wall_ms()
         left_over = len(inode.data) - self.size  # of a failed write: it is written over
         fits = raw if disk.capacity is None else raw[: left_over + max(disk.capacity - disk.used(), 0)]
         try:
@@ -288,6 +290,7 @@ class MemoryDisk:
             _Inode | _Folder, object
         ] = {}  # of the device: what becomes stable with the next sync
         self.now_ns = 0  # of the last change of a file or folder
+        self.wall_ms: Callable[[], int] = lambda: 0  # the clock of `modified_ms`
         self.operations = 0  # changes asked for so far
         self.crash_at: int | None = None  # the change that does not happen any more
         self.fail: Callable[[str, str], int | None] | None = None  # (operation, path) -> errno
@@ -353,6 +356,10 @@ class MemoryDisk:
     def changed_ns(self, path: str) -> int:
         self.alive()
         return self.find(path).changed
+
+    def modified_ms(self, path: str) -> int:
+        self.alive()
+        return self.find(path).modified_ms
 
     def sync_path(self, path: str) -> None:
         """Sync a file or a folder. That is no operation where nothing would change, so tests skip such crash points."""
@@ -438,6 +445,10 @@ class MemoryDisk:
     def free_bytes(self, folder: str) -> int:
         self.alive()
         return 1 << 40 if self.capacity is None else max(0, self.capacity - self.used())
+
+    def unused_bytes(self, folder: str) -> int:
+        """Files beyond the capacity lie in blocks that are reserved for root."""
+        return self.capacity - self.used() if self.capacity else self.free_bytes(folder)
 
     def total_bytes(self, folder: str) -> int:
         self.alive()
@@ -624,6 +635,7 @@ def copy_tree(node: _Folder | _Inode, copies: dict[object, _Folder | _Inode]) ->
         other.changed = node.changed
         if isinstance(node, _Inode):
             other.data, other.stable, other.unwritten = bytearray(node.data), node.stable, node.unwritten
+            other.modified_ms = node.modified_ms
         else:
             other.names = {name: copy_tree(each, copies) for name, each in node.names.items()}
             other.stable = {name: copy_tree(each, copies) for name, each in node.stable.items()}

@@ -6,8 +6,8 @@ from collections import Counter
 from uuid import UUID
 
 from kbroker.cluster import commands as c
-from kbroker.cluster.moves.layout import Usage
 from kbroker.cluster.moves.policy import Policy
+from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.placement import place
 from kbroker.cluster.upkeep import Upkeep
 from kbroker.cluster.voters import Voters

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from kbroker.cli.cluster import plans
-from kbroker.cli.common import Failure, Session, remote
+from kbroker.cli.common import Failure, Session, remote, yes_option
 from kbroker.cli.output import (
     prints,
 )
@@ -82,6 +82,7 @@ async def balance(session: Session, dry_run: bool, cancel: bool, no_wait: bool, 
 @click.argument("brokers", nargs=-1, required=True, metavar="ID...", type=click.IntRange(0, (1 << 31) - 1))
 @_options
 @click.option("--if-exists", is_flag=True, help="Ignore brokers that are not registered.")
+@yes_option
 @remote
 @prints(plans.MOVES, plans.LOADS)
 async def remove(
@@ -97,6 +98,9 @@ async def remove(
 
     The controller moves their replicas and their votes in the controller quorum to other brokers, and continues
     after Ctrl-C. It unregisters each broker once that is empty and has stopped.
+
+    If no broker has free room for a replica, one with kbroker.retention.disk.percent deletes its oldest records,
+    on all replicas. The command says so first, and asks on a terminal.
 
     \b
     Examples:
@@ -116,6 +120,9 @@ async def remove(
                 return session.done("none of these brokers is registered", plans.document(plan))
         if dry_run:
             return _show_dry_run(session, await describe_moves(cluster, remove=brokers, include_moves=True))
+        if not cancel and (warning := plans.deletions(await describe_moves(cluster, remove=brokers))):
+            click.echo(warning, err=True)
+            session.confirm(f"remove broker {', '.join(map(str, brokers))}, and delete those records?")
         await alter_moves(cluster, remove=brokers, cancel=cancel)
         if cancel or no_wait:
             plan = await describe_moves(cluster)

@@ -44,6 +44,7 @@ LOADS = Table(
         (TERMINAL, JSON),
     ),
     Column("preferred_leaders_after", "then", "Those after the moves.", NUMBER, (TERMINAL, JSON)),
+    Column("deleted_bytes", "deletes", "Bytes of its oldest records that go to make room.", SIZE, (JSON,)),
     under="brokers",
 )
 
@@ -72,6 +73,7 @@ def document(plan: DescribeMovesResponse) -> dict[str, Any]:
                 "replicas_after": each.replicas_after,
                 "preferred_leaders": each.preferred_leaders,
                 "preferred_leaders_after": each.preferred_leaders_after,
+                "deleted_bytes": each.deleted_bytes,
             }
             for each in plan.brokers
         ],
@@ -98,7 +100,22 @@ def show_dry_run(plan: DescribeMovesResponse) -> None:
         show(LOADS, rows["brokers"])
     for each in plan.obstacles:
         click.echo(obstacle_line(each), err=True)
+    if warning := deletions(plan):
+        click.echo(warning, err=True)
     click.echo(f"nothing is changed yet; to move: {amount(plan)}", err=True)
+
+
+def deletions(plan: DescribeMovesResponse) -> str:
+    """Return which brokers delete records to make room for the moves, or ""."""
+    amounts = [
+        f"broker {each.broker_id} about {size_text(each.deleted_bytes)}"
+        for each in plan.brokers
+        if each.deleted_bytes
+    ]
+    return bool(amounts) * (
+        "no broker has enough free room, so some delete their oldest records, read or not, and on all replicas "
+        f"(kbroker.retention.disk.percent): {', '.join(amounts)}"
+    )
 
 
 def amount(plan: DescribeMovesResponse) -> str:

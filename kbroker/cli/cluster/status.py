@@ -68,6 +68,7 @@ async def status(session: Session) -> None:
         "other_histories": [each._asdict() for each in health.other_histories],
         "lost_partitions": list(map(_loss_document, found.losses)),
         "demoted_brokers": [{"broker": id, "reason": reason} for id, reason in health.demotions],
+        "above_share": [{"broker": id, "reason": reason} for id, reason in sorted(found.above_share.items())],
     }
     if session.json:
         session.document(document)
@@ -94,6 +95,7 @@ def _show(document: dict[str, Any]) -> None:
     _section(tables.CLUSTER, [document])
     _section(tables.BROKERS, [each | {"disk_used": _share_used(each)} for each in document["brokers"]])
     _section(tables.DEMOTED, document["demoted_brokers"])
+    _section(tables.ABOVE_SHARE, document["above_share"])
     _section(tables.UNHEALTHY, document["partitions"], rows_max=ROWS_MAX)
     _section(tables.FRAGILE, [{"topic": each} for each in document["fragile_topics"]], rows_max=ROWS_MAX)
     _section(tables.RACKS, [] if document["survives_rack_loss"] is None else [document])

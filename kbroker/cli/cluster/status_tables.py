@@ -56,6 +56,13 @@ DEMOTED = Table(
     under="demoted_brokers",
     label="demoted",
 )
+ABOVE_SHARE = Table(
+    "One row for each broker whose disk stays above kbroker.retention.disk.percent.",
+    Column("broker", "broker above its share", "The broker's id.", NUMBER),
+    Column("reason", "reason", "Why it deletes nothing, and the fix.", PROSE),
+    under="above_share",
+    label="above-share",
+)
 UNHEALTHY = Table(
     "One row for each unhealthy partition.",
     Column("topic", "topic", "The topic's name."),
@@ -166,6 +173,7 @@ ALL = (
     CLUSTER,
     BROKERS,
     DEMOTED,
+    ABOVE_SHARE,
     UNHEALTHY,
     FRAGILE,
     RACKS,

@@ -6,15 +6,15 @@ from collections.abc import Callable
 
 from kbroker.cluster.controller.active import ActiveController
 from kbroker.cluster.controller.returns import Returns
-from kbroker.cluster.moves.layout import Usage
-from kbroker.cluster.moves.usage import UsageExchange
+from kbroker.cluster.moves.room import Usage
+from kbroker.cluster.moves.usage import Collected, UsageExchange
 from kbroker.cluster.peers import Peers
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.sessions import Sessions
 from kbroker.cluster.state import Change
 from kbroker.cluster.witnesses import Witnesses
 from kbroker.config import Settings
-from kbroker.cooperative import Queue, Work
+from kbroker.cooperative import Queue, Steps
 from kbroker.model import BrokerId
 from kbroker.seams import Clock
 
@@ -49,7 +49,7 @@ class Seat:
         self.tick_seconds = min(self.beat_seconds, TICK_SECONDS_MAX)
         # Epochs by broker. The one that has ended may have been the controller, and its successor must know.
         self._ended: dict[int, int] = {}
-        self._measure: Callable[[], Work[Usage | None]] | None = None  # from `start` on
+        self._measure: Callable[[], Steps[Usage | None]] | None = None  # from `start` on
         self._usage = UsageExchange(peers, clock, queue, self._own_usage)
         log.on_term(self._begin_term, self.stop)
         log.on_change(self._changed)
@@ -63,7 +63,7 @@ class Seat:
         """The voters as of the last entry that this broker has applied."""
         return self._log.committed_voters
 
-    def start(self, measure: Callable[[], Work[Usage | None]]) -> None:
+    def start(self, measure: Callable[[], Steps[Usage | None]]) -> None:
         """Answer the controller with `measure`, and let a controller do more than fence."""
         self._measure = measure
         if self.active is not None:
@@ -74,6 +74,10 @@ class Seat:
         if self.active is not None:
             self.active.stop()
         self.active = None
+
+    def collect_usage(self, done: Collected) -> None:
+        """Call `done` with the disks of the brokers that serve. Any broker may ask, from the feature level MOVES on."""
+        self._usage.collect(self._log.state.unfenced, done)
 
     def saw_running(self, broker: int) -> None:
         """Forget that a broker seemed to have ended."""
@@ -96,7 +100,7 @@ class Seat:
             self.active.start()
         self._fence()
 
-    def _own_usage(self) -> Work[Usage | None]:
+    def _own_usage(self) -> Steps[Usage | None]:
         return None if self._measure is None else (yield from self._measure())
 
     def _fence(self) -> None:

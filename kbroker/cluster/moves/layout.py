@@ -6,21 +6,12 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-import msgspec
-
 from kbroker.cluster.entities import PartitionState, Topic
 from kbroker.cluster.moves.crowding import crowding, racks_of
+from kbroker.cluster.moves.room import Room, Usage
 from kbroker.cluster.state import ClusterState
 from kbroker.cooperative import Work
 from kbroker.model import NO_BROKER
-
-
-class Usage(msgspec.Struct, frozen=True, array_like=True):
-    """A broker's disk, and the sizes of its replicas that have records, by topic and partition."""
-
-    total_bytes: int
-    free_bytes: int
-    sizes: dict[str, dict[int, int]] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,10 +63,7 @@ class Layout:
         # take replicas now
         self.open = [id for id in self.uncordoned if id in state.unfenced and id in usage]
         self.racks = racks_of(state)
-        self.room_bytes = {
-            id: each.free_bytes - each.total_bytes * (100 - aims.disk_percent_max) // 100
-            for id, each in usage.items()
-        }
+        self.rooms = {id: Room(each, aims.disk_percent_max) for id, each in usage.items()}
         self.topics: list[list[Placed]] = []
         self.partitions: list[Placed] = []
         self.counts: Counter[int] = Counter()  # of planned replicas
@@ -97,8 +85,8 @@ class Layout:
             placed.is_moving = placed.is_manual or self._is_wanted(view)
             placed.is_misdirected = not placed.is_moving
             placed.start = move.target if placed.is_moving else move.original
-            for id in self.room_bytes.keys() & view.adding if placed.is_moving else ():
-                self.room_bytes[id] -= self.bytes_missing(placed, id)
+            for id in self.rooms.keys() & view.adding if placed.is_moving else ():
+                self.rooms[id].incoming_bytes += self.bytes_missing(placed, id)
         placed.planned = placed.start
         for id in placed.start:
             self.counts[id] += 1
@@ -131,8 +119,12 @@ class Layout:
         return max(placed.size_bytes - self._size_on(broker, placed.topic.name, placed.index), 0)
 
     def has_room(self, placed: Placed, broker: int) -> bool:
-        """Tell whether a broker's disk stays within its limit with this partition."""
-        return broker in placed.start or self.room_bytes[broker] >= placed.size_bytes
+        """Tell whether a broker's disk has free room for this partition."""
+        return broker in placed.start or self.rooms[broker].free_bytes >= placed.size_bytes
+
+    def can_make_room(self, placed: Placed, broker: int) -> bool:
+        """Tell whether this partition fits a broker that deletes its oldest records for it."""
+        return self.rooms[broker].bytes_with_deletion >= placed.size_bytes
 
     def rack_mates(self, replicas: tuple[int, ...], broker: int, *, without: int) -> int:
         """Return the number of replicas in a broker's rack, but for the replica `without`."""
@@ -150,5 +142,5 @@ class Layout:
                 if id not in others:
                     self.counts[id] += change
                     if id not in placed.start:
-                        self.room_bytes[id] -= change * placed.size_bytes
+                        self.rooms[id].incoming_bytes += change * placed.size_bytes
         placed.planned = replicas

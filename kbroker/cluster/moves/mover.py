@@ -8,8 +8,8 @@ from typing import Any
 from kbroker.cluster import features
 from kbroker.cluster.decision import Decision, Proposer
 from kbroker.cluster.log import ReplicatedLog
-from kbroker.cluster.moves.layout import Usage
 from kbroker.cluster.moves.policy import Policy
+from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.moves.usage import Collected, UsageExchange
 from kbroker.cluster.peers import Peers
 from kbroker.cluster.state import Change

@@ -33,6 +33,7 @@ class Outlook:
     replicas_after: Counter[int] = field(default_factory=Counter)
     leaders: Counter[int] = field(default_factory=Counter)  # preferred ones
     leaders_after: Counter[int] = field(default_factory=Counter)
+    deleted_bytes: Counter[int] = field(default_factory=Counter)  # of old records, to make room
     left: list[Left] = field(default_factory=list)
     # each reason with its partitions; a reason about brokers has none
     obstacles: dict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
@@ -64,6 +65,7 @@ def outlook_of(plan: Plan, stalled: Container[str]) -> Work[Outlook]:
     """Sum a plan up."""
     layout, outlook = plan.layout, Outlook()
     outlook.replicas_after = layout.counts
+    outlook.deleted_bytes.update({id: room.deleted_bytes for id, room in layout.rooms.items()})
     outlook.obstacles.update((reason, []) for reason in _broker_obstacles(plan))
     if layout.aims.balance and not plan.awaited:
         outlook.obstacles.update((reason, []) for reason in (yield from _rack_obstacles(layout)))
@@ -92,9 +94,9 @@ def _broker_obstacles(plan: Plan) -> list[str]:
     layout, aims = plan.layout, plan.layout.aims
     reasons = [f"the balance waits for broker {id}: start it, or remove it" for id in plan.awaited]
     reasons += [
-        f"broker {id} takes no replicas: its disk is over {aims.disk_percent_max}% full (kbroker.move.disk.percent.max)"
+        f"broker {id} takes no replicas: its disk is over {room.limit[0]}% full ({room.limit[1]})"
         for id in layout.open
-        if aims.balance and layout.room_bytes[id] < 0
+        if aims.balance and (room := layout.rooms[id]).free_bytes < 0
     ]
     reasons += [
         f"broker {id} takes no replicas: it is cordoned (cordoned.log.dirs)"

@@ -1,7 +1,7 @@
 """The planner: decides where each replica is to be. Pure, in slices.
 
 In order: replicas of gone and leaving brokers, racks, counts of replicas, preferred leaders. It never changes a
-replication factor, never touches a user's move, and fills no disk beyond its limit.
+replication factor, never touches a user's move, and gives no broker more than its room.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 from kbroker.cluster.moves.crowding import could_spread
 from kbroker.cluster.moves.evening import even_out
-from kbroker.cluster.moves.layout import Aims, Layout, Placed, Usage
+from kbroker.cluster.moves.layout import Aims, Layout, Placed
+from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.state import ClusterState
 from kbroker.cooperative import Work, counted
 from kbroker.model import NO_BROKER
@@ -105,15 +106,21 @@ def _target(layout: Layout, placed: Placed, old: int, of_topic: Counter[int]) ->
     if not running:
         return f"no broker that could take the replica is running: start broker {_either(fitting)}"
     roomy = [id for id in running if layout.has_room(placed, id)]
+    roomy = roomy or [id for id in running if layout.can_make_room(placed, id)]
     if not roomy:
-        return _too_full(layout, running)
+        return _too_full(layout, running, may_delete=True)
     return min(roomy, key=lambda id: (mates[id], of_topic[id], layout.counts[id]))
 
 
-def _too_full(layout: Layout, brokers: list[int]) -> str:
+def _too_full(layout: Layout, brokers: list[int], *, may_delete: bool = False) -> str:
+    """Return the obstacle of full disks. `may_delete`: a share is no limit for this move."""
+    percent, option = layout.rooms[brokers[0]].limit
+    if may_delete:
+        percent, option = layout.aims.disk_percent_max, "kbroker.move.disk.percent.max"
+    too_few = ", and too few of its records may go" * (may_delete and layout.usage[brokers[0]].has_share)
     return (
-        f"the disk of broker {_either(brokers)} would be over {layout.aims.disk_percent_max}% full: free some space, "
-        "or raise kbroker.move.disk.percent.max"
+        f"the disk of broker {_either(brokers)} would be over {percent}% full{too_few}: free some space, "
+        f"or raise {option}"
     )
 
 

@@ -10,9 +10,10 @@ from kbroker.cluster import features
 from kbroker.cluster.decision import Decision
 from kbroker.cluster.moves.absences import AWAY_SECONDS, Absences
 from kbroker.cluster.moves.crowding import could_spread, note_crowded, racks_of, takers_of
-from kbroker.cluster.moves.layout import Aims, Usage
+from kbroker.cluster.moves.layout import Aims
 from kbroker.cluster.moves.outlook import Outlook, Stalls, outlook_of
 from kbroker.cluster.moves.planner import plan
+from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.moves.steps import MOVES_PER_COMMAND_MAX, next_steps
 from kbroker.cluster.state import ClusterState
 from kbroker.cluster.weak_topics import some
@@ -152,8 +153,11 @@ def _facts(aims: Aims, moves: list[c.PlannedMove], outlook: Outlook) -> dict[str
     causes = [f"broker {id} is gone" for id in sorted(aims.gone) if outlook.replicas[id]]
     causes += [f"broker {id} leaves" for id in sorted(aims.leaving) if outlook.replicas[id]]
     causes += ["balance"] * aims.balance + ["a rack is back"] * bool(aims.spread_to)
-    return {
+    facts: dict[str, object] = {
         "why": ", ".join(causes) or "earlier moves are taken back",
         "partitions": len(moves),
         "bytes_left": sum(each.bytes_left for each in outlook.left),
     }
+    if deleted_bytes := outlook.deleted_bytes.total():
+        facts["oldest_bytes_to_delete"] = deleted_bytes
+    return facts

@@ -1,4 +1,4 @@
-"""`UsageExchange`: the controller asks brokers for their disks and the sizes of their replicas, only while it plans."""
+"""`UsageExchange`: asks brokers for their disks and the sizes of their replicas, only to plan or check moves."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from kbroker.cluster.moves.layout import Usage
+from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.peers import Channel, Peers
-from kbroker.cooperative import Queue, Work
+from kbroker.cooperative import Queue, Steps
 from kbroker.errors import ProtocolError
 from kbroker.model import BrokerId
 from kbroker.seams import Clock, Timer
@@ -20,7 +20,7 @@ Collected = Callable[[dict[int, Usage]], None]
 
 
 class UsageQuestion(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The controller's request."""
+    """The request."""
 
     number: int
 
@@ -41,7 +41,7 @@ class UsageExchange:
     """Both ends of the USAGE channel. Used from the feature level MOVES on."""
 
     def __init__(
-        self, peers: Peers, clock: Clock, queue: Queue, measure: Callable[[], Work[Usage | None]]
+        self, peers: Peers, clock: Clock, queue: Queue, measure: Callable[[], Steps[Usage | None]]
     ) -> None:
         self._peers = peers
         self._clock = clock
@@ -80,7 +80,7 @@ class UsageExchange:
         else:
             self._take(sender, message)
 
-    def _answer(self, to: BrokerId, number: int) -> Work[None]:
+    def _answer(self, to: BrokerId, number: int) -> Steps[None]:
         answer = UsageAnswer(number, (yield from self._measure()))
         if to == self._peers.node_id:
             self._take(to, answer)

@@ -44,6 +44,8 @@ class DescribeRefusalsResponse(Message, key=27500, valid="0", flexible=0):
     error_code: int = int16()
     refusals: list[Refusal] = array(Refusal)
     demotions: list[Demotion] = array(Demotion, tag=0)
+    above_share: str = string(tag=1)  # why this broker's disk stays above kbroker.retention.disk.percent
+    room_bytes: int = int64(tag=2, default=-1)  # for replicas that a user adds; -1: unknown
 
 
 class DescribeMovesRequest(Message, key=27501, valid="0", flexible=0):
@@ -61,6 +63,7 @@ class BrokerLoad(Struct):
     preferred_leaders: int = int32()
     preferred_leaders_after: int = int32()
     is_voter: bool = boolean(tag=0)
+    deleted_bytes: int = int64(tag=1)  # of its oldest records, which make room for the moves
 
 
 class Move(Struct):

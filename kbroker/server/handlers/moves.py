@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
-from kbroker.cluster.moves.layout import Aims, Usage
+from kbroker.cluster.moves.layout import Aims
 from kbroker.cluster.moves.outlook import Outlook, outlook_of
 from kbroker.cluster.moves.planner import Plan, plan
+from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.unregistering import check_removal
 from kbroker.cluster.weak_topics import NAMES_MAX, some
 from kbroker.cooperative import Awaited, Steps, Work
@@ -91,6 +92,7 @@ def _load(outlook: Outlook, broker: int, voters: set[int]) -> BrokerLoad:
         preferred_leaders=outlook.leaders[broker],
         preferred_leaders_after=outlook.leaders_after[broker],
         is_voter=broker in voters,
+        deleted_bytes=outlook.deleted_bytes[broker],
     )
 
 

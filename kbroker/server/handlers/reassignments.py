@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from kbroker.cluster import features
 from kbroker.cluster.commands import NewReplicas, Reassign
+from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Steps
+from kbroker.cooperative import Awaited, Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.cluster import (
     AlterPartitionReassignmentsRequest,
@@ -31,6 +33,7 @@ def handle_alter_partition_reassignments(
     """AlterPartitionReassignments: v0-1.
 
     Answers when the moves have begun; each ends when its new replicas are in sync. Null replicas cancel a move.
+    Unlike Kafka, it adds no replica of a request whose copies do not fit a broker's disk.
     v1 the client can forbid a change of the replication factor (KIP-860)
     """
     resize, state = request.allow_replication_factor_change, services.cluster.state
@@ -63,11 +66,37 @@ def handle_alter_partition_reassignments(
                 )
             yield 1
         yield 1
+    if lack := (yield from _lack_of_room(services, [move for move, _ in moves])):
+        for move, result in moves:
+            if _adds_replicas(state, move):
+                note(result, KafkaError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, lack))
+            yield 1
+        moves = [(move, result) for move, result in moves if not result.error_code]
     errors = yield from proposed_in_slices(services, Reassign, [move for move, _ in moves])
     for (_, result), error in zip(moves, errors, strict=True):
         note(result, error)
         yield 1
     return response
+
+
+def _lack_of_room(services: Services, moves: list[NewReplicas]) -> Steps[str]:
+    from kbroker.cluster.moves.reassignments import lack_of_room
+
+    state = services.cluster.state
+    if services.seat is None or state.feature_level < features.MOVES:
+        return ""
+    if not any(_adds_replicas(state, each) for each in moves):
+        return ""
+    collected: Awaited[dict[int, Usage]] = Awaited()
+    services.seat.collect_usage(collected)
+    return (yield from lack_of_room(state, (yield from collected), moves))
+
+
+def _adds_replicas(state: ClusterState, move: NewReplicas) -> bool:
+    topic = state.topics_by_id.get(move.topic_id)
+    return topic is not None and not set(move.replicas or ()) <= set(
+        topic.partitions[move.partition].replicas
+    )
 
 
 def _refusal(

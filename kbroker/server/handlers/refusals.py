@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from kbroker.cluster.state import PartitionState
 from kbroker.cluster.unclean import end_of_wait, wait_for_records
 from kbroker.cooperative import Work
@@ -19,12 +21,16 @@ def handle_describe_refusals(
 
     Names a log that cannot be opened, a disk that takes no writes, and followers that lag although they are in the ISR.
     The first running replica of a partition without a leader names the brokers whose records are awaited.
-    Also names all demoted brokers. Opens no partition.
+    Also names all demoted brokers, and tells this broker's room and why it stays above its share.
+    Opens no partition.
     """
     demoted = [each for each in services.cluster.state.brokers.values() if each.demoted_for]
     response = DescribeRefusalsResponse(
-        demotions=[Demotion(broker_id=each.id, reason=each.demoted_for) for each in demoted]
+        demotions=[Demotion(broker_id=each.id, reason=each.demoted_for) for each in demoted],
+        above_share=services.disk_retention.obstacle,
     )
+    with suppress(OSError):
+        response.room_bytes = max(0, services.disk_retention.survey.space().room_bytes())
     unopened, disk_fault = services.partitions.failed_to_open, _disk_fault(services)
     for topic in list(services.cluster.state.topics.values()):
         for index, view in enumerate(topic.partitions):

@@ -588,9 +588,16 @@ class RealDisk:
     def changed_ns(self, path: str) -> int:
         return os.stat(path).st_ctime_ns
 
+    def modified_ms(self, path: str) -> int:
+        return os.stat(path).st_mtime_ns // 1_000_000
+
     def free_bytes(self, folder: str) -> int:
         usage = os.statvfs(folder)
         return usage.f_bavail * usage.f_frsize
+
+    def unused_bytes(self, folder: str) -> int:
+        usage = os.statvfs(folder)
+        return usage.f_bfree * usage.f_frsize
 
     def total_bytes(self, folder: str) -> int:
         usage = os.statvfs(folder)

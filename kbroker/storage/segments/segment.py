@@ -67,6 +67,7 @@ class Segment:
         "_index_saved",
         "_stem",
         "_times_saved",
+        "_written",
         "base",
         "created_ms",
         "damage",
@@ -108,6 +109,7 @@ class Segment:
         self.interval = config.index_interval_bytes
         self.index_bytes_max = config.segment_index_bytes
         self.created_ms = 0  # 0: not by this process
+        self._written = (-1, 0)  # a size, and the file's time of modification at that size
         self.jitter_ms = 0  # it rolls that much before `segment.ms`
         self.index = None
         self.damage: scan.Damaged | None = None  # what follows from there on cannot be read
@@ -134,6 +136,14 @@ class Segment:
         """
         stem = self._stem
         return stem + ".log", stem + ".index", stem + ".timeindex", stem + ABORTED
+
+    def written_ms(self) -> int | None:
+        """Return when the last batch arrived at this replica; None while it is not in the file. OSError."""
+        if self._written[0] != self.size:
+            if self._file is not None and self._file.on_disk.size < self.size:
+                return None
+            self._written = self.size, self._disk.modified_ms(self.log_path)
+        return self._written[1]
 
     def create(self, now_ms: int, jitter_ms: int = 0, *, is_first: bool = False) -> None:
         """Create an empty `.log`, and remove index files that an older segment of the same name has left."""
@@ -353,7 +363,7 @@ class Segment:
     def truncate(self, size: int, *, fsync: bool) -> None:
         """Truncate the `.log` to `size` bytes. `cut` does the same to the indexes."""
         self.file.truncate(size)
-        self.size = size
+        self.size, self._written = size, (-1, 0)
         if fsync:
             self.file.sync()
 

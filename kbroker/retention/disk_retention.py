@@ -1,0 +1,252 @@
+"""`DiskRetention`: keeps a broker's disk below `kbroker.retention.disk.percent` by deleting its oldest segments.
+
+Each broker watches its own disk, in rounds:
+
+1. Measure the disk and the logs (`Survey`), and end active segments that have grown too large (`EarlyRolls`).
+2. Above the share, first remove what is deleted already. Then find the segments that may go.
+3. `Feedback` decides the size of the step. The oldest segments of all logs make it up.
+4. Ask their leaders to move the log starts (`Deletions`), wait until this broker's files are gone, and measure again.
+
+Without the option, a round is step 1 alone, and mostly ends after a look at the free space.
+
+Invariant: a broker that is above its share and deletes nothing has an `obstacle`, some seconds after its last step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from math import inf
+
+from kbroker.cluster import features
+from kbroker.cluster.moves.room import Usage
+from kbroker.cluster.state import ClusterState
+from kbroker.config import Settings
+from kbroker.cooperative import Job, JobGroup, Steps, Work, sleep
+from kbroker.coordination.calls import Calls
+from kbroker.errors import KafkaError
+from kbroker.observe import logs
+from kbroker.replication.partition import Partition
+from kbroker.replication.replicas import Replicas
+from kbroker.retention import reasons
+from kbroker.retention.deletions import Deletions
+from kbroker.retention.early_rolls import EarlyRolls
+from kbroker.retention.feedback import Feedback, Verdict
+from kbroker.retention.survey import Backup, Deletable, Survey
+from kbroker.storage.retention import Old, bytes_below_start
+
+logger = logs.get_logger("replication")
+
+CHECK_SECONDS = 1.0
+SWITCHED_OFF_SECONDS = 10.0
+# Between two steps, at least. Other brokers on the same volume remove their replicas of a step meanwhile.
+STEP_SECONDS = 0.25
+# A disk below its share is measured after this time, or once this part of it has filled.
+MEASURE_SECONDS, MEASURE_PARTS = 5.0, 256
+# The wait for the removal of a step's files: between two looks, and in all.
+LOOK_SECONDS, REMOVAL_SECONDS_MAX = 0.05, 2.0
+# A wait that ends by itself becomes an obstacle so long after the last step.
+PATIENCE_SECONDS = 5.0
+# btrfs shows freed space at its next commit, up to 30 s later. A sync brings that about, unless it has more to write.
+SYNCED_BYTES_MAX = 64 << 20
+# On a fuller disk replicas are marked as in sync also without the option, which its operator may set with a restart.
+NEARLY_FULL_PERCENT = 98
+
+
+class DiskRetention:
+    """Watches this broker's disk from `start` until `stop`, and deletes as a leader what any replica asks for."""
+
+    def __init__(
+        self,
+        partitions: Replicas,
+        *,
+        settings: Settings,
+        state: ClusterState,
+        calls: Calls,
+        backup: Backup | None,
+    ) -> None:
+        self.obstacle = ""  # why the disk stays above its share, with the fix
+        self._partitions = partitions
+        self._directory = partitions.directory
+        self._clock = partitions.directory.clock
+        self._state = state
+        self._deletions = Deletions(settings.node_id, partitions, calls)
+        self.survey = Survey(
+            partitions, settings=settings, state=state, backup=backup, can_ask=self._deletions.can_ask
+        )
+        self._early_rolls = EarlyRolls(self._directory)
+        self._feedback: Feedback | None = None  # while the option is set
+        self._jobs = JobGroup(self._directory.queue)
+        self._rounds: Job[None] | None = None
+        self._measure_at = 0.0
+        self._stepped_at = -inf  # or the last time below the share
+        self._is_syncing = False
+        self._told: set[object] = set()  # the kinds of obstacles since the disk was last below the share
+
+    @property
+    def deleted_records(self) -> int:
+        """The records that this broker has deleted as a leader."""
+        return self._deletions.deleted_records
+
+    def start(self) -> None:
+        """Start the rounds."""
+        self._deletions.is_serving = True
+        self._measure_at = self._clock.monotonic() + MEASURE_SECONDS  # a new broker first writes its reserves
+        self._rounds = self._jobs.every(CHECK_SECONDS, self._check)
+
+    def settings_changed(self) -> None:
+        """Begin soon if the option was just set. Brokers on one volume must all remove their replicas of each step."""
+        if self._rounds is not None and self._feedback is None:
+            self._directory.queue.later(self._rounds.wake)
+
+    def stop(self) -> None:
+        """Delete nothing more."""
+        self._deletions.is_serving = False
+        self._jobs.cancel()
+
+    def _check(self) -> Steps[None]:
+        with suppress(OSError):  # the directory is gone, which fails it soon
+            while (yield from self._round(self.survey.space())):
+                yield sleep(self._clock, STEP_SECONDS)
+
+    def _round(self, space: Usage) -> Steps[bool]:
+        """Do one round. Return whether the next step is due at once."""
+        if not space.has_share:
+            yield from self._round_without_share(space)
+            return False
+        is_above = space.room_bytes() < 0
+        if not is_above:
+            self._note_below()
+            if not self._is_measurement_due(space):
+                return False
+        yield from self.survey.mark_replicas()
+        yield from self._early_rolls.look(space)
+        if is_above:
+            yield from self._remove_deleted()
+        feedback, percent = (yield from self._measure()), space.share_percent
+        if feedback.reading.excess_bytes(percent) <= 0:
+            feedback.decide(percent, 0)
+            if is_above and self.survey.space().room_bytes() < 0:
+                self._note_obstacle(reasons.RECOPIES, reasons.RECOPIES, is_wait=True)
+            return False
+        if self._state.feature_level < features.DISK_RETENTION:
+            self._note_obstacle(reasons.OLD_BROKER, reasons.OLD_BROKER)
+            return False
+        return (yield from self._step(feedback, percent))
+
+    def _round_without_share(self, space: Usage) -> Steps[None]:
+        self._feedback = None
+        self._note_below()
+        if space.room_bytes(NEARLY_FULL_PERCENT) < 0:
+            yield from self.survey.mark_replicas()
+        yield from self._early_rolls.look(space)
+        yield sleep(self._clock, SWITCHED_OFF_SECONDS)
+
+    # -- measuring
+
+    def _is_measurement_due(self, space: Usage) -> bool:
+        filled = 0 if self._feedback is None else self._feedback.reading.free_bytes - space.free_bytes
+        return self._clock.monotonic() >= self._measure_at or filled > space.total_bytes // MEASURE_PARTS
+
+    def _measure(self) -> Work[Feedback]:
+        reading = yield from self.survey.reading()
+        self._measure_at = reading.at + MEASURE_SECONDS
+        if self._feedback is None:
+            self._feedback = Feedback(reading)
+        else:
+            self._feedback.note(reading)
+        return self._feedback
+
+    # -- deleting
+
+    def _step(self, feedback: Feedback, percent: int) -> Steps[bool]:
+        """Delete the next step, if there is one. Return whether the disk is still above its share after that."""
+        self._sync_if_space_is_late(feedback)
+        starts = {each: each.log.start for each in self._partitions}
+        found = yield from self.survey.deletable(bytes_max=feedback.enough_bytes(percent))
+        if any(each.log.start != starts.get(each) for each in found.segments):
+            # Another broker's deletion has come meanwhile, and may have been enough.
+            feedback = yield from self._measure()
+        verdict, step_bytes = feedback.decide(percent, found.size_bytes)
+        if verdict is Verdict.BELOW:
+            return False
+        if not (chosen := found.oldest(step_bytes)):
+            is_wait = verdict in (Verdict.OTHERS, Verdict.AWAITS_SPACE)
+            self._note_obstacle(verdict, reasons.reason(verdict, feedback, found, percent), is_wait=is_wait)
+            return False
+        if not (yield from self._delete(chosen, found)):
+            return False
+        feedback.stepped(step_bytes)
+        if verdict is not Verdict.NO_HELP:
+            self._stepped_at, self.obstacle = self._clock.monotonic(), ""
+        yield from self._measure()
+        return verdict is Verdict.STEP and feedback.reading.excess_bytes(percent) > 0
+
+    def _delete(self, chosen: Mapping[Partition, Old], found: Deletable) -> Steps[bool]:
+        """Have segments deleted, and wait for their removal here. Return whether any log start has moved."""
+        for partition, old in chosen.items():
+            if old.end == partition.log.end:  # a further batch in that segment would keep it on the disk
+                partition.log.end_segment()
+        self._deletions.ask(chosen, now_ms=found.now_ms, age_ms_min=found.age_ms_min)
+        yield from self._await_removal({partition: old.end for partition, old in chosen.items()})
+        return any(partition.log.start >= old.end for partition, old in chosen.items())
+
+    def _remove_deleted(self) -> Steps[None]:
+        """Remove what other brokers, users or a topic's retention have deleted, without `file.delete.delay.ms`."""
+        starts = {}
+        for partition in self._partitions:
+            if self._release(partition):
+                starts[partition] = partition.log.start
+            yield 1
+        yield from self._await_removal(starts)
+
+    def _await_removal(self, starts: dict[Partition, int]) -> Steps[None]:
+        """Wait for a while until the files below these offsets are gone, unless a leader refuses."""
+        removals, deadline = self._directory.removals, self._clock.monotonic() + REMOVAL_SECONDS_MAX
+        removals.hurry()
+        while (starts or removals.waiting_bytes) and self._clock.monotonic() < deadline:
+            yield sleep(self._clock, LOOK_SECONDS)
+            for partition, start in list(starts.items()):
+                has_moved = partition.log.start >= start
+                if not self._release(partition) and (has_moved or self._deletions.was_refused(partition)):
+                    del starts[partition]
+                yield 1
+            removals.hurry()
+
+    def _release(self, partition: Partition) -> bool:
+        """Have a log give up the segments below its start. Return whether it had any."""
+        log = partition.log
+        if partition.gone is not None or not bytes_below_start(log.segments, log.start, log.end):
+            return False
+        # Else the start is being saved, which releases them, unless the last segment must be rolled first.
+        if log.start == log.end or log.start == log.saved_start:
+            with suppress(KafkaError, OSError):  # the regular check of retention reports these
+                partition.retain(self._clock.wall_ms(), disk_full=True)
+        return True
+
+    def _sync_if_space_is_late(self, feedback: Feedback) -> None:
+        since = feedback.awaited_since
+        if since is None or self._is_syncing or self.obstacle or feedback.reading.at < since + CHECK_SECONDS:
+            return
+        self._is_syncing, directory = True, self._directory
+        sync = partial(directory.disk.sync_file_system, directory.path, SYNCED_BYTES_MAX)
+        directory.threads.run(sync, self._synced)
+
+    def _synced(self, result: object, error: BaseException | None) -> None:
+        self._is_syncing = False  # an error of the disk stays for the fsync of the file that it concerns
+
+    # -- obstacles
+
+    def _note_below(self) -> None:
+        self._stepped_at, self.obstacle = self._clock.monotonic(), ""
+        self._told.clear()
+
+    def _note_obstacle(self, kind: object, why: str, *, is_wait: bool = False) -> None:
+        if is_wait and self._clock.monotonic() < self._stepped_at + PATIENCE_SECONDS:
+            return
+        self.obstacle = why
+        if kind not in self._told:
+            self._told.add(kind)
+            tell = logger.info if isinstance(kind, Verdict) and is_wait else logger.warning
+            tell("disk stays above kbroker.retention.disk.percent", why=why, see="docs/disks.md")

@@ -1,0 +1,221 @@
+"""`Feedback`: decides how many bytes of records a broker deletes next, from what its disk has shown so far. Pure.
+
+A deleted byte may free three bytes, where three replicas share a volume; a fraction of one, where the file system
+compresses; or none, where a snapshot keeps it. Meanwhile other programs write, and a pool changes its size. No estimate
+is right for all of these, and a deletion cannot be undone. So the broker deletes a small step, measures what came back,
+and goes on only while the disk is above its share and the steps help.
+
+Three figures follow from the readings:
+
+- The *yield* is the space that a deleted byte has freed in the last steps. It is 1 before the first.
+- The *excess* is the space in use above the share.
+- The *lasting excess* leaves out what others have taken lately. Each reading of the last 40 s tells what the excess
+  would be now if only the broker's own logs had changed since. The lowest of these counts.
+
+The first row that holds decides:
+
+| state of the disk                                         | verdict      | deletes                             |
+|-----------------------------------------------------------|--------------|-------------------------------------|
+| no excess                                                 | BELOW        | nothing                             |
+| all that may go would not end the excess                  | TOO_FEW      | nothing                             |
+| no space has returned for 40 s, or the yield is too small | NO_HELP      | one segment, ever more rarely       |
+| no lasting excess                                         | OTHERS       | nothing                             |
+| the space of the last step has not returned yet           | AWAITS_SPACE | what the logs have grown since then |
+| else                                                      | STEP         | that, and a small part of the rest  |
+
+Invariant: no step is larger than the lasting excess at the measured yield, except for rounding up to a segment.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from enum import Enum, auto
+from math import ceil
+from typing import NamedTuple
+
+# Space that others take counts once it has stayed so long: temporary files, also those of compaction, should cost no
+# records. A file system may also show freed space that late.
+LASTING_SECONDS = 40.0
+# Longer than a file system takes to show a write.
+HELD_SECONDS = 10.0
+# Another program that writes during a step can look like a snapshot. So one more segment is tried after this time, and
+# again whenever the time has doubled.
+FIRST_TRIAL_SECONDS = 300.0
+# A step deletes this part of the lasting excess. So it does not overshoot up to a yield of as much.
+STEPS_PER_EXCESS = 8
+# Its bounds, as parts of the logs. Without the lower one the share would never be reached.
+STEPS_PER_LOGS_MIN, STEPS_PER_LOGS_MAX = 32, 512
+# Space has returned if the yield is at least the first of these. A rise beyond the second is another program's doing.
+YIELD_MIN, YIELD_MAX = 1 / 32, 8.0
+
+
+class Reading(NamedTuple):
+    """One measurement. Bytes of logs are lengths of files, whatever space they take."""
+
+    at: float
+    total_bytes: int
+    free_bytes: int
+    own_bytes: int  # of the segments that are on the disk, and of the journal
+    deleted_bytes: int = 0  # the part of these that is deleted, and waits for its removal
+    removed_bytes: int = 0  # of all segments that were removed since the start
+    # Free only for root, less what the broker's reserve lacks. On a full disk the first deletions refill these two.
+    reserved_bytes: int = 0
+
+    @property
+    def kept_bytes(self) -> int:
+        """The bytes that stay without a further deletion."""
+        return self.own_bytes - self.deleted_bytes
+
+    def freed_since(self, earlier: Reading) -> int:
+        """Return the bytes by which the free space has risen since an earlier reading."""
+        return self.free_bytes + self.reserved_bytes - earlier.free_bytes - earlier.reserved_bytes
+
+    def written_since(self, earlier: Reading) -> int:
+        """Return the bytes that the logs have got since an earlier reading."""
+        return max(0, self.own_bytes + self.removed_bytes - earlier.own_bytes - earlier.removed_bytes)
+
+    def excess_bytes(self, percent: int) -> int:
+        """Return the space in use above a share; negative below it."""
+        return self.total_bytes - self.free_bytes - self.total_bytes * percent // 100
+
+
+class Verdict(Enum):
+    """A row of the module's table."""
+
+    BELOW = auto()
+    TOO_FEW = auto()
+    NO_HELP = auto()
+    OTHERS = auto()
+    AWAITS_SPACE = auto()
+    STEP = auto()
+
+
+class Decision(NamedTuple):
+    """A verdict, and the bytes of segments to delete now."""
+
+    verdict: Verdict
+    step_bytes: int = 0
+
+
+class _Return(NamedTuple):
+    at: float
+    removed_bytes: int
+    freed_bytes: float
+
+
+class Feedback:
+    """The recent readings of one disk, and the outcome of the recent steps."""
+
+    def __init__(self, first: Reading) -> None:
+        self._readings = deque([first])
+        self._returns: deque[_Return] = deque()
+        self._fullest = first  # since the removal of the bytes whose space is awaited
+        self._awaited_bytes = 0  # removed, while the free space has not risen
+        self.awaited_since: float | None = None
+        self._kept_bytes_max = first.kept_bytes  # more is growth since the last step
+        self._stopped_at: float | None = None  # the beginning of NO_HELP
+        self._trial_seconds = FIRST_TRIAL_SECONDS  # from then to the next trial
+
+    @property
+    def reading(self) -> Reading:
+        """The newest reading."""
+        return self._readings[-1]
+
+    @property
+    def measured_yield(self) -> float:
+        """The space that a deleted byte has freed in the last steps."""
+        removed = sum(each.removed_bytes for each in self._returns)
+        return sum(each.freed_bytes for each in self._returns) / removed if removed else 1.0
+
+    def note(self, reading: Reading) -> None:
+        """Take a reading, and look whether the space of removed segments has returned."""
+        if removed := reading.removed_bytes - self.reading.removed_bytes:
+            self._awaited_bytes += removed
+            if self.awaited_since is None:
+                self.awaited_since = reading.at
+        if self._awaited_bytes and self._has_returned(reading):
+            self._note_return(reading)
+        if reading.freed_since(self._fullest) < 0 or not (self._awaited_bytes or reading.deleted_bytes):
+            self._fullest = reading
+        self._readings.append(reading)
+        while self._readings[0].at < reading.at - LASTING_SECONDS:
+            self._readings.popleft()
+
+    def _has_returned(self, reading: Reading) -> bool:
+        """Tell whether the free space has risen, or has held for a while against writes.
+
+        The length of the writes is not added to it: with compression, that would pass for space that has returned.
+        """
+        fullest = self._fullest
+        risen_bytes = reading.freed_since(fullest)
+        if risen_bytes >= self._awaited_bytes * YIELD_MIN:
+            return True
+        has_held = risen_bytes >= 0 and reading.at - fullest.at >= HELD_SECONDS
+        return has_held and 2 * reading.written_since(fullest) >= self._awaited_bytes
+
+    def _note_return(self, reading: Reading) -> None:
+        fullest, removed = self._fullest, self._awaited_bytes
+        freed = reading.freed_since(fullest) + self.measured_yield * reading.written_since(fullest)
+        self._returns.append(_Return(reading.at, removed, min(freed, YIELD_MAX * removed)))
+        while self._returns[0].at < reading.at - LASTING_SECONDS:
+            self._returns.popleft()
+        self._fullest, self._awaited_bytes, self.awaited_since = reading, 0, None
+
+    def missing_bytes(self, percent: int) -> int:
+        """Return the excess that is left once the space of all deleted segments has returned."""
+        coming = self.reading.deleted_bytes + (0 if self._is_overdue else self._awaited_bytes)
+        return self.reading.excess_bytes(percent) - int(self.measured_yield * coming)
+
+    def enough_bytes(self, percent: int) -> int:
+        """Return the bytes of deletable segments beyond which `decide` need not know of more."""
+        return max(1, ceil(self.missing_bytes(percent) / min(self.measured_yield, 1.0)))
+
+    def decide(self, percent: int, deletable_bytes: int) -> Decision:
+        """Return the next step. Call `stepped` once it is accepted."""
+        reading, rate, missing = self.reading, self.measured_yield, self.missing_bytes(percent)
+        if reading.excess_bytes(percent) <= 0:
+            self._awaited_bytes, self.awaited_since, self._stopped_at = 0, None, None
+            return self._rest(Verdict.BELOW)
+        # A low yield may be a wrong measurement, which only a further step corrects.
+        if deletable_bytes * max(rate, 1.0) < missing:
+            return Decision(Verdict.TOO_FEW)
+        if self._is_overdue or deletable_bytes * rate < missing:
+            return Decision(Verdict.NO_HELP, self._trial_bytes())
+        self._stopped_at = None
+        kept = reading.kept_bytes
+        needed = ceil(
+            min(each.excess_bytes(percent) / rate + kept - each.own_bytes for each in self._readings)
+        )
+        if needed <= 0:
+            return self._rest(Verdict.AWAITS_SPACE if missing <= 0 else Verdict.OTHERS)
+        growth = min(max(0, kept - self._kept_bytes_max), kept // STEPS_PER_EXCESS)
+        if self._awaited_bytes:
+            return Decision(Verdict.AWAITS_SPACE, min(needed, growth))
+        part = min(max(needed // STEPS_PER_EXCESS, kept // STEPS_PER_LOGS_MAX), kept // STEPS_PER_LOGS_MIN)
+        return Decision(Verdict.STEP, min(needed, growth + max(part, 1)))
+
+    def stepped(self, step_bytes: int) -> None:
+        """Take note that the leaders have accepted the step that was decided last."""
+        self._kept_bytes_max = self.reading.kept_bytes - step_bytes
+
+    @property
+    def _is_overdue(self) -> bool:
+        return self.awaited_since is not None and self.reading.at - self.awaited_since > LASTING_SECONDS
+
+    def _rest(self, verdict: Verdict) -> Decision:
+        self._kept_bytes_max = self.reading.kept_bytes
+        return Decision(verdict)
+
+    def _trial_bytes(self) -> int:
+        """Return 1 if a trial is due, which then alone shows whether deletions help; else 0."""
+        now = self.reading.at
+        if self._stopped_at is None:
+            self._stopped_at, self._trial_seconds = now, FIRST_TRIAL_SECONDS
+        if now - self._stopped_at < self._trial_seconds:
+            return 0
+        self._trial_seconds, self._awaited_bytes, self._fullest = (
+            2 * (now - self._stopped_at),
+            0,
+            self.reading,
+        )
+        return 1

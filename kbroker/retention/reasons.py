@@ -1,0 +1,36 @@
+"""The reasons why a broker above its share deletes nothing, each with its fix, for the log and `cluster status`. Pure."""
+
+from __future__ import annotations
+
+from kbroker.retention.feedback import LASTING_SECONDS, Feedback, Verdict
+from kbroker.retention.survey import Deletable
+from kbroker.sizes import size_text
+
+OLD_BROKER = "a broker runs an earlier version: upgrade it"
+RECOPIES = (
+    "replicas that this broker had lost are being copied again, and no records go for those: enlarge the disk if they "
+    "do not fit"
+)
+_BY_VERDICT = {
+    Verdict.NO_HELP: (
+        "deletions free too little space, or none: remove the file system's snapshots, or stop the program that takes "
+        "the space. A single segment is tried now and then"
+    ),
+    Verdict.OTHERS: f"other files or a smaller pool have taken the space, which counts after {LASTING_SECONDS:.0f} s",
+    Verdict.AWAITS_SPACE: "the space of the last deletion has not returned yet",
+}
+
+
+def reason(verdict: Verdict, feedback: Feedback, found: Deletable, percent: int) -> str:
+    """Return why a verdict deletes nothing."""
+    if verdict in _BY_VERDICT:
+        return _BY_VERDICT[verdict]
+    reading = feedback.reading
+    parts = {held.value: size for held, size in found.held_bytes.items()}
+    parts["in other files"] = reading.total_bytes - reading.free_bytes - reading.own_bytes
+    largest = sorted(parts.items(), key=lambda each: -each[1])
+    rest = "; ".join(f"{size_text(size)} {where}" for where, size in largest if size > 0)
+    return (
+        f"too few records may go, so none do: {size_text(feedback.missing_bytes(percent))} must, and "
+        f"{size_text(found.size_bytes)} may. The rest: {rest}. Free that space, enlarge the disk, or raise the share"
+    )

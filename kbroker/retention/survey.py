@@ -1,0 +1,202 @@
+"""`Survey`: measures a broker's disk and logs, and finds the segments that may go. Deletes nothing.
+
+A replica that its broker has lost, with a disk or to damage, is copied again without the controller's check of the room.
+Such a *recopy* must not cost records, because the new disk may be far too small. So its bytes count as free space until
+it has been in sync. The copies of moves were checked, and count like all other records.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Protocol
+from uuid import UUID
+
+from kbroker.cluster.moves.room import Usage
+from kbroker.cluster.state import ClusterState
+from kbroker.config import Settings
+from kbroker.cooperative import Steps, Work
+from kbroker.replication.partition import Partition
+from kbroker.replication.replicas import Replicas
+from kbroker.retention.deletions import may_lose_records
+from kbroker.retention.feedback import Reading
+from kbroker.storage.retention import Old, bytes_below_start
+
+# An empty file in the folder of a replica that has been in sync. A recopy begins without it.
+WAS_IN_SYNC_FILE = "was-in-sync"
+
+_SavedEnds = Mapping[tuple[UUID, int], int]
+
+
+class Backup(Protocol):
+    """The part of a backup that tells which records its bucket has."""
+
+    def saved_ends(self) -> Steps[dict[tuple[UUID, int], int]]: ...
+
+
+class Held(Enum):
+    """A reason why records may not go, as messages name it."""
+
+    SPARED = "in topics that the option spares"
+    YOUNG = "younger than kbroker.retention.disk.min.age.ms"
+    NOT_BACKED_UP = "not backed up yet"
+    UNDECIDED = "behind an open transaction, or not committed"
+    NO_LEADER = "in partitions whose leader is missing or has refused"
+
+
+@dataclass(slots=True)
+class Deletable:
+    """The segments that may go now, and the bytes of the others."""
+
+    now_ms: int
+    age_ms_min: int
+    segments: dict[Partition, list[Old]] = field(default_factory=dict)
+    held_bytes: Counter[Held] = field(default_factory=Counter)
+
+    @property
+    def size_bytes(self) -> int:
+        """Bytes of all segments that may go."""
+        return sum(old.size for of_log in self.segments.values() for old in of_log)
+
+    def oldest(self, size_bytes: int) -> dict[Partition, Old]:
+        """Return the last segment that each log loses, if the oldest of all logs go until they have so many bytes."""
+        chosen: dict[Partition, Old] = {}
+        by_age = [(partition, old) for partition, of_log in self.segments.items() for old in of_log]
+        for partition, old in sorted(by_age, key=lambda each: -each[1].age_ms):
+            if size_bytes <= 0:
+                break
+            chosen[partition] = old
+            size_bytes -= old.size
+        return chosen
+
+
+class Survey:
+    """Walks the open partitions of one broker. `can_ask` tells whether a partition's leader takes deletions."""
+
+    def __init__(
+        self,
+        partitions: Replicas,
+        *,
+        settings: Settings,
+        state: ClusterState,
+        backup: Backup | None,
+        can_ask: Callable[[Partition], bool],
+    ) -> None:
+        self._partitions = partitions
+        self._directory = partitions.directory
+        self._clock = partitions.directory.clock
+        self._settings = settings
+        self._state = state
+        self._backup = backup
+        self._can_ask = can_ask
+        self._marked: set[Partition] = set()  # their folders have WAS_IN_SYNC_FILE
+
+    def space(self) -> Usage:
+        """Return the disk's size, free bytes and share, without a look at the logs. OSError."""
+        disk, path = self._directory.disk, self._directory.path
+        percent = self._settings.kbroker_retention_disk_percent
+        return Usage(disk.total_bytes(path), disk.free_bytes(path), {}, percent)
+
+    def usage(self) -> Steps[Usage | None]:
+        """Measure for the plan of moves; None if the disk cannot be read. A partition that is not open has no records."""
+        deletable_bytes = 0
+        if self._settings.kbroker_retention_disk_percent >= 0:
+            deletable_bytes = (yield from self.deletable(bytes_max=1 << 62)).size_bytes
+        sizes: dict[str, dict[int, int]] = {}
+        for partition in self._partitions:
+            if partition.gone is None and (size := partition.log.size):
+                sizes.setdefault(partition.tp.topic, {})[partition.tp.partition] = size
+            yield 1
+        try:
+            space = self.space()
+        except OSError:
+            return None
+        return Usage(space.total_bytes, space.free_bytes, sizes, space.share_percent, deletable_bytes)
+
+    def reading(self) -> Work[Reading]:
+        """Measure for the feedback. OSError."""
+        directory, removals = self._directory, self._directory.removals
+        journal_bytes = sum(map(directory.disk.size, directory.journal.paths))
+        counted, recopies = list[Partition](), list[Partition]()
+        for partition in self._partitions:
+            if partition.gone is None and partition.log.size:
+                (recopies if self._is_recopy(partition) else counted).append(partition)
+            yield 1
+        # No pause from here on: a write or a removal between two of these figures would look like another program's.
+        space, logs = self.space(), [each.log for each in counted]
+        reserved_bytes = directory.disk.unused_bytes(directory.path) - space.free_bytes
+        return Reading(
+            at=self._clock.monotonic(),
+            total_bytes=space.total_bytes,
+            free_bytes=space.free_bytes + sum(each.log.size for each in recopies),
+            own_bytes=journal_bytes + removals.waiting_bytes + sum(log.size for log in logs),
+            deleted_bytes=removals.waiting_bytes
+            + sum(bytes_below_start(log.segments, log.start, log.end) for log in logs),
+            removed_bytes=removals.removed_bytes,
+            reserved_bytes=reserved_bytes - directory.health.reserve.missing,
+        )
+
+    def deletable(self, *, bytes_max: int) -> Steps[Deletable]:
+        """Find the segments that may go, up to `bytes_max` in each log."""
+        saved = None if self._backup is None else (yield from self._backup.saved_ends())
+        found = Deletable(self._clock.wall_ms(), self._settings.kbroker_retention_disk_min_age_ms)
+        for partition in self._partitions:
+            if partition.gone is None and partition.log.size and not self._is_recopy(partition):
+                self._add(found, partition, saved, bytes_max)
+            yield 1 + 4 * len(found.segments.get(partition, ()))
+        return found
+
+    def _add(self, found: Deletable, partition: Partition, saved: _SavedEnds | None, bytes_max: int) -> None:
+        log, (below, held) = partition.log, self._limit(partition, saved)
+        old = log.oldest_segments(
+            below=below, now_ms=found.now_ms, age_ms_min=found.age_ms_min, bytes_max=bytes_max
+        )
+        if old:
+            found.segments[partition] = old
+        start = old[-1].end if old else log.start
+        if next((each.base for each in log.segments if each.base > start), log.end) <= below:
+            held = Held.YOUNG
+        found.held_bytes[held] += log.size - sum(each.size for each in old)
+
+    def _limit(self, partition: Partition, saved: _SavedEnds | None) -> tuple[int, Held]:
+        """Return the offset from which a replica's records stay whatever their age, and why."""
+        if not may_lose_records(partition.tp.topic, partition.config):
+            return 0, Held.SPARED
+        if partition.leader not in self._state.unfenced or not self._can_ask(partition):
+            return 0, Held.NO_LEADER
+        stable = partition.last_stable_offset
+        is_backed_up = saved is not None and not partition.config.remote_log_copy_disable
+        end = (saved or {}).get((partition.topic_id, partition.tp.partition), 0)
+        if is_backed_up and end < stable:
+            return end, Held.NOT_BACKED_UP
+        return stable, Held.UNDECIDED if stable < partition.high_watermark else Held.YOUNG
+
+    def _is_recopy(self, partition: Partition) -> bool:
+        """Tell whether a replica is being copied again. One that a full disk has put out of sync is not."""
+        if (partition.topic_id, partition.tp.partition) in self._directory.folders.replaced:
+            return True
+        if partition.was_in_sync:
+            return False
+        view = self._partitions.view_of(*partition.tp)
+        return view is None or self._settings.node_id not in view.adding
+
+    def mark_replicas(self) -> Work[None]:
+        """Keep `Partition.was_in_sync` across restarts. The files are not synced: a lost one only spares records."""
+        disk, marked = self._directory.disk, self._marked
+        self._marked = set()
+        for partition in self._partitions:
+            if partition in marked:
+                self._marked.add(partition)
+                yield 1
+            elif partition.is_replicated and partition.gone is None and partition.log.size:
+                path = f"{partition.log.folder}/{WAS_IN_SYNC_FILE}"
+                with suppress(OSError):  # the next check tries again
+                    if partition.was_in_sync:
+                        disk.open(path, create=True).close()
+                    if disk.exists(path):
+                        partition.note_in_sync()
+                        self._marked.add(partition)
+                yield 0
