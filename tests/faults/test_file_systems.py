@@ -14,10 +14,12 @@ import pytest
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import build_batch, record
+from tests.faults.buckets import kbroker
 from tests.support.broker_process import BrokerProcess
 from tests.support.histories import produce
 from tests.support.mounts import Mount, require_file_system, run
 from tests.support.small_disk import mounted
+from tests.support.waiting import eventually
 
 # Too large for the journal: such a batch is synced in its segment.
 LARGE_BYTES = 200_000
@@ -240,6 +242,40 @@ def test_a_killed_broker_starts_on_a_btrfs_that_another_program_has_filled(new_d
     broker.start()
 
     assert_holds(broker, "t", acknowledged)
+
+
+def percent_used(disk):
+    usage = os.statvfs(disk.path)
+    return 100 - 100 * usage.f_bavail / usage.f_blocks
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_retention_by_disk_usage_reaches_its_share_on_a_btrfs_that_compresses(stack, broker_in, tmp_path):
+    """A deleted byte frees a quarter of one, and only at the next commit."""
+    disk = mounted(tmp_path, "btrfs", 512)
+    stack.callback(disk.unmount)
+    run("mount", "-o", "remount,compress-force=zstd", disk.path)
+    broker = broker_in(disk.path, kbroker_retention_disk_min_age_ms="0")
+    create(broker, "t")
+    with closing(broker.wire()) as wire:
+        while percent_used(disk) < 70:
+            assert {0} == {send(wire, "t", noise()) for _ in range(50)}
+            disk.sync()
+
+    kbroker(
+        "config", "set", "broker", "", "kbroker.retention.disk.percent=50", "-b", broker.bootstrap_servers
+    )
+
+    eventually(lambda: percent_used(disk) <= 50, "the share", limit_s=180, pause_s=1)
+    disk.sync()
+    assert percent_used(disk) > 45
+    assert "deletions free too little" not in broker.log.read_text()
+
+
+def noise():
+    """Return 800 kB that compress to a quarter."""
+    return b"".join(random.randbytes(1000).ljust(4000) for _ in range(200))
 
 
 def test_a_topic_in_a_layer_of_an_image_can_be_deleted_and_created_again(stack, broker_in, tmp_path):

@@ -1,6 +1,8 @@
 """Three brokers on volumes of 1 GiB get more records than those hold."""
 
+import os
 import time
+from itertools import count, dropwhile, islice
 
 import pytest
 from confluent_kafka import Producer
@@ -24,20 +26,21 @@ def disks(tmp_path, monkeypatch):
         yield made
 
 
-def load(cluster, mebibytes, *, until=lambda: False):
+def load(cluster, mebibytes, *, until=lambda: False, partitions=PARTITIONS, rate=MIB_PER_SECOND):
     """Write to a new topic, and return the outcome of each record."""
-    cluster.create_topic("clicks", PARTITIONS)
+    cluster.create_topic("clicks", partitions)
     producer, outcomes = (
         Producer({"bootstrap.servers": cluster.bootstrap_servers, "enable.idempotence": True}),
         [],
     )
-    for _ in range(mebibytes // MIB_PER_SECOND):
+    numbers = count()
+    for _ in range(mebibytes // rate):
         began = time.monotonic()
-        for number in range(MIB_PER_SECOND * RECORDS_PER_MIB):
+        for number in islice(numbers, rate * RECORDS_PER_MIB):
             producer.produce(
                 "clicks",
                 VALUE,
-                partition=number % PARTITIONS,
+                partition=number % partitions,
                 on_delivery=lambda error, _: outcomes.append(error),
             )
         eventually(lambda: not producer.flush(0.5) or until(), "the records are acknowledged")
@@ -49,16 +52,31 @@ def load(cluster, mebibytes, *, until=lambda: False):
     return outcomes
 
 
+def percent_used(path):
+    usage = os.statvfs(path)
+    return 100 - 100 * usage.f_bavail / usage.f_blocks
+
+
 def have_logged(cluster, event):
     return [event in broker.log() for broker in cluster.brokers]
 
 
-def test_retention_by_the_share_of_the_disk_lets_them_take_5_gib(disks, new_cluster):
+@pytest.mark.parametrize(("partitions", "rate"), [(12, 40), (12, 20), (1000, 20)])
+def test_retention_by_the_share_of_the_disk_lets_them_take_5_gib(disks, new_cluster, partitions, rate):
     options = {"kbroker.retention.disk.percent": 70, "kbroker.retention.disk.min.age.ms": 5000}
     cluster = new_cluster(3, options, kind=FiledCluster, defaults=True).start()
 
-    outcomes = load(cluster, 5 << 10)
+    fullest = []
 
+    def measure():
+        fullest.append(max(percent_used(disk.path) for disk in disks))
+
+    began = time.monotonic()
+    outcomes = load(cluster, 5 << 10, until=measure, partitions=partitions, rate=rate)
+
+    at_share = list(dropwhile(lambda percent: percent < 69, fullest))
+    print(f"{(5 << 10) / (time.monotonic() - began):.1f} MiB/s; {min(at_share):.1f} to {max(at_share):.1f} %")
+    assert min(at_share) >= 60
     assert ((5 << 10) * RECORDS_PER_MIB, {None}) == (len(outcomes), set(outcomes))
     assert not any(have_logged(cluster, "log directory full"))
     eventually(lambda: all(disk.free_bytes() > 280 << 20 for disk in disks), "the disks are below the share")
