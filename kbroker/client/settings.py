@@ -34,7 +34,7 @@ class ClientSettings:
     notice: str = ""  # what the user may not expect of the addresses
     origin: str = ""  # of the addresses, where no flag gave them: a variable, a file or a profile
     profile: str = ""  # the name of the profile that has given all of these settings
-    is_profile_typed: bool = False  # by --profile
+    is_profile_typed: bool = False  # a flag has named it
     tls_files: Mapping[str, Path] = field(default_factory=dict)  # by the flags that have named them
     sasl: Credentials | None = None
     # The properties of a schema registry, which only the subcommands that use one read.

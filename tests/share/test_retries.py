@@ -127,7 +127,7 @@ def test_pauses_that_cannot_work_are_refused_with_the_option_to_change(scene):
         (f"--unset {LONGEST}", f"{LONGEST} (60000)"),
         (f"{LONGEST}=3600001", "no more than 3600000"),
         (f"{FIRST}=-1", "at least 0"),
-        (f"{FIRST}=5s", "Not a number"),
+        (f"{FIRST}=soon", "Not a number"),
         ("share.retry.backoff.ms=1000", f"did you mean {FIRST}?"),
     ]:
         assert words in scene.command(f"config set group jobs {configs}", status=1).stderr
