@@ -214,6 +214,23 @@ def test_the_mirror_takes_its_source_from_a_read_only_profile(cli, servers, brok
         assert "copied\n" == cli("consume", topic, "-e", "-b", target.bootstrap_servers).out
 
 
+def test_a_folder_does_not_hide_the_mirrors_profile_and_a_file_that_does_is_reported(
+    cli, servers, topic, nobody, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    cli("profile", "create", "shop", "-b", servers)
+    cli("profile", "create", "prod", "-b", nobody)
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "prod").write_text(f"bootstrap.servers={servers}\n")
+
+    with Broker() as target:
+        by_profile = cli("mirror", "status", "--from", "shop", "-b", target.bootstrap_servers)
+        by_file = cli("mirror", "status", "--from", "prod", "-b", target.bootstrap_servers)
+
+    assert (True, False) == (topic in by_profile.out, "overrides" in by_profile.err)
+    assert (True, True) == (topic in by_file.out, "the file ./prod overrides profile prod" in by_file.err)
+
+
 def test_tab_completes_profiles_and_their_topics(cli, servers, topic, monkeypatch):
     monkeypatch.setattr("kbroker.cli.completion.ANSWER_SECONDS_MAX", LIMIT_S)
     cli("profile", "create", "test", "-b", servers)

@@ -7,9 +7,11 @@ import math
 import os
 import re
 from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
+
+import click
 
 from kbroker.bootstrap import parse_servers
 from kbroker.cli.client_settings import (
@@ -118,8 +120,14 @@ def loop_clock() -> LoopClock:
 
 
 def _settings_of(origin: str) -> ClientSettings:
-    file = Path(origin) if os.path.exists(origin) else None
+    store = Profiles()
+    # A folder hides no profile: `kbroker init shop` gives both the same name.
+    is_file = os.path.exists(origin) and not (os.path.isdir(origin) and origin in store.names())
+    file = Path(origin) if is_file else None
     if file is not None:
+        with suppress(ClientError):  # only the notice needs the profiles
+            if origin in store.names():
+                click.echo(f"the file ./{origin} overrides profile {origin} as the source", err=True)
         properties = load_properties(file, "--from")
         if not properties.get(BOOTSTRAP, properties.get(LIBRDKAFKA_BOOTSTRAP, "")).strip():
             raise ClientError(f"{file} names no cluster: write {BOOTSTRAP}=HOST:PORT into it")
@@ -129,7 +137,7 @@ def _settings_of(origin: str) -> ClientSettings:
             parse_servers(origin)
         except ValueError as error:
             raise ClientError(f"--from: {error}") from None
-    elif origin in (store := Profiles()).names():
+    elif origin in store.names():
         settings = reach_by_profile(
             Choice(origin, store.file_of(origin), is_typed=True), takes_password_variables=False
         )
