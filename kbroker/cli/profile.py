@@ -94,12 +94,28 @@ def create(
             options["basic.auth.credentials.source" if is_source else "basic.auth.user.info"] = login
     if read_only:
         options[READ_ONLY] = "true"
+    was_read_only = _is_read_only(store.file_of(name))
     file = store.save(name, _checked(options, flags["command_config"] or store.file_of(name)))
     click.echo(printable(f"created profile {name} in {file}"))
+    if was_read_only and not _is_read_only(file):
+        click.echo(
+            f"warning: profile {name} was read-only, and now allows changes: repeat this with --read-only to keep that",
+            err=True,
+        )
     if use:
         _use(store, name)
     elif store.current() != name:
         click.echo(f"use it with --profile {name}, or by default after: kbroker profile use {name}", err=True)
+
+
+def _is_read_only(file: Path) -> bool:
+    """Tell whether a profile's file exists, is valid, and forbids changes."""
+    from kbroker.cli.client_settings import is_read_only, load_properties
+
+    try:
+        return is_read_only(load_properties(file), file)
+    except ClientError:
+        return False
 
 
 def _checked(options: dict[str, str], file: Path) -> dict[str, str]:
@@ -255,5 +271,8 @@ def delete(name: str, yes: bool) -> None:
     file = store.existing(name)
     if not yes and sys.stdin.isatty() and sys.stdout.isatty():
         ask(f"profile {name}", f"delete {file}?")
+    was_current = store.current() == name
     store.delete(name)
     click.echo(f"deleted profile {name}")
+    if was_current:
+        click.echo("there is no current profile now, so subcommands ask localhost:9092", err=True)

@@ -97,6 +97,25 @@ def test_a_profile_without_a_password_takes_the_variable_of_each_run(cli, folder
     assert "secret" == settings_in(folder, "p").sasl.password
 
 
+def test_replacing_a_read_only_profile_by_one_that_allows_changes_is_reported(cli):
+    create = ("profile", "create", "prod", "-b", "prod:9092", "--replace")
+
+    warned = [
+        "now allows changes" in cli(*create, *flags).err
+        for flags in (["--read-only"], ["--read-only"], [], [])
+    ]
+
+    assert [False, False, True, False] == warned
+
+
+def test_deleting_the_current_profile_says_which_cluster_is_asked_next(cli):
+    cli("profile", "create", "prod", "-b", "prod:9092", "--use")
+    cli("profile", "create", "other", "-b", "other:9092")
+
+    assert "" == cli("profile", "delete", "other").err
+    assert "subcommands ask localhost:9092" in cli("profile", "delete", "prod").err
+
+
 def test_a_file_that_others_can_read_is_reported(cli, folder, servers):
     cli("profile", "create", "test", "-b", servers)
     folder.chmod(0o755)
