@@ -366,7 +366,18 @@ def run(
         except asyncio.CancelledError:
             leave(TERMINATED)
         except (KafkaError, ClientError) as error:
-            raise Failure(printable(say(error))) from None
+            raise Failure(printable(say(error, profile=_profile_of(connection)))) from None
+
+
+def _profile_of(connection: dict[str, Any]) -> str:
+    """Return the name of the profile that a verb's connection options choose; empty if there is none."""
+    from kbroker.cli.profiles import choose
+    from kbroker.client.errors import ClientError
+
+    with suppress(ClientError):
+        if "profile" in connection and (choice := choose(connection)) is not None:
+            return choice.name
+    return ""
 
 
 @contextmanager

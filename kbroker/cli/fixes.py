@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from kbroker.client.errors import SENTENCES, Cause, ClientError, TopicError
 from kbroker.errors import ErrorCode, KafkaError
 
@@ -66,11 +68,20 @@ _FIXES_OF_CODES = {
     ),
     ErrorCode.MESSAGE_TOO_LARGE: "kbroker topic alter TOPIC --config max.message.bytes=N lets larger ones in",
 }
+_FLAG_REFUSED_BESIDE_A_PROFILE = re.compile(r"(?<!\S)(-b|--(tls|ca|cert|key|sasl-\w+|command-config))\b")
 
 
-def say(error: BaseException) -> str:
-    """Return an error's message with its fix. The name of a broker's error code comes last."""
+def say(error: BaseException, *, profile: str = "") -> str:
+    """Return an error's message with its fix. The name of a broker's error code comes last.
+
+    `profile` names the profile in use, which takes the place of the flags that a fix may name.
+    """
     fix = fix_of(error)
+    if profile and _FLAG_REFUSED_BESIDE_A_PROFILE.search(fix):
+        fix = (
+            f"{fix.rstrip('.')}; with profile {profile}, such flags belong to "
+            f"`kbroker profile create {profile} --replace`"
+        )
     behind = f"; {fix}" if fix else ""
     if not isinstance(error, KafkaError):
         return f"{error}{behind}"

@@ -116,6 +116,19 @@ def test_deleting_the_current_profile_says_which_cluster_is_asked_next(cli):
     assert "subcommands ask localhost:9092" in cli("profile", "delete", "prod").err
 
 
+def test_a_fix_that_names_flags_says_how_a_profile_takes_them(cli, servers):
+    hint = "kbroker profile create p --replace"
+    cli("profile", "create", "p", "-b", servers, "--sasl-user", "ann")
+    assert hint in cli("topic", "list", "--profile", "p", code=1).err
+
+    cli("profile", "create", "p", "-b", servers, "--tls", "--replace", "--use")
+    assert hint in cli("topic", "list", code=1).err
+    assert "profile" not in cli("topic", "list", "-b", servers, "--tls", code=1).err
+
+    cli("profile", "create", "p", "-b", servers, "--replace")
+    assert hint not in cli("topic", "describe", "missing", code=1).err
+
+
 def test_a_file_that_others_can_read_is_reported(cli, folder, servers):
     cli("profile", "create", "test", "-b", servers)
     folder.chmod(0o755)
