@@ -28,9 +28,12 @@ def resolve(option: str, given: Mapping[str, str], environment: Mapping[str, str
         if provider not in providers:
             return found[0]
         try:
-            return _look_up(f"config.providers.{provider}", path, key, given, environment)
+            text = _look_up(f"config.providers.{provider}", path, key, given, environment)
         except (StartError, re.error) as error:
             raise StartError(f"{option}: {error}") from None
+        # A file usually ends with a line break, which would end a quoted value of JAAS too early.
+        is_quoted = option.endswith("sasl.jaas.config") and found.string.startswith(('"', "'"), found.end())
+        return text.rstrip("\r\n") if is_quoted else text
 
     return _PLACEHOLDER.sub(replace, given[option])
 

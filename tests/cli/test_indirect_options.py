@@ -62,6 +62,14 @@ def test_a_placeholder_is_resolved_by_subcommands_the_mirror_and_kafkas_tools(
     assert 0 == kafka_tools.main(["kafka-topics", "--command-config", str(file), "--list"])
 
 
+@pytest.mark.parametrize("ending", [b"\n", b"\r\n"])
+def test_the_line_break_that_ends_a_password_file_is_no_part_of_the_login(cli, file_with, tmp_path, ending):
+    (tmp_path / "password").write_bytes(b"secret" + ending)
+    file = file_with(PROVIDERS + login("${dir:.:password}"))
+
+    assert "secured" in cli("topic", "list", "--command-config", file).out
+
+
 def test_a_profile_keeps_its_placeholder_and_works_from_another_folder(cli, file_with, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     cli(
