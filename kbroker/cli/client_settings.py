@@ -99,6 +99,7 @@ def reach(
         ssl_options=options,
         typed=typed,
         notice=_notice(servers, properties, file, environment) if by_variable else "",
+        overridden="" if by_variable or is_of_file else _overridden(servers, properties, file, environment),
         origin=VARIABLE if by_variable else origin if is_of_file else "",
         changes=Changes(origin if is_read_only(properties, file) else ""),
         tls_files=_tls_files(properties, {"--ca": ca, "--cert": cert, "--key": key}, file) if has_tls else {},
@@ -348,13 +349,22 @@ def _notice(
         with suppress(ClientError):
             if profile := Profiles(environment).in_effect():
                 return f"{VARIABLE} overrides profile {profile}: asking {used}"
-    if not named:
-        return ""
+    return f"{VARIABLE} overrides {file}: asking {used}, not {named}" if _differs(named, servers) else ""
+
+
+def _overridden(
+    servers: Servers, properties: Mapping[str, str], file: Path | None, environment: Mapping[str, str]
+) -> str:
+    """Return the variable and the file, as far as they name other servers than the flag."""
+    named = {VARIABLE: environment.get(VARIABLE), str(file): properties.get(BOOTSTRAP)}
+    return " and ".join(source for source, text in named.items() if _differs(text, servers))
+
+
+def _differs(named: str | None, servers: Servers) -> bool:
     try:
-        same = {*parse_servers(named).addresses} == {*servers.addresses}
+        return bool(named) and {*parse_servers(named or "").addresses} != {*servers.addresses}
     except ValueError:
-        same = False
-    return "" if same else f"{VARIABLE} overrides {file}: asking {used}, not {named}"
+        return True
 
 
 def _short(name: str) -> str:

@@ -97,7 +97,8 @@ class Session:
         """Ask before a change, if `will_ask`. Any answer but yes ends the subcommand. Needs `yes_option`."""
         self.reach.changes.require_writable()
         if self.will_ask:
-            ask(self.target, question)
+            overridden = self.reach.overridden if self.target == self.reach.target else ""
+            ask(self.target + f" (-b overrides {overridden})" * bool(overridden), question)
 
     def document(self, value: Any) -> None:
         """One JSON document on stdout."""

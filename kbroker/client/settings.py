@@ -32,6 +32,7 @@ class ClientSettings:
     # Names in sentences about the options -> what the user typed in their place.
     typed: Mapping[str, str] = field(default_factory=dict)
     notice: str = ""  # what the user may not expect of the addresses
+    overridden: str = ""  # the variable or the file whose other addresses a flag has replaced
     origin: str = ""  # of the addresses, where no flag gave them: a variable, a file or a profile
     profile: str = ""  # the name of the profile that has given all of these settings
     is_profile_typed: bool = False  # a flag has named it

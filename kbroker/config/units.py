@@ -70,7 +70,10 @@ def number_of(name: str, text: str) -> int | None:
         factor = (UNITS_MS if unit.is_duration else _UNITS_BYTES).get(word.lower())
         if factor is None or (unit.is_duration and word == "M"):  # 6M may be meant as six months
             return None
-        total += int(whole + decimals) * factor // 10 ** len(decimals)
+        amount, rest = divmod(int(whole + decimals) * factor, 10 ** len(decimals))
+        if rest and not amount:  # 0.5ms would become 0, which means something else
+            return None
+        total += amount
     return None if total % unit.length else total // unit.length
 
 

@@ -119,6 +119,14 @@ def test_a_question_names_its_cluster_and_an_override_before_the_answer(
         ] == screen.splitlines()
 
 
+def test_a_question_names_the_file_that_the_flag_overrides(process, broker, topic, nobody, tmp_path):
+    file, servers = tmp_path / "staging.properties", broker.bootstrap_servers
+    file.write_text(f"bootstrap.servers={nobody}\n")
+
+    with asked(process, "topic", "delete", topic, "--command-config", file, "-b", servers) as (_, _, screen):
+        assert screen.startswith(f"cluster {servers} (-b overrides {file}): delete {topic} ")
+
+
 @pytest.mark.parametrize(
     "line",
     [

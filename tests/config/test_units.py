@@ -35,7 +35,7 @@ def test_a_value_with_a_unit_becomes_a_plain_number(name, text, number):
     [
         *(
             ("retention.ms", text)
-            for text in ("604800", "-1", "", "d", "-7d", "7d5", "6M", "10MB", "1,5h", "1.000s", "٧d")
+            for text in ("604800", "-1", "", "d", "-7d", "7d5", "0.5ms", "6M", "10MB", "1,5h", "1.000s", "٧d")
         ),
         *(("retention.bytes", text) for text in ("7d", "1G1M", "1.000MB", "1,000MB", "1MiB/s", "1e3")),
         ("log.retention.hours", "90m"),
