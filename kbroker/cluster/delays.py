@@ -36,6 +36,7 @@ class Delays(msgspec.Struct, frozen=True, array_like=True):
     network: float = 0.0
     catching_up: bool = False  # it copies a backlog, which loads its disk and its network
     disk_bytes_per_second: float = 0.0  # of its recent flushes; 0: unknown, as from versions before 0.14.0
+    is_saturated: bool = False  # senders wait for its disk, so that speed is the disk's
 
     @property
     def worst(self) -> float:
@@ -102,7 +103,8 @@ class DelayMeter:
         paths = [each for each in self._paths.values() if each.answered_at > now - WINDOW_SECONDS]
         network = min((each.late.seconds(now) for each in paths), default=0.0)
         disk, pauses = self._disk.seconds(now), self._pauses.seconds(now)
-        return Delays(disk, pauses, network, self._is_catching_up, self._admission.bytes_per_second)
+        speed, is_saturated = self._admission.bytes_per_second, self._admission.is_saturated
+        return Delays(disk, pauses, network, self._is_catching_up, speed, is_saturated)
 
     def tick(self, interval_seconds: float) -> None:
         """Take a sample. The caller's timer was set to `interval_seconds` at the last one."""

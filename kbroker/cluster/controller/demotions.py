@@ -21,6 +21,7 @@ from kbroker.cluster.decision import Decision
 from kbroker.cluster.delays import WINDOW_SECONDS, Delays
 from kbroker.cluster.state import Broker, ClusterState
 from kbroker.config import Settings
+from kbroker.sizes import size_text
 from kbroker.storage.pacing import admission
 
 # A broker is slow if one cause has held it up for so long within the window, and so many times as long as its peers.
@@ -63,6 +64,7 @@ class _Record:
     delays: Delays | None = None
     heard_at: float = -inf
     healthy_since: float = inf
+    outpaced_since: float = inf
 
 
 class Demotions:
@@ -90,6 +92,9 @@ class Demotions:
                 delays.worst < SLOW_SECONDS / 2
                 or delays.worst < SLOW_TIMES / 2 * self._usual_seconds(broker, now, unknown=0.0)
             )
+            is_healthy = is_healthy and not self._is_outpaced(broker, now, times=SLOW_TIMES / 2)
+            is_outpaced = self._is_outpaced(broker, now, times=SLOW_TIMES)
+            record.outpaced_since = min(record.outpaced_since, now) if is_outpaced else inf
             record.healthy_since = min(record.healthy_since, now) if is_healthy else inf
             if broker.demoted_for:
                 record.relapsed_at = now
@@ -130,6 +135,11 @@ class Demotions:
         delays = self._delays_of(broker, now)
         if delays is None or delays.worst < SLOW_SECONDS:
             return None
+        # The speed of a sound disk dips too, while it syncs the segments behind its journal.
+        if not delays.catching_up and now - self._records[broker.epoch].outpaced_since >= SLOW_SECONDS:
+            speed = f"{size_text(int(delays.disk_bytes_per_second))}/s"
+            why = f"its disk wrote {speed}, and those of its peers at least {SLOW_TIMES:.0f} times as much"
+            return self._demote(broker, why, "check its disk", now)
         if self._is_merely_overloaded(broker, delays, now):
             delays = replace(delays, disk=0.0)
         usual = self._usual_seconds(broker, now, unknown=inf)
@@ -138,11 +148,26 @@ class Demotions:
             counts = cause.counts_in_catch_up or not delays.catching_up
             if counts and seconds >= max(SLOW_SECONDS, SLOW_TIMES * usual):
                 why = f"{cause.symptom} for {seconds:.0f} s of {WINDOW_SECONDS:.0f} s, against {usual:.0f} s on its peers"
-                count = _relapse(self._records[broker.epoch], broker.demotions, now)
-                command = c.SetDemotion(broker.id, broker.epoch, f"{why}: {cause.cure}", count)
-                facts = {"broker": broker.id, "why": why, "cure": cause.cure}
-                return Decision(command, "slow broker demoted", facts, warning=True)
+                return self._demote(broker, why, cause.cure, now)
         return None
+
+    def _demote(self, broker: Broker, why: str, cure: str, now: float) -> Decision:
+        count = _relapse(self._records[broker.epoch], broker.demotions, now)
+        command = c.SetDemotion(broker.id, broker.epoch, f"{why}: {cure}", count)
+        facts = {"broker": broker.id, "why": why, "cure": cure}
+        return Decision(command, "slow broker demoted", facts, warning=True)
+
+    def _is_outpaced(self, broker: Broker, now: float, *, times: float) -> bool:
+        """Tell whether most peers write so many times as fast as a saturated disk.
+
+        In an overloaded cluster all disks are late all the time, so only their speeds tell a slow one.
+        """
+        delays = self._delays_of(broker, now)
+        if delays is None or not delays.is_saturated or delays.disk < SLOW_SECONDS:
+            return False
+        reports = [self._delays_of(each, now) for each in self._state.unfenced.values() if each is not broker]
+        speeds = [0.0 if each is None else each.disk_bytes_per_second for each in reports]
+        return 0 < times * delays.disk_bytes_per_second <= median_low(speeds or [0.0])
 
     def _delays_of(self, broker: Broker, now: float) -> Delays | None:
         record = self._records[broker.epoch]
