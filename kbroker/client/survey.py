@@ -127,7 +127,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
 
 
 async def rooms(cluster: Cluster) -> dict[int, int]:
-    """Return the bytes of new replicas that each broker can take. Only kbroker tells them, from 0.14 on."""
+    """Return the bytes of new replicas that each broker can take. Only kbroker tells them, from 0.15 on."""
     answers = await cluster.ask_each(list(cluster.brokers), lambda node: _refusals(cluster, node))
     return {node: each.room_bytes for node, each in answers.items() if each.room_bytes >= 0}
 

@@ -13,7 +13,7 @@ import msgspec
 class Usage(msgspec.Struct, frozen=True, array_like=True):
     """A broker's disk, and the sizes of its replicas that have records, by topic and partition.
 
-    Versions before 0.14 neither send nor read the last two fields.
+    Versions before 0.15 neither send nor read the last two fields.
     """
 
     total_bytes: int
