@@ -98,7 +98,7 @@ class Session:
         self.reach.changes.require_writable()
         if self.will_ask:
             overridden = self.reach.overridden if self.target == self.reach.target else ""
-            ask(self.target + f" (-b overrides {overridden})" * bool(overridden), question)
+            ask(f"{self.target} (-b overrides {overridden})" if overridden else self.target, question)
 
     def document(self, value: Any) -> None:
         """One JSON document on stdout."""

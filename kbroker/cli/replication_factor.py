@@ -27,9 +27,10 @@ async def change_replication_factor(cluster: Cluster, name: str | None, factor: 
     racks = {each.node_id: each.rack for each in told.brokers}
     disks = await disk_use(cluster, or_nothing=True)
     cordoned = [node for node, disk in disks.items() if disk.cordoned]
-    sizes = dict(
-        sorted((each for disk in disks.values() for each in disk.sizes.items()), key=lambda each: each[1])
-    )
+    sizes: dict[admin.Place, int] = {}  # of each partition's largest replica
+    for disk in disks.values():
+        for place, size in disk.sizes.items():
+            sizes[place] = max(size, sizes.get(place, 0))
     if targets := replicas.plan(
         topics, racks, factor, moving, cordoned, rooms=await rooms(cluster), sizes=sizes
     ):

@@ -112,7 +112,9 @@ def deletions(plan: DescribeMovesResponse) -> str:
         for each in plan.brokers
         if each.deleted_bytes
     ]
-    return bool(amounts) * (
+    if not amounts:
+        return ""
+    return (
         "no broker has enough free room, so some delete their oldest records, read or not, and on all replicas "
         f"(kbroker.retention.disk.percent): {', '.join(amounts)}"
     )

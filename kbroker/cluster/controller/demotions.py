@@ -165,13 +165,16 @@ class Demotions:
         delays = self._delays_of(broker, now)
         if delays is None or not delays.is_saturated or delays.disk < SLOW_SECONDS:
             return False
-        reports = [self._delays_of(each, now) for each in self._state.unfenced.values() if each is not broker]
+        reports = self._delays_of_peers(broker, now)
         speeds = [0.0 if each is None else each.disk_bytes_per_second for each in reports]
         return 0 < times * delays.disk_bytes_per_second <= median_low(speeds or [0.0])
 
     def _delays_of(self, broker: Broker, now: float) -> Delays | None:
         record = self._records[broker.epoch]
         return None if broker.fenced or now - record.heard_at > self._report_seconds_max else record.delays
+
+    def _delays_of_peers(self, broker: Broker, now: float) -> list[Delays | None]:
+        return [self._delays_of(each, now) for each in self._state.unfenced.values() if each is not broker]
 
     def _is_merely_overloaded(self, broker: Broker, delays: Delays, now: float) -> bool:
         """Tell whether a disk is late only because of its backlog, and no slower than those of its peers.
@@ -181,13 +184,13 @@ class Demotions:
         speed = delays.disk_bytes_per_second
         if speed * admission.BACKLOG_SECONDS <= admission.LIMIT_BYTES_MIN:
             return False
-        reports = [self._delays_of(each, now) for each in self._state.unfenced.values() if each is not broker]
+        reports = self._delays_of_peers(broker, now)
         speeds = [each.disk_bytes_per_second or inf for each in reports if each is not None]
         return median_low(speeds or [inf]) < FASTER_TIMES * speed
 
     def _usual_seconds(self, broker: Broker, now: float, *, unknown: float) -> float:
         """Return the delay that most other serving brokers stay within. `unknown` stands for a missing report."""
-        reports = [self._delays_of(each, now) for each in self._state.unfenced.values() if each is not broker]
+        reports = self._delays_of_peers(broker, now)
         return median_high([unknown if each is None else each.worst for each in reports] or [unknown])
 
 
