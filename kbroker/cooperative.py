@@ -11,6 +11,7 @@ from collections.abc import Callable, Generator, Hashable, Iterable, Iterator
 from contextlib import closing
 from functools import partial
 from itertools import islice
+from math import inf
 from typing import Any, Final, Generic, NamedTuple, ParamSpec, Protocol, TypeVar, TypeVarTuple
 
 T = TypeVar("T")
@@ -20,19 +21,22 @@ P = ParamSpec("P")
 Ts = TypeVarTuple("Ts")
 
 
-class _Sleep(NamedTuple):
-    clock: Clock
-    seconds: float
-
-
-Done = Callable[[BaseException | None], None]
+Done = Callable[[BaseException | None], None]  # takes the error that has ended an operation, or None
 Resume = Callable[[Any, BaseException | None], None]  # takes a result, or an error
 # Begins something, and calls its argument once that has ended: later, or at once.
 Wait = Callable[[Resume], None]
+
+
+class _Timed(NamedTuple):
+    clock: Clock
+    seconds: float
+    wait: Wait | None  # None: a sleep
+
+
 # A computation. Each `yield` counts the items since the last one, and the runner may pause there.
 Work = Generator[int, None, T]
 # Work that may also wait. The `yield` of a wait returns the wait's result, or raises its error.
-Steps = Generator[int | Wait | _Sleep, Any, T]
+Steps = Generator[int | Wait | _Timed, Any, T]
 
 # The limits of one step, and the budget of one iteration of the loop. An item takes one to five microseconds.
 # The limit of items also holds where a clock hardly moves, as in tests, and for costs that follow the step.
@@ -42,6 +46,8 @@ STEP_SECONDS = 0.005
 ITEM_BYTES: Final = 1024
 # The count that ends any step.
 PAUSE: Final = 1 << 29
+# The result of a wait whose time is over.
+TIMED_OUT: Final = object()
 
 QUEUES: Final = ("requests", "replication", "shards", "groups", "transactions", "background")
 
@@ -230,6 +236,7 @@ class Job(Generic[T]):
     __slots__ = (
         "_done",
         "_expected",
+        "_is_asleep",
         "_items_before",
         "_on_ready",
         "_outcome",
@@ -259,8 +266,8 @@ class Job(Generic[T]):
         self._done = done
         self._expected = expected
         self._on_ready: Callable[[], None] | None = None
-        self._timer: Any = None  # while it sleeps
-        self.ended = self._stepping = False  # ended: or cancelled
+        self._timer: Any = None  # while it sleeps, or waits with a time limit
+        self.ended = self._stepping = self._is_asleep = False  # ended: or cancelled
         self.items = self._items_before = 0  # of all steps, and of those before this one
         self.seconds = self._seconds_before = 0.0
         self._outcome: tuple[Any, BaseException | None] | None = (None, None)  # None: a wait is under way
@@ -272,16 +279,14 @@ class Job(Generic[T]):
     def cancel(self) -> None:
         """Close the steps at their present `yield`, or at their next one if they are running. `done` is not called."""
         self.ended, self._done, self._on_ready = True, _ignore, None
-        self.wake()
+        self._cancel_timer()
         if not self._stepping:
             self._steps.close()  # a compiled generator that is only dropped does not come to its `finally`
 
     def wake(self) -> None:
         """End the job's `sleep` now, and begin a new step. Do nothing if the job does not sleep."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer, self._items_before, self._seconds_before = None, self.items, self.seconds
-            self._resume(None, None)
+        if self._is_asleep:
+            self._time_over()
 
     def step(self) -> None:
         """Go on until the step is over, or up to a wait that does not end at once."""
@@ -310,7 +315,7 @@ class Job(Generic[T]):
 
     start = step  # call it once
 
-    def _go_on(self, yielded: int | Wait | _Sleep, began: float) -> bool:
+    def _go_on(self, yielded: int | Wait | _Timed, began: float) -> bool:
         """Count items until a wait, and begin it. False: the step is over before, and the next one is in the queue."""
         steps, scheduler, items = self._steps, self._queue.scheduler, self.items
         now, until = scheduler.now, began + STEP_SECONDS - (self.seconds - self._seconds_before)
@@ -330,14 +335,37 @@ class Job(Generic[T]):
             self.items = items
         if isinstance(yielded, int) or self.ended:
             return True
-        if isinstance(yielded, _Sleep):
-            self._timer = yielded.clock.call_at(yielded.clock.monotonic() + yielded.seconds, self.wake)
-            return True
         try:
-            yielded(self._resume)
+            if isinstance(yielded, _Timed):
+                self._begin_timed(yielded)
+            else:
+                yielded(self._resume)
         except self._expected as error:  # the steps may catch it, as if the wait had ended with it
+            self._cancel_timer()
             self._outcome = None, error
         return True
+
+    def _begin_timed(self, timed: _Timed) -> None:
+        self._timer = timed.clock.call_at(timed.clock.monotonic() + timed.seconds, self._time_over)
+        if timed.wait is None:
+            self._is_asleep = True
+        else:
+            timed.wait(partial(self._resume_in_time, self._timer))
+
+    def _resume_in_time(self, timer: object, result: Any, error: BaseException | None) -> None:
+        if timer is self._timer:  # else the time was over, and the job has gone on
+            self._cancel_timer()
+            self._resume(result, error)
+
+    def _time_over(self) -> None:
+        self._cancel_timer()
+        self._items_before, self._seconds_before = self.items, self.seconds
+        self._resume(TIMED_OUT, None)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer, self._is_asleep = None, False
 
     def _resume(self, result: Any, error: BaseException | None) -> None:
         self._outcome = result, error
@@ -371,15 +399,26 @@ class JobGroup:
     def every(self, seconds: float, do_round: Callable[[], Steps[None] | None]) -> Job[None]:
         """Start a job that sleeps and does a round, again and again, also after a round that has failed."""
 
-        def rounds() -> Steps[None]:
-            while True:
-                yield sleep(self._queue.scheduler.clock, seconds)
-                try:
-                    yield from do_round() or ()
-                except Exception as error:  # noqa: BLE001 - a door: the next round runs
-                    self._queue.report(error)
+        def pause() -> Steps[None]:
+            yield sleep(self._queue.scheduler.clock, seconds)
 
-        return self.start(rounds())
+        return self.start(self._repeat(pause, do_round))
+
+    def on_event(
+        self, event: Event, do_round: Callable[[], Steps[None] | None], seconds_max: Callable[[], float]
+    ) -> Job[None]:
+        """Start a job like that of `every`. It does a round when `event` is set, or else after `seconds_max()`."""
+        return self.start(self._repeat(lambda: event.wait(seconds_max()), do_round))
+
+    def _repeat(
+        self, pause: Callable[[], Steps[object]], do_round: Callable[[], Steps[None] | None]
+    ) -> Steps[None]:
+        while True:
+            yield from pause()
+            try:
+                yield from do_round() or ()
+            except Exception as error:  # noqa: BLE001 - a door: the next round runs
+                self._queue.report(error)
 
     def cancel(self) -> None:
         """Cancel all jobs, and those that are started later."""
@@ -435,6 +474,40 @@ class Awaited(Generic[T]):
 
     def _wait(self, resume: Resume) -> None:
         self.then(partial(resume, None, None))
+
+
+class Event:
+    """Tells one job that there is work. A `set` is kept until the job takes it, so none is lost while the job is busy.
+
+    The job goes on in a later iteration of the loop, never inside `set`, whose caller may be in the middle of a change.
+    """
+
+    __slots__ = ("_queue", "_resume", "is_set")
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._resume: Resume | None = None
+        self.is_set = False
+
+    def set(self) -> None:
+        """End the job's present wait, or else its next one."""
+        self.is_set, resume, self._resume = True, self._resume, None
+        if resume is not None:
+            self._queue.later(partial(resume, None, None))
+
+    def wait(self, seconds: float = inf) -> Steps[bool]:
+        """Wait until the event is set, but no longer than `seconds`. Return whether it was set, and clear it."""
+        try:
+            yield with_timeout(self._queue.scheduler.clock, seconds, self._begin_wait)
+        finally:
+            self._resume = None
+        was_set, self.is_set = self.is_set, False
+        return was_set
+
+    def _begin_wait(self, resume: Resume) -> None:
+        self._resume = resume
+        if self.is_set:
+            self.set()
 
 
 class Places:
@@ -493,9 +566,31 @@ def wait(begin: Callable[[*Ts, Done], None], *args: *Ts) -> Wait:
     return lambda resume: begin(*args, partial(resume, None))
 
 
-def sleep(clock: Clock, seconds: float) -> _Sleep:
+def wait_for_value(begin: Callable[[*Ts, Callable[[Any], None]], object], *args: *Ts) -> Wait:
+    """Return a wait for `begin(*args, then)`, which calls `then` with the wait's result."""
+
+    def begin_wait(resume: Resume) -> None:
+        begin(*args, lambda value: resume(value, None))
+
+    return begin_wait
+
+
+def result_or_error(begin: Callable[[*Ts, Resume], None], *args: *Ts) -> Wait:
+    """Return a wait for `begin(*args, resume)` that raises nothing: an error is its result."""
+    return lambda resume: begin(*args, lambda result, error: resume(result if error is None else error, None))
+
+
+def sleep(clock: Clock, seconds: float) -> _Timed:
     """Return a wait for some time. Its timer belongs to the job, and is cancelled with it."""
-    return _Sleep(clock, seconds)
+    return _Timed(clock, seconds, None)
+
+
+def with_timeout(clock: Clock, seconds: float, wait: Wait) -> Wait | _Timed:
+    """Return a wait that ends as `wait` does, or after `seconds` with the result TIMED_OUT.
+
+    The operation itself goes on, and its late result is ignored. The timer ends with the wait, and with the job.
+    """
+    return wait if seconds == inf else _Timed(clock, seconds, wait)
 
 
 def fan_out(jobs: Iterator[Steps[None]], at_most: int, queue: Queue) -> Wait:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from math import inf
 
 import pytest
 
@@ -12,6 +13,8 @@ from kbroker.cooperative import (
     PAUSE,
     SLICE,
     STEP_SECONDS,
+    TIMED_OUT,
+    Event,
     Job,
     JobGroup,
     Places,
@@ -21,10 +24,13 @@ from kbroker.cooperative import (
     counted,
     fan_out,
     in_thread,
+    result_or_error,
     run_now,
     sleep,
     slices,
     wait,
+    wait_for_value,
+    with_timeout,
 )
 from tests.support.memory_disk import Crashed
 from tests.support.storage import ManualClock, ManualThreads, scheduler_on
@@ -488,3 +494,112 @@ def test_waking_a_job_ends_its_sleep_and_no_other_wait():
     job.wake()
 
     assert (["began", "slept", "ended"], [], False) == (stand.done, stand.clock.timers, job.ended)
+
+
+def timed(stand: Stand, begun: list, seconds: float = 5):
+    """Wait twice with a time limit, and note each result. `begun` gets the operations' callbacks."""
+    try:
+        for _ in range(2):
+            stand.done.append((yield with_timeout(stand.clock, seconds, wait_for_value(begun.append))))
+    finally:
+        stand.done.append("ended")
+
+
+def test_a_wait_that_ends_in_time_has_its_result_and_leaves_no_timer(work):
+    work.background.add(timed(work, begun := []))
+
+    begun[0]("first")
+    begun[1]("second")
+
+    assert (["first", "second", "ended"], []) == (work.done, work.clock.timers)
+
+
+def test_a_late_result_does_not_end_the_next_wait(work):
+    work.background.add(timed(work, begun := []))
+    work.clock.advance(5000)
+
+    begun[0]("late")
+    begun[1]("second")
+
+    assert [TIMED_OUT, "second", "ended"] == work.done
+
+
+def test_a_job_that_is_cancelled_during_a_timed_wait_leaves_no_timer_and_ignores_the_result(work):
+    jobs = JobGroup(work.background)
+    jobs.start(timed(work, begun := []))
+
+    jobs.cancel()
+    begun[0]("late")
+
+    assert (["ended"], [], 1) == (work.done, work.clock.timers, len(begun))
+
+
+def test_waking_a_job_does_not_end_its_timed_wait(work):
+    JobGroup(work.background).start(timed(work, [])).wake()
+
+    assert [] == work.done
+
+
+@pytest.mark.parametrize("begin", [lambda resume: resume(None, OSError()), lambda resume: fail(OSError())])
+def test_a_timed_wait_that_fails_at_once_raises_its_error_and_leaves_no_timer(work, begin):
+    def steps():
+        try:
+            yield with_timeout(work.clock, 5, begin)
+        except OSError:
+            work.done.append(list(work.clock.timers))
+
+    work.background.add(steps())
+
+    assert [[]] == work.done
+
+
+def watcher(stand: Stand, event: Event, seconds: float):
+    while True:
+        stand.done.append((yield from event.wait(seconds)))
+        yield sleep(stand.clock, 1)
+
+
+def test_an_event_wakes_its_job_once_and_not_before_the_next_iteration(work):
+    work.background.add(watcher(work, event := Event(work.background), 60))
+
+    event.set()
+    event.set()
+    at_once = list(work.done)
+    work.clock.advance(0)
+    work.clock.advance(1000)
+    work.clock.advance(60_000)
+
+    assert ([], [True, False]) == (at_once, work.done)
+
+
+def test_an_event_that_is_set_while_its_job_is_busy_ends_the_next_wait(work):
+    work.background.add(watcher(work, event := Event(work.background), 60))
+    work.clock.advance(60_000)
+
+    event.set()
+    work.clock.advance(1000)
+    work.clock.advance(0)
+
+    assert [False, True] == work.done
+
+
+def test_a_round_follows_each_event_also_after_one_that_has_failed(work):
+    event, error = Event(work.background), ValueError()
+    JobGroup(work.background).on_event(event, lambda: fail(error), lambda: inf)
+
+    for _ in range(2):
+        event.set()
+        work.clock.advance(0)
+
+    assert ([("background", error)] * 2, []) == (work.raised, work.clock.timers)
+
+
+def test_an_error_can_be_the_result_of_a_wait(work):
+    def steps():
+        work.done.append((yield result_or_error(lambda resume: resume("result", None))))
+        work.done.append((yield result_or_error(lambda error, resume: resume(None, error), error)))
+
+    error = OSError()
+    work.background.add(steps())
+
+    assert ["result", error] == work.done
