@@ -242,6 +242,9 @@ class StartError(Exception):
     """The broker cannot start as asked. Its text is one sentence that names the cure."""
 
 
-def wait_for_code(begin: Callable[[*Ts, Callable[[ErrorCode], None]], None], *args: *Ts) -> Wait:
+OnErrorCode = Callable[[ErrorCode], None]  # takes the outcome of an operation: NONE, or why it has failed
+
+
+def wait_for_code(begin: Callable[[*Ts, OnErrorCode], None], *args: *Ts) -> Wait:
     """Return a job's wait for `begin(*args, done)`. It raises a KafkaError unless `done` gets NONE."""
     return lambda resume: begin(*args, lambda code: resume(None, KafkaError(code) if code else None))

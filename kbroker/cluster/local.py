@@ -17,9 +17,9 @@ import msgspec
 
 from kbroker.cluster import commands, journal
 from kbroker.cluster.commands import Command, FormCluster
-from kbroker.cluster.log import Done, LogStatus, MemberStatus, Terms
+from kbroker.cluster.log import LogStatus, MemberStatus, Terms
 from kbroker.cluster.state import Change, ClusterState
-from kbroker.cooperative import run_now
+from kbroker.cooperative import Resume, run_now
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import BrokerId
 from kbroker.observe import logs
@@ -44,7 +44,7 @@ class _Pending(NamedTuple):
     """A proposed command, or None for a barrier, with the callback for its result."""
 
     command: Command | None  # None: a barrier
-    done: Done
+    done: Resume
 
 
 class _AppendUndone(OSError):
@@ -118,7 +118,7 @@ class LocalLog:
         """Call `begin` now and `end` at `close`: a single broker has one term."""
         self._terms.listen(begin, end)
 
-    def propose(self, command: Command, done: Done) -> None:
+    def propose(self, command: Command, done: Resume) -> None:
         """Call `done(result, None)` once the command is durable and applied, or `done(None, KafkaError)` if it failed."""
         if self._refusal is not None:
             done(None, self._refusal)
@@ -126,11 +126,11 @@ class LocalLog:
         self._pending.append(_Pending(command, done))
         self._write_next_group()
 
-    def propose_as_leader(self, command: Command, done: Done) -> None:
+    def propose_as_leader(self, command: Command, done: Resume) -> None:
         """Propose a command: a single broker always leads."""
         self.propose(command, done)
 
-    def barrier(self, done: Done) -> None:
+    def barrier(self, done: Resume) -> None:
         """Call `done(None, None)` once all that was proposed before is applied."""
         self._pending.append(_Pending(None, done))
         self._write_next_group()
@@ -163,7 +163,7 @@ class LocalLog:
             work = partial(self._reserve.spend, work, after=_AppendUndone)
         self._run(work, lambda _, error: self._group_written(group, entries, error))
 
-    def _run(self, work: Callable[[], None], done: Done) -> None:
+    def _run(self, work: Callable[[], None], done: Resume) -> None:
         if self._fsync:
             self._threads.run(work, done)
             return

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Protocol
 
 from msgspec import Struct
 
 from kbroker.cluster.commands import Command
 from kbroker.cluster.state import Change, ClusterState
+from kbroker.cooperative import Resume
 from kbroker.model import BrokerId
-
-Done = Callable[[Any, BaseException | None], None]
 
 
 class MemberStatus(Struct, frozen=True):
@@ -57,19 +56,19 @@ class ReplicatedLog(Protocol):
     @property
     def status(self) -> LogStatus: ...
 
-    def propose(self, command: Command, done: Done) -> None:
+    def propose(self, command: Command, done: Resume) -> None:
         """Call `done(result, None)` on the loop once the command is durable and applied, or `done(None, KafkaError)`.
 
         After REQUEST_TIMED_OUT the command may still be applied.
         """
 
-    def propose_as_leader(self, command: Command, done: Done) -> None:
+    def propose_as_leader(self, command: Command, done: Resume) -> None:
         """Propose a decision of the controller. It is never forwarded to another leader.
 
         NOT_CONTROLLER if this broker does not lead or stops leading; in the second case it may still be applied.
         """
 
-    def barrier(self, done: Done) -> None:
+    def barrier(self, done: Resume) -> None:
         """Call `done(None, None)` once all that was proposed before, on any broker, is applied here."""
 
     def on_change(self, call: Callable[[Change], None]) -> None:

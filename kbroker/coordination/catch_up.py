@@ -15,8 +15,6 @@ PAUSE_SECONDS = 0.02
 # A barrier is given up after this time. A caller waits for two at most: the one under way, and its own.
 BARRIER_SECONDS = 2.0
 
-Done = Callable[[bool], None]
-
 
 class CatchUp:
     """One barrier at a time, for all who have asked before it began."""
@@ -24,10 +22,10 @@ class CatchUp:
     def __init__(self, cluster: ReplicatedLog, clock: Clock) -> None:
         self._cluster = cluster
         self._clock = clock
-        self._waiting: list[Done] = []  # for the next barrier
+        self._waiting: list[Callable[[bool], None]] = []  # for the next barrier
         self._busy = False
 
-    def __call__(self, done: Done) -> None:
+    def __call__(self, done: Callable[[bool], None]) -> None:
         """Call `done(True)` once all that is committed now is applied here, or `done(False)` if that is not known."""
         self._waiting.append(done)
         if not self._busy:
@@ -40,7 +38,7 @@ class CatchUp:
             self._clock.call_at(self._clock.monotonic() + BARRIER_SECONDS, lambda: self._end(waiting, False))
             self._cluster.barrier(lambda _, error: self._end(waiting, error is None))
 
-    def _end(self, waiting: list[Done], caught_up: bool) -> None:
+    def _end(self, waiting: list[Callable[[bool], None]], caught_up: bool) -> None:
         if not waiting:  # it has ended before
             return
         callers, waiting[:] = waiting[:], []

@@ -22,7 +22,7 @@ from kbroker.seams import Clock, Random
 
 logger = logs.get_logger("cluster")
 
-Done = Callable[[KafkaError | None], None]
+OnRequired = Callable[[KafkaError | None], None]
 
 # Seconds that a proposal is awaited in a cluster. Later requests of the client's connection wait behind it, and those
 # need no majority.
@@ -51,7 +51,7 @@ class FeatureGate:
         """Raise UNSUPPORTED_VERSION, with the brokers to upgrade, unless all of them know `level`."""
         features.check_level(level, self._state.brokers.values())
 
-    def require(self, level: int, done: Done) -> None:
+    def require(self, level: int, done: OnRequired) -> None:
         """Call `done(None)` once a feature is in use; at once if it is.
 
         Errors: UNSUPPORTED_VERSION while an older broker is registered, else COORDINATOR_NOT_AVAILABLE. Another call
@@ -65,7 +65,7 @@ class FeatureGate:
         else:
             self._create(topic, level, done)
 
-    def _create(self, topic: str, level: int, done: Done) -> None:
+    def _create(self, topic: str, level: int, done: OnRequired) -> None:
         def ended(error: BaseException | None) -> None:
             if topic in self._state.topics:  # another broker may have created it
                 return self._enable(level, done)
@@ -99,14 +99,14 @@ class FeatureGate:
         configs = check_topic(settings, wanted.configs_for(factor))
         return NewTopic(name, new_uuid(self._random), replicas, configs)
 
-    def _enable(self, level: int, done: Done) -> None:
+    def _enable(self, level: int, done: OnRequired) -> None:
         command = features.FIRST_USES[level].command
         if command is None or self.is_in_use(level) or self._older_brokers(level) is not None:
             self._end(level, done)
         else:
             self._propose(command, lambda _: self._end(level, done))
 
-    def _end(self, level: int, done: Done) -> None:
+    def _end(self, level: int, done: OnRequired) -> None:
         """Answer by the state: a proposal whose wait ended may have been applied all the same."""
         if self.is_in_use(level):
             done(None)

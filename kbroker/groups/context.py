@@ -9,7 +9,7 @@ from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
 from kbroker.cooperative import Places, Queue
 from kbroker.coordination.alarms import Alarms
-from kbroker.coordination.feature_gate import Done
+from kbroker.coordination.feature_gate import OnRequired
 from kbroker.groups.limits import GroupLimits
 from kbroker.groups.topic_catalog import TopicCatalog
 from kbroker.seams import Clock, Threads
@@ -36,7 +36,7 @@ class GroupContext(NamedTuple):
     alarms: Alarms
     env: GroupEnvironment
     feature_level: Callable[[], int]
-    require_level: Callable[[int, Done], None]  # `FeatureGate.require`
+    require_level: Callable[[int, OnRequired], None]  # `FeatureGate.require`
     commit_timeout_ms: Callable[[], int]
     loaders: Places  # partitions whose groups are being loaded
     queue: Queue

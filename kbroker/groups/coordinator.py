@@ -19,7 +19,7 @@ from kbroker.config.groups import GroupConfig
 from kbroker.config.options import ResourceType
 from kbroker.cooperative import JobGroup, Places, Scheduler, Steps, Work, run_now, sleep
 from kbroker.coordination.alarms import AlarmOwner, Alarms
-from kbroker.coordination.feature_gate import Done
+from kbroker.coordination.feature_gate import OnRequired
 from kbroker.coordination.shards import Shards, spread
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.context import GroupContext, GroupEnvironment
@@ -78,7 +78,7 @@ class GroupCoordinator:
         threads: Threads,
         random: Random,
         leased: Callable[[], bool] = lambda: True,
-        require_level: Callable[[int, Done], None] = lambda level, done: done(None),
+        require_level: Callable[[int, OnRequired], None] = lambda level, done: done(None),
     ) -> None:
         self._settings = settings
         self._state = state

@@ -16,15 +16,14 @@ from kbroker.cooperative import Queue, Work
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.record_building import Record, size_of
 from kbroker.coordination.state_machine_log import StateMachineLog
-from kbroker.errors import ErrorCode
+from kbroker.errors import ErrorCode, OnErrorCode
 from kbroker.groups.answers import REPLY_ITEMS, reply
 from kbroker.groups.events import Reply
 
 # Changes that may wait, in batches, while writes fail. Beyond it they are dropped, and the log is read again.
 UNWRITTEN_BATCHES_MAX = 8
 
-Done = Callable[[ErrorCode], None]
-Waiter = Reply | Done
+Waiter = Reply | OnErrorCode
 
 
 class _Change(NamedTuple):
@@ -38,7 +37,9 @@ class WriteBehind:
 
     __slots__ = ("_changes", "_log", "_queue", "_when_writable", "_writing")
 
-    def __init__(self, log: StateMachineLog, queue: Queue, when_writable: Callable[[Done], None]) -> None:
+    def __init__(
+        self, log: StateMachineLog, queue: Queue, when_writable: Callable[[OnErrorCode], None]
+    ) -> None:
         self._when_writable = when_writable  # asked before each write
         self._log = log
         self._queue = queue

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from kbroker.cooperative import Resume
 from kbroker.observe import logs
 from kbroker.seams import Net
 
@@ -70,9 +71,6 @@ class Bell:
             self._read_fd = self._write_fd = -1
 
 
-Done = Callable[[Any, BaseException | None], None]
-
-
 class _Pool:
     """A queue of work and its daemon threads, which are started when needed."""
 
@@ -82,11 +80,11 @@ class _Pool:
         self._threads_max = threads_max
         self._low_priority = low_priority
         self.threads: list[threading.Thread] = []
-        self._work: queue.SimpleQueue[tuple[Callable[[], Any], Done] | None] = queue.SimpleQueue()
+        self._work: queue.SimpleQueue[tuple[Callable[[], Any], Resume] | None] = queue.SimpleQueue()
         # one entry for each work that waits or runs; unlike a number, safe in any thread
         self._unfinished: deque[None] = deque()
 
-    def run(self, work: Callable[[], Any], done: Done) -> None:
+    def run(self, work: Callable[[], Any], done: Resume) -> None:
         """Run `work` in a thread, then `done(result, error)` on the loop."""
         pool = self
         if len(self.threads) < min(len(self._unfinished) + 1, self._threads_max):
@@ -142,13 +140,13 @@ class LoopThreads:
         self._net = net
         self.pools: dict[str, _Pool] = {}
         self._common = self.pool("common", threads_max)
-        self._ended: deque[tuple[Done, Any, BaseException | None]] = deque()
+        self._ended: deque[tuple[Resume, Any, BaseException | None]] = deque()
         self._rung = False  # and not heard yet; two threads may both find it unset, which costs a ring
         self._bell = Bell()
         self.running = True
         net.watch(self._bell, self._deliver)
 
-    def run(self, work: Callable[[], Any], done: Done) -> None:
+    def run(self, work: Callable[[], Any], done: Resume) -> None:
         """Run `work` in a thread of the common pool, then `done(result, error)` on the loop."""
         self._common.run(work, done)
 
@@ -158,7 +156,7 @@ class LoopThreads:
             self.pools[name] = _Pool(self, name, threads_max, low_priority=low_priority)
         return self.pools[name]
 
-    def work_ended(self, done: Done, result: Any, error: BaseException | None) -> None:
+    def work_ended(self, done: Resume, result: Any, error: BaseException | None) -> None:
         """Have the loop call `done`. Called in the thread that did the work."""
         self._ended.append((done, result, error))
         if not self._rung:

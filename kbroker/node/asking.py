@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.cluster.log import Done
+from kbroker.cooperative import Resume
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.seams import Clock
@@ -58,7 +58,7 @@ class Asking:
         if self._refusal is not None:
             raise self._refusal
 
-    async def insist(self, ask: Callable[[Done], None], why: Callable[[], str]) -> None:
+    async def insist(self, ask: Callable[[Resume], None], why: Callable[[], str]) -> None:
         """Ask the cluster's log again after each time-out, until it has answered."""
         outcomes: list[BaseException | None] = []
 

@@ -20,14 +20,14 @@ from kbroker.cluster.isolation import Isolation
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.leadership import successors_past_demoted
 from kbroker.cluster.lineage import Sighting
-from kbroker.cluster.log import ControllerCounts, Done
+from kbroker.cluster.log import ControllerCounts
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.sessions import long_session_seconds
 from kbroker.cluster.state import Change
 from kbroker.config import Settings
-from kbroker.cooperative import Scheduler
+from kbroker.cooperative import Resume, Scheduler
 from kbroker.errors import Expelled, GaveWay, KafkaError, StartError
 from kbroker.model import Endpoint
 from kbroker.node import lone_founder, startup, waiting
@@ -341,7 +341,7 @@ class Membership:
     async def _propose(self, command: c.Command) -> None:
         await self._ask(partial(self.log.propose, command))
 
-    async def _ask(self, ask: Callable[[Done], None]) -> None:
+    async def _ask(self, ask: Callable[[Resume], None]) -> None:
         try:
             await self._asking.insist(ask, self.log.waiting_for)
         except StartError:

@@ -31,7 +31,7 @@ PAUSE_SECONDS = 0.1
 # Processes of other brokers whose newest call is remembered. Beyond it the one that called first is forgotten.
 SESSIONS_MAX = 10_000
 
-Done = Callable[[bytes | None], None]
+OnResponse = Callable[[bytes | None], None]
 Handle = Callable[[int, bytes, Callable[[bytes], None]], None]
 
 
@@ -47,7 +47,7 @@ class PeerCalls:
         self._newest: dict[bytes, int] = {}  # by session: the last call that was carried out
         self._closed = False
 
-    def call(self, to: BrokerId, method: int, request: bytes, done: Done) -> None:
+    def call(self, to: BrokerId, method: int, request: bytes, done: OnResponse) -> None:
         """Send a call. `done` gets its answer, or None once the connection has failed."""
         line = self._lines.get(to)
         if line is None or (line.replace_at is not None and self._clock.monotonic() >= line.replace_at):
@@ -112,11 +112,11 @@ class _Line:
         self._clock = clock
         self._connection: Connection | None = None
         self._unsent: list[bytes] = []  # until the connection is open
-        self._waiting: dict[int, tuple[float, Done]] = {}  # deadline and callback, the oldest first
+        self._waiting: dict[int, tuple[float, OnResponse]] = {}  # deadline and callback, the oldest first
         self._timer: Timer | None = None
         self.replace_at: float | None = None  # set once it has failed: when the next may be opened
 
-    def send(self, number: int, frame: bytes, done: Done) -> None:
+    def send(self, number: int, frame: bytes, done: OnResponse) -> None:
         deadline = self._clock.monotonic() + ANSWER_SECONDS
         self._waiting[number] = deadline, done
         if self._timer is None:

@@ -12,7 +12,7 @@ from kbroker.cluster.voters import Voters
 from kbroker.model import BrokerId, host_port
 from kbroker.peers.addresses import Address, AddressBook
 from kbroker.peers.admission import Kind
-from kbroker.peers.handshakes import Done, Further, Handshakes
+from kbroker.peers.handshakes import Further, Handshakes, OnHandshake
 from kbroker.peers.messages import Refusal
 from kbroker.seams import Clock, Net, Threads, Timer
 
@@ -113,7 +113,7 @@ class Dialer:
         self._clock.call_at(self._clock.monotonic() + HEAD_START_SECONDS, try_it)
 
     def reach(
-        self, peer: BrokerId, done: Done, further: Further | None = None, *, thorough: bool = True
+        self, peer: BrokerId, done: OnHandshake, further: Further | None = None, *, thorough: bool = True
     ) -> None:
         """Try each address of a broker once, until one leads to it. `done` is called once, `further.take` maybe twice.
 
@@ -153,7 +153,7 @@ class Dialer:
         self,
         peer: BrokerId,
         addresses: list[Address],
-        done: Done,
+        done: OnHandshake,
         further: Further | None,
         opened: set[Address],
     ) -> None:
@@ -246,7 +246,7 @@ class Dialer:
         elif by is not None and by in self._connected:
             self._met[address] = by
 
-    def _resolve(self, host: str, found: Callable[[list[str]], None], failed: Done) -> None:
+    def _resolve(self, host: str, found: Callable[[list[str]], None], failed: OnHandshake) -> None:
         def resolved(ips: list[str] | None, error: BaseException | None) -> None:
             if self._closed:
                 return None
@@ -268,8 +268,8 @@ class Dialer:
 class _Race:
     """Attempts that run side by side, one at first. The first success ends the race, or else the last failure."""
 
-    def __init__(self, done: Done) -> None:
-        self._done: Done | None = done
+    def __init__(self, done: OnHandshake) -> None:
+        self._done: OnHandshake | None = done
         self._running = 1
         self._failure: tuple[Refusal, int | None] | None = None
 

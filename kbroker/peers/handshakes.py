@@ -39,7 +39,7 @@ HANDSHAKE_SECONDS = 5.0
 LINGER_SECONDS = 1.0
 
 # Gets the outcome: the refusal, if there is one, and the broker at the other end, if it is known.
-Done = Callable[[Refusal | None, int | None], None]
+OnHandshake = Callable[[Refusal | None, int | None], None]
 
 
 class Further(NamedTuple):
@@ -94,7 +94,9 @@ class Handshakes:
         """Whether a former peer may not have read yet why its link has ended."""
         return bool(self._parting)
 
-    def open(self, ip: str, port: int, to: int | None, done: Done, further: Further | None = None) -> None:
+    def open(
+        self, ip: str, port: int, to: int | None, done: OnHandshake, further: Further | None = None
+    ) -> None:
         """Connect to a broker: for a link, or with `further` for a further connection."""
         handshake = _Handshake(
             self._tools, lambda ended: self._opened.pop(ended, None), done, to=to, further=further
@@ -102,7 +104,7 @@ class Handshakes:
         self._opened[handshake] = None
         handshake.connect(ip, port)
 
-    def accept(self, sock: Any, ip: str, listener: str, done: Done, speaks_tls: bool) -> None:
+    def accept(self, sock: Any, ip: str, listener: str, done: OnHandshake, speaks_tls: bool) -> None:
         """Serve an accepted socket whose preamble has been read."""
         handshake = _Handshake(self._tools, partial(self._accepted.remove, ip), done)
         self._accepted.add(ip, handshake)
@@ -128,14 +130,14 @@ class _Handshake:
         self,
         tools: _Tools,
         on_close: Callable[[_Handshake], None],
-        done: Done,
+        done: OnHandshake,
         *,
         to: int | None = None,
         further: Further | None = None,
     ) -> None:
         self._tools = tools
         self._on_close = on_close
-        self._done: Done | None = done  # None: the outcome has been told
+        self._done: OnHandshake | None = done  # None: the outcome has been told
         self._to = to
         self._further = further
         self._peer: int | None = None

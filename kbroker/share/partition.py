@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.config.groups import GroupConfig, duration_ms_of
 from kbroker.coordination.alarms import Alarms
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, OnErrorCode
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition, Watcher
 from kbroker.replication.time_search import TimeSearches
@@ -38,8 +38,6 @@ logger = logs.get_logger("groups")
 OPEN_PAUSE_SECONDS = 0.1
 # The least time from one alarm to the next. Each looks at the whole window, and thousands of pauses may end in a second.
 ALARM_GAP_SECONDS = 0.01
-
-Done = Callable[[ErrorCode], None]
 
 
 class PartitionContext(NamedTuple):
@@ -101,8 +99,8 @@ class SharePartition:
         self._window: Window | None = None  # None until the stored state is read
         self._followers = 0
         self._watchers: dict[Watcher, None] = {}
-        self._waiting: list[Done] = []  # for the next write
-        self._writing: list[Done] | None = None  # for the write under way
+        self._waiting: list[OnErrorCode] = []  # for the next write
+        self._writing: list[OnErrorCode] | None = None  # for the write under way
         self._unstored: list[Span] = []  # of that write, or of one that has failed
         self._write_requested = False
         self._copier: Copier | None = None  # from the first dead letter on
@@ -472,7 +470,7 @@ class SharePartition:
 
     # -- the stored state
 
-    def when_written(self, done: Done) -> None:
+    def when_written(self, done: OnErrorCode) -> None:
         """Call `done` after a write that begins after this call, or with the error that ended the wait.
 
         Success also proves that no other leader has opened the state, and that nobody has reset it.
@@ -529,7 +527,7 @@ class SharePartition:
         self._end_if_unused()
 
 
-def _tell(waiting: list[Done], error: ErrorCode) -> None:
+def _tell(waiting: list[OnErrorCode], error: ErrorCode) -> None:
     for done in waiting:
         try:
             done(error)

@@ -8,7 +8,7 @@ from functools import partial
 
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cooperative import Queue, Work, is_large, run_now
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, OnErrorCode
 from kbroker.model import TopicPartition
 from kbroker.replication.partition import COMMITTED
 from kbroker.replication.replicas import Replicas
@@ -19,9 +19,8 @@ COMMIT_MS = 5000
 # Items that a marker counts for: it may open a file.
 MARKER_ITEMS = 10
 
-Done = Callable[[ErrorCode], None]
 # Writes a marker to a partition of `__consumer_offsets`, by the shard that must see it. Raises KafkaError.
-WriteToGroups = Callable[[int, EndMarker, Done], None]
+WriteToGroups = Callable[[int, EndMarker, OnErrorCode], None]
 
 
 class MarkerWriter:
@@ -81,7 +80,7 @@ class MarkerWriter:
             except KafkaError as error:
                 ended(number, error.code)
 
-    def _write(self, marker: EndMarker, tp: TopicPartition, leader_epoch: int, done: Done) -> None:
+    def _write(self, marker: EndMarker, tp: TopicPartition, leader_epoch: int, done: OnErrorCode) -> None:
         partition = self._partitions.hosted(tp.topic, tp.partition)
         partition.check_epoch(leader_epoch)
         marker = without_older_records(partition.log, marker)

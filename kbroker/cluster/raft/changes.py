@@ -9,12 +9,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from kbroker.cluster import features
-from kbroker.cluster.log import Done
 from kbroker.cluster.raft.core import Core
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.machine import StateMachine
 from kbroker.cluster.raft.proposals import TIMEOUT_SECONDS, call_back
 from kbroker.cluster.voters import Voters, VoterSet
+from kbroker.cooperative import Resume
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.seams import Clock
 
@@ -26,7 +26,7 @@ class _Waiting:
     index: int
     term: int
     deadline: float
-    done: Done
+    done: Resume
 
 
 class VoterChanges:
@@ -44,7 +44,7 @@ class VoterChanges:
         """Whether the latest set is not applied yet."""
         return self._journal.voters_index > self._machine.index
 
-    def begin(self, core: Core, broker: int, done: Done, *, votes: bool) -> None:
+    def begin(self, core: Core, broker: int, done: Resume, *, votes: bool) -> None:
         """Append the set in which `broker` votes or does not, or answer with the reason against it."""
         self.answer(core)
         try:

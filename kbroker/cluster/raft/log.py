@@ -15,7 +15,7 @@ from kbroker.cluster.commands import Command
 from kbroker.cluster.journal import is_local_file
 from kbroker.cluster.lineage import History, Lineage
 from kbroker.cluster.local import LocalLog
-from kbroker.cluster.log import Done, LogStatus, MemberStatus, Terms
+from kbroker.cluster.log import LogStatus, MemberStatus, Terms
 from kbroker.cluster.peers import Channel, Peers
 from kbroker.cluster.raft import machine
 from kbroker.cluster.raft import messages as m
@@ -32,6 +32,7 @@ from kbroker.cluster.raft.store import Store
 from kbroker.cluster.raft.timing import TICK_SECONDS, RaftTime
 from kbroker.cluster.raft.transfer import Download, piece_of
 from kbroker.cluster.state import Change
+from kbroker.cooperative import Resume
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError, StartError
 from kbroker.model import NO_BROKER, BrokerId, new_uuid, uuid_text
 from kbroker.observe import logs
@@ -265,29 +266,29 @@ class RaftLog:
         """Call `call` after the latest or the committed voters have changed."""
         self._voter_listeners.append(call)
 
-    def propose(self, command: Command, done: Done) -> None:
+    def propose(self, command: Command, done: Resume) -> None:
         """Call `done(result, None)` once the command is durable on a majority and applied, or `done(None, KafkaError)`."""
         self._propose(commands.encode(command), done)
 
-    def propose_as_leader(self, command: Command, done: Done) -> None:
+    def propose_as_leader(self, command: Command, done: Resume) -> None:
         """Propose a command that is never forwarded. NOT_CONTROLLER if this broker does not lead, or stops leading."""
         if self.leader == self._peers.node_id and self._route == (self._leader_term, self.leader):
             self._propose(commands.encode(command), done, self._leader_term)
         else:
             done(None, KafkaError(ErrorCode.NOT_CONTROLLER))
 
-    def barrier(self, done: Done) -> None:
+    def barrier(self, done: Resume) -> None:
         """Call `done(None, None)` once all that was committed before, and all that this broker proposed, is applied."""
         self._propose(b"", done)
 
-    def promote(self, broker: int, done: Done) -> None:
+    def promote(self, broker: int, done: Resume) -> None:
         """Make one of the `ready_brokers` a voter. Call `done(None, None)` once that is applied, or with a KafkaError.
 
         NOT_CONTROLLER if this broker does not lead or stops leading; in the second case it may still be applied.
         """
         self._change_voters(broker, done, votes=True)
 
-    def demote(self, broker: int, done: Done) -> None:
+    def demote(self, broker: int, done: Resume) -> None:
         """Take the vote from another broker, and answer as `promote` does. A leader hands over before its demotion."""
         self._change_voters(broker, done, votes=False)
 
@@ -307,14 +308,14 @@ class RaftLog:
 
     # Events ----------------------------------------------------------------------------------------------------
 
-    def _propose(self, command: bytes, done: Done, term: int | None = None) -> None:
+    def _propose(self, command: bytes, done: Resume, term: int | None = None) -> None:
         if self._refusal is not None:
             done(None, self._refusal)
             return
         self._proposals.add(command, done, term)
         self._wake()
 
-    def _change_voters(self, broker: int, done: Done, *, votes: bool) -> None:
+    def _change_voters(self, broker: int, done: Resume, *, votes: bool) -> None:
         if self._refusal is not None or self._core is None or self._handing_over:
             done(None, self._refusal or KafkaError(ErrorCode.NOT_CONTROLLER))
             return

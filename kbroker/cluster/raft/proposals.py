@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any
 
-from kbroker.cluster.log import Done
 from kbroker.cluster.peers import PAYLOAD_BYTES_MAX, QUEUED_BYTES_MAX
 from kbroker.cluster.raft import machine
 from kbroker.cluster.raft.machine import Outcome, Proposal
+from kbroker.cooperative import Resume
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.seams import Clock
@@ -39,7 +39,7 @@ class _Waiting:
     """A proposal that is not applied yet."""
 
     command: bytes
-    done: Done
+    done: Resume
     deadline: float
     term: int | None  # of a controller's decision: the term in which this broker led
 
@@ -60,7 +60,7 @@ class Proposals:
         self._clock = clock
         self._waiting: dict[int, _Waiting] = {}
         self._waiting_bytes = 0
-        self._settling: deque[tuple[int, float, Done, Outcome]] = deque()  # with index and deadline
+        self._settling: deque[tuple[int, float, Resume, Outcome]] = deque()  # with index and deadline
         self._last_number = 0
         self._sent_number = 0
         self._resend_at = inf
@@ -73,7 +73,7 @@ class Proposals:
         """The time at which an answer stops waiting for other brokers."""
         return self._settling[0][1] if self._settling else inf
 
-    def add(self, command: bytes, done: Done, term: int | None) -> None:
+    def add(self, command: bytes, done: Resume, term: int | None) -> None:
         """Take a proposal, or refuse it at once."""
         if len(command) > COMMAND_BYTES_MAX:
             why = f"the change takes {len(command)} bytes, {COMMAND_BYTES_MAX} are allowed: split the request"

@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
-from kbroker.cooperative import Job, Queue, Steps, in_thread
+from kbroker.cooperative import Done, Job, Queue, Steps, in_thread
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
 from kbroker.storage.files.failures import NotWritten, passes
@@ -51,7 +51,6 @@ SHARED_ENTRIES_MIN: Final = 8
 # Bytes of batches that logs keep for the next group. Beyond them logs sync their own files.
 COPIES_BYTES_MAX = 8 << 20
 
-Done = Callable[[BaseException | None], None]
 
 # For each entry. A name of an uncompiled module is looked up at each use.
 _pack_entry: Final = PLACED_ENTRY.pack
