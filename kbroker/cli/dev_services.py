@@ -116,7 +116,10 @@ class _OnDemand:
         assert self._process is not None
         assert self._process.stdout is not None
         if self._process.stdout.readline():
-            click.echo(f"the {self._arguments[0]} serves, pid {self._process.pid}", err=True)
+            serving = (
+                "console and the registry serve" if self._listeners[1:] else f"{self._arguments[0]} serves"
+            )
+            click.echo(f"the {serving}, pid {self._process.pid}", err=True)
             return
         self._selector.unregister(self._process.stdout)
         self.stop()

@@ -53,7 +53,7 @@ def test_the_first_request_starts_the_registry_in_the_one_process_beside_the_bro
     registered = cli("schema", "register", "a", tmp_path / "a.proto", "--schema-registry", url, "-o", "json")
 
     assert {"subject": "a", "version": 1, "id": 1} == json.loads(registered.out)
-    assert line_with(running, f"the {name} serves")
+    assert line_with(running, "the console and the registry serve" if link else "the registry serves")
     assert not link or "a PROTOBUF 1 1" in Visitor.with_link(link).get("/schemas").text
     running.terminate()
     assert (b"", 0) == (running.communicate(timeout=LIMIT_S)[1], running.returncode)
