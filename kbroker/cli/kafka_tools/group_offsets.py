@@ -13,7 +13,7 @@ from pathlib import Path
 from kbroker.cli.client_settings import read_file
 from kbroker.cli.common import Failure
 from kbroker.cli.fixes import say
-from kbroker.cli.group import notices_of_moved_offsets, requested_partitions
+from kbroker.cli.group_offsets import notices_of_moved_offsets, requested_partitions
 from kbroker.cli.kafka_tools.flags import INT64_MAX, Parser, number, one_of, warn
 from kbroker.cli.kafka_tools.tables import print_table
 from kbroker.cli.output import printable

@@ -1,0 +1,179 @@
+"""`kbroker group reset-offsets` and `kbroker group delete-offsets`: changes of a group's committed offsets."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kbroker.cli import positions
+from kbroker.cli.arguments import complete_topics, group_argument
+from kbroker.cli.common import Failure, Session, remote, yes_option
+from kbroker.cli.output import NUMBER, Column, Table, json_field, printable, prints
+from kbroker.client.position_text import AS_A_TIME, LIKE_A_TIME_FROM
+from kbroker.client.positions import Position
+from kbroker.client.resets import NothingCommitted, plan_reset
+
+if TYPE_CHECKING:
+    from kbroker.client.admin import Place
+    from kbroker.client.cluster import Cluster
+
+_TOPIC = Column("topic", "topic", "The topic's name.")
+_PARTITION = Column("partition", "partition", "The partition's number.", NUMBER)
+RESETS = Table(
+    "One row for each partition. The JSON document also has `group`, `executed`, `obstacle` and `notices`.",
+    _TOPIC,
+    _PARTITION,
+    Column("from", "from", "The committed offset before the reset.", NUMBER),
+    Column("to", "to", "The new offset.", NUMBER),
+    json_field("asked", "The requested offset, which may lie outside the log."),
+    under="offsets",
+)
+DELETED_OFFSETS = Table(
+    "One row for each deleted offset. The JSON document also has `group`.",
+    _TOPIC,
+    _PARTITION,
+    Column("offset", "deleted offset", "The offset that was committed.", NUMBER),
+    under="deleted",
+)
+
+
+@click.command("reset-offsets")
+@group_argument
+@click.option(
+    "-t",
+    "--topic",
+    "topics",
+    multiple=True,
+    metavar="TOPIC[:P,P]",
+    shell_complete=complete_topics,
+    help="Reset only this topic, or these partitions of it [default: all with a committed offset]. Repeatable.",
+)
+@positions.where_option("--to", help=f"The new position: {positions.HELP}.")
+@click.option("--by", "shift", type=int, metavar="N", help="Shift each offset by N. A negative N rewinds.")
+@click.option("--execute", is_flag=True, help="Apply the reset. Without it, only preview the new offsets.")
+@remote
+@prints(RESETS)
+async def reset_offsets(
+    session: Session,
+    group: str,
+    topics: tuple[str, ...],
+    where: Position | None,
+    shift: int | None,
+    execute: bool,
+) -> None:
+    """Reset a group's committed offsets, to replay or skip records.
+
+    Stop the group's consumers first: it must have no active members.
+
+    \b
+    Examples:
+      kbroker group reset-offsets billing --to 1h
+      kbroker group reset-offsets billing --to beginning --topic orders:0,1 --execute
+      kbroker group reset-offsets billing --by -100 --execute
+    """
+    from kbroker.client import groups
+
+    if (where is None) == (shift is None):
+        raise click.UsageError("say where to go: either --to WHERE or --by N")
+    async with session.cluster() as cluster:
+        wanted = await requested_partitions(cluster, topics) if topics else None
+        try:
+            old, new, asked, obstacle, notices = await plan_reset(cluster, group, wanted, where or shift or 0)
+        except NothingCommitted as error:
+            fix = "go there with --to" if topics else "name its topics with --topic"
+            raise Failure(f"{error}: {fix}") from None
+        if execute:
+            if obstacle is not None:
+                raise Failure(obstacle)
+            await groups.commit(cluster, group, new)
+    rows = [
+        _place_fields(place) | {"from": old.get(place), "to": new[place], "asked": asked.get(place)}
+        for place in sorted(new)
+    ]
+    session.show(
+        RESETS, rows, beside={"group": group, "executed": execute, "obstacle": obstacle, "notices": notices}
+    )
+    if session.json:
+        return
+    for words in notices_of_moved_offsets(asked, new) + notices:
+        click.echo(printable(words), err=True)
+    if where is not None and where.offset is not None and where.offset >= LIKE_A_TIME_FROM:
+        click.echo(AS_A_TIME, err=True)
+    if obstacle is not None:
+        click.echo(f"nothing is changed, and this cannot be executed now: {obstacle}", err=True)
+    elif not execute:
+        click.echo("nothing is changed yet: add --execute", err=True)
+
+
+def notices_of_moved_offsets(asked: dict[Place, int], new: dict[Place, int]) -> list[str]:
+    """Return a notice for each asked offset that its partition does not have, with the offset used instead."""
+    return [
+        f"{topic}-{partition}: {offset} is {'after' if offset > (to := new[topic, partition]) else 'before'} "
+        f"what is there, it becomes {to}"
+        for (topic, partition), offset in sorted(asked.items())
+        if offset != new[topic, partition]
+    ]
+
+
+async def requested_partitions(cluster: Cluster, topics: tuple[str, ...]) -> list[Place]:
+    """Return the partitions that words of the form TOPIC or TOPIC:0,1 name."""
+    found: set[Place] = set()
+    for word in topics:
+        name, colon, listed = word.partition(":")
+        topic = await cluster.topic(name)
+        known = {part.partition_index for part in topic.partitions}
+        if not colon:
+            found |= {(name, partition) for partition in known}
+            continue
+        for number in map(str.strip, listed.split(",")):
+            if not number.isdecimal() or int(number) not in known:
+                raise click.UsageError(f"topic {name} has no partition {number!r}: it has {len(known)}")
+            found.add((name, int(number)))
+    return sorted(found)
+
+
+@click.command("delete-offsets")
+@group_argument
+@click.option(
+    "-t",
+    "--topic",
+    "topics",
+    multiple=True,
+    required=True,
+    metavar="TOPIC[:P,P]",
+    shell_complete=complete_topics,
+    help="Delete the offsets of this topic, or of these partitions of it. Repeatable.",
+)
+@yes_option
+@remote
+@prints(DELETED_OFFSETS)
+async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) -> None:
+    """Delete a group's committed offsets for topics that it no longer consumes.
+
+    \b
+    Examples:
+      kbroker group delete-offsets billing --topic payments
+    """
+    from kbroker.cli.fixes import say
+    from kbroker.client import groups
+
+    async with session.cluster() as cluster:
+        wanted = await requested_partitions(cluster, topics)
+        old = await groups.committed(cluster, group)
+        places = [place for place in wanted if place in old]
+        if unread := sorted({topic for topic, _ in wanted} - {topic for topic, _ in places}):
+            named = ", ".join(word for word in topics if word.partition(":")[0] in unread)
+            raise Failure(printable(f"group {group} has no offset in {named}: see kbroker group describe"))
+        session.confirm(f"delete the offsets of {group} in {', '.join(topics)}?")
+        errors = await groups.delete_offsets(cluster, group, places)
+    rows = [_place_fields(place) | {"offset": old[place].offset} for place in places if errors[place] is None]
+    if rows or session.json:
+        session.show(DELETED_OFFSETS, rows, beside={"group": group})
+    if refusals := {f"{topic}: {say(error)}" for (topic, _), error in errors.items() if error is not None}:
+        raise Failure(printable("; ".join(sorted(refusals))))
+
+
+def _place_fields(place: Place) -> dict[str, Any]:
+    topic, partition = place
+    return {"topic": topic, "partition": partition}
