@@ -18,7 +18,7 @@ from kbroker.bucket.restore.salvage import salvage
 from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectDamaged
 from kbroker.cli.backup_now import now
 from kbroker.cli.buckets import time_of, url_argument
-from kbroker.cli.common import Failure, stdout_written
+from kbroker.cli.common import Failure, output_option, stdout_written
 from kbroker.cli.output import (
     NUMBER,
     PROSE,
@@ -82,14 +82,6 @@ FAULTS = Table(
     under="faults",
 )
 
-_output_option = click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json"], case_sensitive=False),
-    default="text",
-    help="Output format. text is a table on a terminal, and tab-separated in a pipe.",
-)
-
 
 @click.group()
 def backup() -> None:
@@ -109,7 +101,7 @@ backup.add_command(restore)
     help="List only the points that have this topic, with its id and size. "
     "LAST marks the last whole point of each id.",
 )
-@_output_option
+@output_option
 @prints(POINTS)
 def list_points(bucket: Bucket, topic: str | None, output: str) -> None:
     """List the restore points in a bucket, oldest first.
@@ -180,7 +172,7 @@ def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
     help="Verify the newest whole restore point up to this time.",
 )
 @click.option("--allow-partial", is_flag=True, help="Accept a partial restore point.")
-@_output_option
+@output_option
 @prints(FAULTS)
 def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) -> None:
     """Read a restore point completely, and verify its checksums.

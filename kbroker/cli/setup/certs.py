@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from kbroker.cli import GivenPath
-from kbroker.cli.common import Failure, stdout_written
+from kbroker.cli.common import Failure, output_option, stdout_written
 from kbroker.cli.output import (
     PROSE,
     Column,
@@ -210,13 +210,7 @@ def crl(folder: Path) -> None:
 @certs.command("show")
 @click.argument("files", nargs=-1, type=GivenPath(path_type=Path, dir_okay=False))
 @_folder
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json"], case_sensitive=False),
-    default="text",
-    help="Output format. text is a table on a terminal, and tab-separated in a pipe.",
-)
+@output_option
 @prints(CERTIFICATES)
 def show_certificates(files: tuple[Path, ...], folder: Path, output: str) -> None:
     """Show the certificates in FILES, or all in the CA's directory.
