@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 import gc
+import re
 from collections import defaultdict
 from collections.abc import Container, Iterator
 from functools import cache
@@ -135,6 +136,17 @@ def foreign_fields(folder: str) -> list[str]:
                 if declared:
                     found.append(f"{path.relative_to(ROOT)}:{node.lineno} {ast.unparse(target)}")
     return found
+
+
+def reaches_into_logs(tree: ast.AST) -> list[str]:
+    """Return each use of a log's `writer` or `context`. A log is known by its name, such as `plog` or `self._log`."""
+    return [
+        f"{node.lineno} {ast.unparse(node)}"
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Attribute)
+        and node.attr in ("writer", "context")
+        and re.search(r"log$|logs\[.*]$", ast.unparse(node.value))
+    ]
 
 
 def unclear_docstrings() -> list[str]:

@@ -121,6 +121,14 @@ def test_no_module_assigns_a_field_of_another_modules_object(folder):
     ]
 
 
+def test_only_storage_uses_the_writer_and_the_context_of_a_log():
+    """Give `PartitionLog` a method, or take the shared service from the `LogDirectory`."""
+    others = [path for path in MODULES if not name_of(path).startswith("kbroker/storage/")]
+
+    assert [] == [(name_of(path), at) for path in others for at in structure.reaches_into_logs(parsed(path))]
+    assert ["1 self._log.writer"] == structure.reaches_into_logs(ast.parse("self._log.writer.drain()"))
+
+
 # The generator of a `LogCheck` neither pauses nor waits: it hands out stretches, and takes their results.
 MAY_STEP = {"kbroker/cooperative.py", "kbroker/storage/checks/log_check.py"}
 

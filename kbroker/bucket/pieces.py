@@ -14,9 +14,8 @@ from kbroker.protocol.crc import crc32c_from
 from kbroker.protocol.records import HEADER
 from kbroker.seams import Threads
 from kbroker.storage.derived.epochs import EpochCache
-from kbroker.storage.pacing.loading import load_paced
 from kbroker.storage.segments import scan
-from kbroker.storage.segments.region import Region, find_region
+from kbroker.storage.segments.region import Region
 
 # Times that a thread loads batch headers for one region. Then the loop waits for the disk itself.
 LOADS_MAX = 4
@@ -114,12 +113,9 @@ class LogReader:
                 return None
             if not log.segments or offset < min(log.start, log.segments[0].base):
                 raise Deleted("records were deleted before their upload")
-            waits, indexes = loads == LOADS_MAX, log.context.indexes
             try:
                 try:
-                    return find_region(
-                        log, log.segments, indexes, offset, log.end, up_to, max_bytes, min_one, waits
-                    )
+                    return log.find(offset, up_to, max_bytes, min_one, loads == LOADS_MAX)
                 except scan.NotCached as headers:
                     loads += 1
                     yield in_thread(self._threads, headers.load)
@@ -127,16 +123,9 @@ class LogReader:
                 raise self._failure(error, offset) from error
 
     def _add(self, piece: Piece, region: Region, buffer: memoryview) -> Steps[Piece]:
-        gaps, context = self._log.may_have_gaps, self._log.context
+        gaps = self._log.may_have_gaps
         try:
-            yield from load_paced(
-                region.file,
-                region.at,
-                region.size,
-                disk=context.disk,
-                threads=self._threads,
-                pacer=context.pacer,
-            )
+            yield from self._log.load_paced(region, self._threads)
             piece = yield in_thread(
                 self._threads, _with_region, piece, region, buffer, self.epochs, self.mark.end, gaps
             )

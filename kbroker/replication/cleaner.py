@@ -238,6 +238,7 @@ class Cleaner:
             partition,
             job,
             self._new_round(job),
+            self._directory,
             self._threads,
             self._clock,
             self._tombstone_limit,
@@ -301,6 +302,7 @@ class _Cleaning:
         partition: Partition,
         job: Job,
         round_: Round,
+        directory: LogDirectory,
         threads: Threads,
         clock: Clock,
         tombstone_limit: Callable[[Partition], int],
@@ -310,6 +312,7 @@ class _Cleaning:
         self.partition = partition
         self.job = job
         self._round = round_
+        self._directory = directory
         self._threads = threads
         self._clock = clock
         self._tombstone_limit = tombstone_limit
@@ -321,7 +324,7 @@ class _Cleaning:
 
     def start(self) -> None:
         """Begin the round."""
-        cooperative.Job(self._compact(), self.partition.log.context.queue, self._ended).start()
+        cooperative.Job(self._compact(), self._directory.queue, self._ended).start()
 
     @property
     def wanted(self) -> bool:
@@ -359,7 +362,7 @@ class _Cleaning:
             seconds=round(self._clock.monotonic() - began, 3),
         )
         # In a cluster the log now gets a list of gaps, also if the round has changed no segment.
-        listing = log.context.gaps.list_work(log.tp, log.folder, [each.base for each in log.segments])
+        listing = self._directory.gaps.list_work(log.tp, log.folder, [each.base for each in log.segments])
         if listing is not None and self.partition.gone is None:
             yield in_thread(self._threads, listing)
         self._end = outcome.end
@@ -368,12 +371,12 @@ class _Cleaning:
         """Let the round go on to its next segment or its end. While producers write, its writes are synced in steps."""
         from kbroker.storage.compaction.cleaner import Outcome, Written
 
-        context = self.partition.log.context
+        pacer, disk = self._directory.pacer, self._directory.disk
         while True:
             outcome: Outcome = yield in_thread(self._threads, self._round.next)
             if not isinstance(outcome, Written):
                 return outcome
-            yield from context.pacer.bulk_step(in_thread(self._threads, context.disk.sync_path, outcome.path))
+            yield from pacer.bulk_step(in_thread(self._threads, disk.sync_path, outcome.path))
 
     def _list_gap(self, cleaned: Cleaned) -> Steps[None]:
         """In a cluster, list the gap that a compacted segment leaves: a start takes any other for a lost file."""
@@ -381,7 +384,7 @@ class _Cleaning:
         bases = [each.base for each in log.segments]
         next_base = next((base for base in bases if base > cleaned.replaced[-1][0]), None)
         if next_base is not None and self.wanted:
-            listing = log.context.gaps.list_work(log.tp, log.folder, bases, (cleaned.base, next_base))
+            listing = self._directory.gaps.list_work(log.tp, log.folder, bases, (cleaned.base, next_base))
             if listing is not None:
                 yield in_thread(self._threads, listing)
 
@@ -397,16 +400,16 @@ class _Cleaning:
         if self._end is not None:
             return self._round_ended(self, self._end, None)
         self._round.stop()
-        work = partial(_remove_files, self._round, self.partition)
-        self._threads.run(work, lambda _, failed: self._round_ended(self, None, error or failed))
+        self._threads.run(
+            self._remove_files, lambda _, failed: self._round_ended(self, None, error or failed)
+        )
 
+    def _remove_files(self) -> None:
+        """Remove the files of a round that failed or was stopped. Runs in a thread."""
+        from kbroker.storage.compaction.cleaner import remove_cleaned
 
-def _remove_files(round_: Round, partition: Partition) -> None:
-    """Remove the files of a round that failed or was stopped. Runs in a thread."""
-    from kbroker.storage.compaction.cleaner import remove_cleaned
-
-    round_.close()
-    remove_cleaned(partition.log.context.disk, partition.log.folder)
+        self._round.close()
+        remove_cleaned(self._directory.disk, self.partition.log.folder)
 
 
 def _cleanable_part(partition: Partition, now_ms: int, limit: int) -> DirtyLog | None:
@@ -418,7 +421,7 @@ def _cleanable_part(partition: Partition, now_ms: int, limit: int) -> DirtyLog |
     try:
         _roll_overdue(partition, now_ms)
         first = count_below(segments, plog.start)
-        dirty_from = plog.context.compacted.offsets.get(partition.tp, 0)
+        dirty_from = plog.compacted_to or 0
         if dirty_from > plog.end or dirty_from < plog.start:
             dirty_from = plog.start
         clean = dirty = 0
@@ -457,7 +460,7 @@ def _oldest_timestamp(partition: Partition, number: int) -> int:
 def _segment_with_timestamps(partition: Partition, number: int) -> Segment:
     segment = partition.log.segments[number]
     if not segment.timestamps_known:
-        partition.log.context.indexes.keep(segment)
+        partition.log.load_index(segment)
     return segment
 
 

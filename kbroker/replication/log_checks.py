@@ -13,6 +13,7 @@ from kbroker.replication.throttle import PORTION_SECONDS, Throttle
 from kbroker.seams import Clock
 from kbroker.storage.checks.log_check import LogCheck
 from kbroker.storage.checks.verification import STEP_BYTES_MAX, Stretch, Verified, verify
+from kbroker.storage.directory import LogDirectory
 
 logger = logs.get_logger("replication")
 
@@ -39,8 +40,9 @@ class _Queued(NamedTuple):
 class LogChecks:
     """The checks of one broker. They take turns in one thread."""
 
-    def __init__(self, throttle: Throttle, clock: Clock) -> None:
+    def __init__(self, throttle: Throttle, directory: LogDirectory, clock: Clock) -> None:
         self._throttle = throttle
+        self._directory = directory
         self._clock = clock
         self._waiting: deque[_Queued] = deque()
         self._busy = self._stopped = False
@@ -84,9 +86,8 @@ class LogChecks:
         if not size:
             self._waiting.rotate()  # it keeps its turn
             return self._step_in(PORTION_SECONDS)
-        context = queued.partition.log.context
-        work = partial(verify, context.disk, stretch, size)
-        context.threads.pool("repair", 1).run(work, partial(self._was_read, queued))
+        work = partial(verify, self._directory.disk, stretch, size)
+        self._directory.threads.pool("repair", 1).run(work, partial(self._was_read, queued))
 
     def _was_read(self, queued: _Queued, found: Verified | None, error: BaseException | None) -> None:
         self._step_in(RETRY_SECONDS if found is None else 0)

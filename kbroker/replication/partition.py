@@ -339,16 +339,16 @@ class Partition(Observer, Settler):
 
     def is_congested(self, size: int) -> bool:
         """Tell whether a batch of `size` bytes should wait for earlier writes: see `when_less_congested`."""
-        return self.log.writer.is_congested(size) and self.is_leader
+        return self.log.is_congested(size) and self.is_leader
 
     def when_less_congested(self, timeout_ms: int, waiter: Waiter) -> None:
         """Call `waiter` when it is worth asking `is_congested` again."""
         log = self.log
         if log.readable < log.end:
-            log.writer.drain()
+            log.drain()
             self.when(Appended(self._history, log.end, log.end, -1), WRITTEN, timeout_ms, waiter)
         else:
-            log.context.write_threads.when_room(partial(waiter, ErrorCode.NONE))
+            log.when_room(partial(waiter, ErrorCode.NONE))
 
     def append_in_slices(
         self, records: memoryview, acks: int, threads: Threads, permit: Permit | None = None
@@ -369,7 +369,7 @@ class Partition(Observer, Settler):
             self._refused_batches.check(self.tp, self.topic_id.bytes, batch, known)
         appended = self._append_checked(batch, now_ms, permit)
         if acks == WRITTEN:  # now, since the wait of a request that pauses begins in a later turn
-            self.log.writer.write_through()
+            self.log.write_through()
         return appended
 
     def append_own(self, batch: RecordBatch, permit: Permit | None = None) -> Appended:

@@ -52,7 +52,7 @@ class Replicator:
     ) -> None:
         self.leased = leased
         self.counters = ReplicationCounters()
-        self.unknown_producers = UnknownProducers(clock, replicas.searches)
+        self.unknown_producers = UnknownProducers(clock, replicas.searches, replicas.directory)
         repair_throttle = Throttle(lambda: settings.kbroker_repair_bytes_per_second)
         self._context = ReplicationContext(
             node_id=settings.node_id,
@@ -67,7 +67,7 @@ class Replicator:
             follower_throttle=Throttle(lambda: settings.follower_replication_throttled_rate),
             repair_throttle=repair_throttle,
             move_throttle=Throttle(lambda: settings.kbroker_move_bytes_per_second),
-            checks=LogChecks(repair_throttle, clock),
+            checks=LogChecks(repair_throttle, replicas.directory, clock),
             cuts=Places(1, queue),
         )
         self._connections = connections

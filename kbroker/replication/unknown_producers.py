@@ -18,6 +18,7 @@ from kbroker.protocol.records import RecordBatch
 from kbroker.replication.partition import Partition
 from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock
+from kbroker.storage.directory import LogDirectory
 from kbroker.storage.segments.lookup import OffsetAtTime
 
 # Where the log shows no reason to have forgotten a producer, retries are refused for this time too: clients' default
@@ -39,8 +40,9 @@ class _Refusal(NamedTuple):
 class UnknownProducers:
     """The producers whose first batch at this leader was refused."""
 
-    def __init__(self, clock: Clock, searches: TimeSearches) -> None:
+    def __init__(self, clock: Clock, searches: TimeSearches, directory: LogDirectory) -> None:
         self._clock = clock
+        self._directory = directory
         self._searches = searches
         self._refused: dict[_Key, _Refusal] = {}  # the oldest first
 
@@ -68,8 +70,8 @@ class UnknownProducers:
     def _end_wait_if_forgotten(self, key: _Key, partition: Partition, batch: RecordBatch) -> None:
         """End a refusal's wait if the log may have forgotten the producer: now, or once its first record is read."""
         log = partition.log
-        expired_ms = self._clock.wall_ms() - log.context.producer_expiration_ms()
-        if log.start or log.tp in log.context.compacted.offsets or batch.max_timestamp < expired_ms:
+        expired_ms = self._clock.wall_ms() - self._directory.producer_expiration_ms
+        if log.start or log.compacted_to is not None or batch.max_timestamp < expired_ms:
             self._end_wait(key)
         else:
             self._searches.find_in_turn(partition, 0, log.end, partial(self._first_found, key, expired_ms))

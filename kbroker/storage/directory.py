@@ -104,7 +104,6 @@ class LogDirectory:
         self.random = random
         self.fsync = fsync
         self.logs: dict[TopicPartition, PartitionLog] = {}
-        self.indexes = IndexCache()
         self.health = DirectoryHealth(path, disk=disk, clock=clock, fsync=fsync)
         self.admission = Admission(turn, clock)
         self.pacer = Pacer(clock, self.admission, self._free_share)
@@ -112,85 +111,10 @@ class LogDirectory:
         self.removals = Removals(
             disk=disk, clock=clock, threads=threads, reserve=self.health.reserve, freeing=freeing
         )
-        self.journal = Journal(
-            path,
-            disk=disk,
-            clock=clock,
-            threads=threads,
-            queue=queue,
-            pacer=self.pacer,
-            random=random,
-            health=self.health,
-            size_bytes=journal_bytes,
-            mark=lambda journal_id: self._identify(lambda old: old._replace(journal_id=journal_id)),
-        )
-        tail_reserve = TailReserve(
-            path,
-            disk=disk,
-            threads=threads,
-            queue=queue,
-            pacer=self.pacer,
-            health=self.health,
-            journal_bytes=journal_bytes,
-        )
-        self.tails = Tails(tail_reserve, clock=clock, threads=threads, health=self.health)
-        self.flusher = Flusher(
-            turn,
-            threads,
-            clock,
-            self.journal,
-            self.admission,
-            self.health.fsync_failed,
-            self.health.retry_flush,
-            tail_reserve.note_journalled,
-        )
-        self.checkpoints = OffsetCheckpoints(
-            path,
-            disk=disk,
-            clock=clock,
-            threads=threads,
-            queue=queue,
-            health=self.health,
-            fsync=fsync,
-            checksums=not alone,
-        )
-        self._checkpointer = Checkpointer(
-            self.logs,
-            self.checkpoints,
-            self.journal,
-            disk=disk,
-            threads=threads,
-            queue=queue,
-            health=self.health,
-            fsync=fsync,
-        )
+        self.journal, self.tails, self.flusher = self._build_flushing(journal_bytes)
+        self.checkpoints, self._checkpointer = self._build_checkpoints(checksums=not alone)
         self.gaps = Gaps(path, disk, self.checkpoints, lists=not alone)
-        self.context = LogContext(
-            path=path,
-            disk=disk,
-            clock=clock,
-            turn=turn,
-            threads=threads,
-            queue=queue,
-            random=random,
-            fsync=fsync,
-            admission=self.admission,
-            flusher=self.flusher,
-            journal=self.journal,
-            tails=self.tails,
-            write_back=WriteBack(disk, threads),
-            write_threads=WriteThreads(threads),
-            indexes=self.indexes,
-            removals=self.removals,
-            pacer=self.pacer,
-            health=self.health,
-            checkpoints=self.checkpoints,
-            compacted=self.checkpoints.compacted,
-            gaps=self.gaps,
-            producer_expiration_ms=producer_expiration_ms,
-            alone=alone,
-            markers=None if alone else ReplicaMarkers(disk, path),
-        )
+        self.context = self._build_context(producer_expiration_ms, alone=alone)
         self.folders = PartitionFolders(self.context)
         self._last_run = LastRun(
             path,
@@ -209,6 +133,92 @@ class LogDirectory:
         self._unchecked = RecoveryProgress(path, clock)
         # Only the last run's journal has shown their loss. A checkpoint must save them before `finish_recovery`.
         self.unsaved_losses: list[PartitionLog] = []
+
+    def _build_flushing(self, journal_bytes: int) -> tuple[Journal, Tails, Flusher]:
+        health = self.health
+        journal = Journal(
+            self.path,
+            disk=self.disk,
+            clock=self.clock,
+            threads=self.threads,
+            queue=self.queue,
+            pacer=self.pacer,
+            random=self.random,
+            health=health,
+            size_bytes=journal_bytes,
+            mark=lambda journal_id: self._identify(lambda old: old._replace(journal_id=journal_id)),
+        )
+        reserve = TailReserve(
+            self.path,
+            disk=self.disk,
+            threads=self.threads,
+            queue=self.queue,
+            pacer=self.pacer,
+            health=health,
+            journal_bytes=journal_bytes,
+        )
+        flusher = Flusher(
+            self.turn,
+            self.threads,
+            self.clock,
+            journal,
+            self.admission,
+            health.fsync_failed,
+            health.retry_flush,
+            reserve.note_journalled,
+        )
+        return journal, Tails(reserve, clock=self.clock, threads=self.threads, health=health), flusher
+
+    def _build_checkpoints(self, *, checksums: bool) -> tuple[OffsetCheckpoints, Checkpointer]:
+        disk, threads, queue, health, fsync = self.disk, self.threads, self.queue, self.health, self.fsync
+        files = OffsetCheckpoints(
+            self.path,
+            disk=disk,
+            clock=self.clock,
+            threads=threads,
+            queue=queue,
+            health=health,
+            fsync=fsync,
+            checksums=checksums,
+        )
+        return files, Checkpointer(
+            self.logs,
+            files,
+            self.journal,
+            disk=disk,
+            threads=threads,
+            queue=queue,
+            health=health,
+            fsync=fsync,
+        )
+
+    def _build_context(self, producer_expiration_ms: Callable[[], int], *, alone: bool) -> LogContext:
+        return LogContext(
+            path=self.path,
+            disk=self.disk,
+            clock=self.clock,
+            turn=self.turn,
+            threads=self.threads,
+            queue=self.queue,
+            random=self.random,
+            fsync=self.fsync,
+            admission=self.admission,
+            flusher=self.flusher,
+            journal=self.journal,
+            tails=self.tails,
+            write_back=WriteBack(self.disk, self.threads),
+            write_threads=WriteThreads(self.threads),
+            indexes=IndexCache(),
+            removals=self.removals,
+            pacer=self.pacer,
+            health=self.health,
+            checkpoints=self.checkpoints,
+            compacted=self.checkpoints.compacted,
+            gaps=self.gaps,
+            producer_expiration_ms=producer_expiration_ms,
+            alone=alone,
+            markers=None if alone else ReplicaMarkers(self.disk, self.path),
+        )
 
     @property
     def producer_expiration_ms(self) -> int:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
@@ -27,6 +27,7 @@ from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.log_folder import LogFolder
 from kbroker.storage.log_start import LogStart
 from kbroker.storage.log_writer import LogWriter, WrittenLog
+from kbroker.storage.pacing import loading
 from kbroker.storage.recovery.verdict import Action, Verdict
 from kbroker.storage.segment_list import Segments, has_room
 from kbroker.storage.segment_size import SEGMENT_BYTES_MIN, fitted_bytes
@@ -37,7 +38,7 @@ from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segm
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
     from kbroker.protocol.records import RecordBatch
-    from kbroker.seams import File
+    from kbroker.seams import File, Threads
     from kbroker.storage.compaction.cleaner import Cleaned
     from kbroker.storage.compaction.install import Installation
     from kbroker.storage.context import LogContext
@@ -79,6 +80,7 @@ class PartitionLog(WrittenLog):
 
     Owns the offsets up to which records are appended and flushed. Its `writer` takes batches to the disk. What
     lies in the folder has owners too: the segments, the state that is `derived` from them, the log's start.
+    `writer` and `context` are for this package: others ask the log, or the `LogDirectory` for a shared service.
 
     Reads of record bytes are left to whoever sends a Region. Finding one may read batch headers, and the index files
     of a segment that was not read lately.
@@ -208,6 +210,16 @@ class PartitionLog(WrittenLog):
         """Whether offsets may be missing between batches: the log is or was compacted, or is a copy of such a one."""
         return self.context.gaps.possible(self.tp, self.config)
 
+    @property
+    def compacted_to(self) -> int | None:
+        """Offset below which the log is compacted. None: it never was."""
+        return self.context.compacted.offsets.get(self.tp)
+
+    @property
+    def is_syncing_truncation(self) -> bool:
+        """Whether the log was truncated, and the disk may still have the old end."""
+        return self.unsynced.has_cut
+
     def observe(self, observer: Observer) -> None:
         """Tell `observer` when written or flushed moves, and when records are taken back."""
         self.observer = observer
@@ -328,6 +340,34 @@ class PartitionLog(WrittenLog):
         except BaseException as error:
             self.failed(error)
             raise
+
+    def write_through(self) -> None:
+        """Write the appended batches to the file in this turn, not to its tail: a producer with acks=1 waits."""
+        self.writer.write_through()
+
+    def set_followers(self, *, has_followers: bool) -> None:
+        """Take note of whether a commit waits for other replicas too. If so, a flush may wait to be shared."""
+        self.unsynced.set_followers(has_followers=has_followers)
+
+    def follower_is_ahead(self, offset: int) -> None:
+        """Take note that a follower has flushed up to `offset`, so that a commit waits for this log's flushes."""
+        self.unsynced.follower_reached(offset)
+        if self.unsynced.awaits_group:
+            self.context.flusher.hurry()
+
+    # -- backpressure
+
+    def is_congested(self, size: int) -> bool:
+        """Tell whether a producer should wait before it appends `size` bytes."""
+        return self.writer.is_congested(size)
+
+    def drain(self) -> None:
+        """Stay congested until all that was appended is written."""
+        self.writer.drain()
+
+    def when_room(self, go_on: Callable[[], None]) -> None:
+        """Call `go_on` when the threads that write for all logs have room."""
+        self.context.write_threads.when_room(go_on)
 
     # -- rolling
 
@@ -538,7 +578,7 @@ class PartitionLog(WrittenLog):
         return self.end
 
     def flush_cut(self) -> None:
-        """Have the next flush make a truncation or a restart durable. `unsynced.has_cut` holds until then."""
+        """Have the next flush make a truncation or a restart durable. `is_syncing_truncation` holds until then."""
         if self.context.fsync and self.segments and self.readable == self.end:
             self.unsynced.add_cut(self.segments[-1])
             self._active = None  # the next append passes `activate`
@@ -884,21 +924,27 @@ class PartitionLog(WrittenLog):
         if max_bytes <= 0 and not min_one:
             return None
         try:
-            return find_region(
-                self,
-                self._segments.all,
-                self.context.indexes,
-                offset,
-                self.end,
-                up_to,
-                max_bytes,
-                min_one,
-                wait,
-            )
+            return self.find(offset, up_to, max_bytes, min_one, wait)
         except scan.Damaged as error:
             raise self.damaged(error) from error
         except OSError as error:
             raise self.unreadable(error) from error
+
+    def find(self, offset: int, up_to: int, max_bytes: int, min_one: bool, wait: bool) -> Region | None:
+        """Find batches as `read` does, but also below the log's start while their segment is there. OSError, Damaged."""
+        segments, indexes = self._segments.all, self.context.indexes
+        return find_region(self, segments, indexes, offset, self.end, up_to, max_bytes, min_one, wait)
+
+    def load_paced(self, region: Region, threads: Threads) -> Steps[None]:
+        """Bring a large region into the page cache at the pace of bulk work. OSError."""
+        disk, pacer = self.context.disk, self.context.pacer
+        return loading.load_paced(
+            region.file, region.at, region.size, disk=disk, threads=threads, pacer=pacer
+        )
+
+    def load_index(self, segment: Segment) -> None:
+        """Load the indexes and timestamps of a closed segment. OSError, Damaged."""
+        self.context.indexes.keep(segment)
 
     def first_batch_offset(self) -> int:
         """Return where a copy of this log begins: at its start, or at the batch that holds the start."""

@@ -368,21 +368,6 @@ class LogWriter(Writer, Borrower):
         else:
             self._unsynced.add_copies(self._segment, [bytes(batch) for batch in batches], size)
 
-    @property
-    def is_syncing_truncation(self) -> bool:
-        """Whether the log was truncated, and the disk may still have the old end."""
-        return self._unsynced.has_cut
-
-    def set_followers(self, *, has_followers: bool) -> None:
-        """Take note of whether a commit waits for other replicas too. If so, a flush may wait to be shared."""
-        self._unsynced.set_followers(has_followers=has_followers)
-
-    def follower_is_ahead(self, offset: int) -> None:
-        """Take note that a follower has flushed up to `offset`, so that a commit waits for this log's flushes."""
-        self._unsynced.follower_reached(offset)
-        if self._unsynced.awaits_group:
-            self._context.flusher.hurry()
-
     # -- backpressure
 
     def is_congested(self, size: int) -> bool:

@@ -512,7 +512,7 @@ def test_the_search_for_dirty_logs_reads_each_index_once(hosted):
     look(hosted)
     closed = partition.log.segments[:-1]
     for segment in closed:
-        hosted.broker.directory.indexes.forget(segment)
+        hosted.broker.directory.context.indexes.forget(segment)
         segment.unload()
 
     look(hosted)

@@ -90,7 +90,7 @@ def test_a_restart_is_durable_once_its_cut_is_flushed(keep):
     follower.stand.turn()
     follower.stand.broker.threads.waiting.pop(0)  # the checkpoint of log starts never gets written
     follower.stand.settle()
-    assert not follower.log.writer.is_syncing_truncation
+    assert not follower.log.is_syncing_truncation
 
     after = follower.stand.crash(keep)
     assert (20, 20, False) == (after.log.start, after.log.end, after.log.lost)
@@ -193,9 +193,9 @@ def test_a_flush_that_began_before_a_cut_does_not_make_it_durable():
     follower.until_cut()
 
     done(result, None)
-    assert (True, 9) == (follower.log.writer.is_syncing_truncation, follower.log.flushed)
+    assert (True, 9) == (follower.log.is_syncing_truncation, follower.log.flushed)
     follower.stand.settle()
-    assert (False, OLD) == (follower.log.writer.is_syncing_truncation, follower.stand.crash("none").values())
+    assert (False, OLD) == (follower.log.is_syncing_truncation, follower.stand.crash("none").values())
 
 
 @pytest.mark.parametrize("steps", range(4))
@@ -240,8 +240,8 @@ def test_an_append_behind_a_truncation_syncs_it_without_waiting_for_the_flush():
     follower = Follower()
     follower.truncate(4)
     follower.until_cut()
-    assert follower.log.writer.is_syncing_truncation
+    assert follower.log.is_syncing_truncation
 
     follower.log.append(numbered(b"new", 4), 1)
 
-    assert not follower.log.writer.is_syncing_truncation
+    assert not follower.log.is_syncing_truncation

@@ -146,8 +146,8 @@ class Filler:
         filling = self._fillings[row.key]
         filling.leave_out(self._state.losses_of(*row.key))
         for batch in filling.missing(extent, view):
-            while filling.log.writer.is_congested(batch.size) or self._directory.admission.is_full:
-                filling.log.context.turn.run()  # hands the appended batches to a thread
+            while filling.log.is_congested(batch.size) or self._directory.admission.is_full:
+                self._directory.turn.run()  # hands the appended batches to a thread
                 yield sleep(self._clock, waiting.POLL_SECONDS)
             filling.append(batch)
             yield 1

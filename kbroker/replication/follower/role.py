@@ -113,7 +113,7 @@ class Following(FollowerRole):
         """Return the FETCH entry for the log as it is now; None while a truncation is not on the disk."""
         partition = self.partition
         log = partition.log
-        if log.writer.is_syncing_truncation:
+        if log.is_syncing_truncation:
             self._waits_for_sync = True
             return None
         if log.truncations and not log.size and log.saved_start < log.start:
@@ -204,7 +204,7 @@ class Following(FollowerRole):
             self._catch_up_start = self._end, watermark
         first_end, first_watermark = self._catch_up_start
         gains = below < watermark and below - first_end >= RATE_TIMES * (watermark - first_watermark)
-        return gains and self.partition.log.context.pacer.paces_bulk()
+        return gains and self._context.replicas.directory.pacer.paces_bulk()
 
     @property
     def is_congested(self) -> bool:
@@ -212,7 +212,7 @@ class Following(FollowerRole):
         log = self.partition.log
         if log.flushed < self._paced_to and log.flushed < log.end and log.broken is None:
             return True
-        return log.writer.is_congested(0)
+        return log.is_congested(0)
 
     def _append(self, records: memoryview, named_epoch: int, below: int) -> None:
         log, newest = self.partition.log, self.partition.leader_epoch
@@ -337,7 +337,7 @@ class Following(FollowerRole):
             if log.flushed > self._reported:
                 self._failing = False
                 self._report()
-        elif self._waits_for_sync and not log.writer.is_syncing_truncation:
+        elif self._waits_for_sync and not log.is_syncing_truncation:
             self._waits_for_sync = False
             self.fetch_again()
         if fetcher is not None:

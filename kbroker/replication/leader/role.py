@@ -160,7 +160,7 @@ class Leading(LeaderRole):
         if view.replicas != self.in_sync.view.replicas:
             self._invited = False
         self.in_sync.update(view)
-        self.partition.log.writer.set_followers(has_followers=len(view.members) > 1)
+        self.partition.log.set_followers(has_followers=len(view.members) > 1)
         self._note_shortage()
         if view.serving < len(view.replicas):
             self.ask_for_review()
@@ -174,7 +174,7 @@ class Leading(LeaderRole):
     def end(self) -> None:
         """End the role with its epoch: no position of it counts in another (rule 11)."""
         if self.partition.leading is None:
-            self.partition.log.writer.set_followers(has_followers=False)
+            self.partition.log.set_followers(has_followers=False)
         for feed in list(self.feeds.values()):
             feed.session.remove(feed)
         deletions, self._deletions = self._deletions, []
@@ -232,7 +232,7 @@ class Leading(LeaderRole):
         if self.shortage is not None:
             self._note_shortage()
         if position.flushed > partition.log.flushed:
-            partition.log.writer.follower_is_ahead(position.flushed)
+            partition.log.follower_is_ahead(position.flushed)
         if self._deletions or self.in_sync.committed(partition.log.flushed) > partition.high_watermark:
             partition.log_moved()
         if not self._review_asked and position.broker not in self.in_sync.view.members:

@@ -92,8 +92,7 @@ class TombstoneBounds:
         bounds = []
         for partition in self._context.replicas:
             if partition.is_leader and partition.config.compacted:
-                compacted = partition.log.context.compacted.offsets.get(partition.tp, 0)
-                wanted = min(compacted, partition.high_watermark)
+                wanted = min(partition.log.compacted_to or 0, partition.high_watermark)
                 offset = self._reached_by_all(partition, wanted, before)
                 self.held += offset < wanted
                 if offset > recorded_bound(state, partition):

@@ -16,7 +16,7 @@ def logs() -> Logs:
     """A broker that leads some busy partitions and follows others."""
     logs = Logs(partitions=len(LED) + len(FOLLOWED)).start(journal_bytes=1 << 20)
     for number in LED:
-        logs.logs[number].writer.set_followers(has_followers=True)
+        logs.logs[number].set_followers(has_followers=True)
     logs.write()
     return logs
 
@@ -38,7 +38,7 @@ def test_a_follower_that_is_ahead_ends_the_wait_and_the_next_batches_do_not_wait
     logs.write(*LED)
     assert waits(logs)
 
-    logs.logs[0].writer.follower_is_ahead(logs.logs[0].end)
+    logs.logs[0].follower_is_ahead(logs.logs[0].end)
     logs.settle()
 
     assert not waits(logs)
@@ -51,7 +51,7 @@ def test_a_follower_ends_the_wait_of_a_log_that_has_got_a_batch_too_large_for_th
     logs.write(0, size=LARGE)
     assert waits(logs)
 
-    logs.logs[0].writer.follower_is_ahead(logs.logs[0].end)
+    logs.logs[0].follower_is_ahead(logs.logs[0].end)
     logs.settle()
 
     assert not waits(logs)
@@ -64,7 +64,7 @@ def test_batches_that_a_follower_has_reported_during_a_flush_do_not_wait(logs):
     logs.append(0)
     logs.broker.turn.run()
 
-    logs.logs[0].writer.follower_is_ahead(logs.logs[0].end)
+    logs.logs[0].follower_is_ahead(logs.logs[0].end)
     logs.settle()
 
     assert not waits(logs)
@@ -90,7 +90,7 @@ def test_under_a_light_load_nothing_waits(logs):
 def test_nothing_waits_on_a_broker_that_follows_nobody():
     logs = Logs(partitions=len(LED)).start(journal_bytes=1 << 20)
     for log in logs.logs:
-        log.writer.set_followers(has_followers=True)
+        log.set_followers(has_followers=True)
 
     for _ in range(3):
         logs.write()
