@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.log import ReplicatedLog
+from kbroker.cooperative import Queue, Steps, result_or_error, sleep, with_timeout
 from kbroker.observe import logs
-from kbroker.seams import Clock
 
 logger = logs.get_logger("cluster")
 
@@ -19,9 +19,9 @@ BARRIER_SECONDS = 2.0
 class CatchUp:
     """One barrier at a time, for all who have asked before it began."""
 
-    def __init__(self, cluster: ReplicatedLog, clock: Clock) -> None:
+    def __init__(self, cluster: ReplicatedLog, queue: Queue) -> None:
         self._cluster = cluster
-        self._clock = clock
+        self._queue = queue
         self._waiting: list[Callable[[bool], None]] = []  # for the next barrier
         self._busy = False
 
@@ -29,22 +29,18 @@ class CatchUp:
         """Call `done(True)` once all that is committed now is applied here, or `done(False)` if that is not known."""
         self._waiting.append(done)
         if not self._busy:
-            self._begin()
+            self._busy = True
+            self._queue.add(self._run())
 
-    def _begin(self) -> None:
-        waiting, self._waiting = self._waiting, []
-        self._busy = bool(waiting)
-        if waiting:
-            self._clock.call_at(self._clock.monotonic() + BARRIER_SECONDS, lambda: self._end(waiting, False))
-            self._cluster.barrier(lambda _, error: self._end(waiting, error is None))
-
-    def _end(self, waiting: list[Callable[[bool], None]], caught_up: bool) -> None:
-        if not waiting:  # it has ended before
-            return
-        callers, waiting[:] = waiting[:], []
-        self._clock.call_at(self._clock.monotonic() + PAUSE_SECONDS, self._begin)
-        for done in callers:
-            try:
-                done(caught_up)
-            except Exception as error:  # a door: the other callers are told
-                logger.exception("a caller that waited for the cluster's log failed", error)
+    def _run(self) -> Steps[None]:
+        clock = self._queue.scheduler.clock
+        while self._waiting:
+            callers, self._waiting = self._waiting, []
+            failure = yield with_timeout(clock, BARRIER_SECONDS, result_or_error(self._cluster.barrier))
+            for done in callers:
+                try:
+                    done(failure is None)
+                except Exception as error:  # a door: the other callers are told
+                    logger.exception("a caller that waited for the cluster's log failed", error)
+            yield sleep(clock, PAUSE_SECONDS)
+        self._busy = False

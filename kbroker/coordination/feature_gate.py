@@ -7,7 +7,7 @@ that keeps older versions out. `cluster/features.py` has the table of topics and
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from math import inf
 
 from kbroker.cluster import features
 from kbroker.cluster.commands import Command, CreateTopics, NewTopic
@@ -15,10 +15,11 @@ from kbroker.cluster.internal_topics import internal_topics
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.placement import place_in, replicas_max
 from kbroker.config import Settings
+from kbroker.cooperative import TIMED_OUT, Queue, Steps, result_or_error, with_timeout
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, new_uuid
 from kbroker.observe import logs
-from kbroker.seams import Clock, Random
+from kbroker.seams import Random
 
 logger = logs.get_logger("cluster")
 
@@ -34,11 +35,11 @@ _NO_MAJORITY = "This broker does not reach a majority of the cluster's voters: t
 class FeatureGate:
     """Begins the use of feature levels on behalf of one broker."""
 
-    def __init__(self, cluster: ReplicatedLog, settings: Settings, *, clock: Clock, random: Random) -> None:
+    def __init__(self, cluster: ReplicatedLog, settings: Settings, *, queue: Queue, random: Random) -> None:
         self._cluster = cluster
         self._state = cluster.state
         self._settings = settings
-        self._clock = clock
+        self._queue = queue
         self._random = random
         self._logged: dict[str, str] = {}  # by topic, the last reason for which it was not created
 
@@ -57,29 +58,40 @@ class FeatureGate:
         Errors: UNSUPPORTED_VERSION while an older broker is registered, else COORDINATOR_NOT_AVAILABLE. Another call
         may succeed later.
         """
-        topic = features.FIRST_USES[level].topic
-        if self.is_in_use(level) or self._older_brokers(level) is not None:
-            self._end(level, done)
-        elif topic is None or topic in self._state.topics:
-            self._enable(level, done)
+        if self._is_due(level):
+            self._queue.add(self._begin_use(level, done))
         else:
-            self._create(topic, level, done)
+            done(self._outcome(level))
 
-    def _create(self, topic: str, level: int, done: OnRequired) -> None:
-        def ended(error: BaseException | None) -> None:
-            if topic in self._state.topics:  # another broker may have created it
-                return self._enable(level, done)
-            if self._logged.get(topic) != str(error):
-                self._logged[topic] = str(error)
-                cure = "start the brokers that are missing; clients ask again by themselves"
-                logger.warning("internal topic not created", topic=topic, error=str(error), cure=cure)
-            done(KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The topic {topic} cannot be created yet."))
+    def _is_due(self, level: int) -> bool:
+        return not self.is_in_use(level) and self._older_brokers(level) is None
 
+    def _begin_use(self, level: int, done: OnRequired) -> Steps[None]:
+        first_use = features.FIRST_USES[level]
+        topic = first_use.topic
+        if topic is not None and not (yield from self._create(topic)):
+            return done(
+                KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The topic {topic} cannot be created yet.")
+            )
+        if first_use.command is not None and self._is_due(level):
+            yield from self._propose(first_use.command)
+        return done(self._outcome(level))
+
+    def _create(self, topic: str) -> Steps[bool]:
+        """Create an internal topic if it is missing, and return whether it exists."""
+        if topic in self._state.topics:
+            return True
         try:
-            new = self._new_topic(topic)
-        except KafkaError as error:
-            return ended(error)
-        self._propose(CreateTopics([new]), ended)
+            error = yield from self._propose(CreateTopics([self._new_topic(topic)]))
+        except KafkaError as refusal:
+            error = refusal.with_traceback(None)
+        if topic in self._state.topics:  # another broker may have created it
+            return True
+        if self._logged.get(topic) != str(error):
+            self._logged[topic] = str(error)
+            cure = "start the brokers that are missing; clients ask again by themselves"
+            logger.warning("internal topic not created", topic=topic, error=str(error), cure=cure)
+        return False
 
     def _new_topic(self, name: str) -> NewTopic:
         """Return an internal topic with Kafka's configs for it, and not more replicas than the cluster has brokers.
@@ -99,19 +111,11 @@ class FeatureGate:
         configs = check_topic(settings, wanted.configs_for(factor))
         return NewTopic(name, new_uuid(self._random), replicas, configs)
 
-    def _enable(self, level: int, done: OnRequired) -> None:
-        command = features.FIRST_USES[level].command
-        if command is None or self.is_in_use(level) or self._older_brokers(level) is not None:
-            self._end(level, done)
-        else:
-            self._propose(command, lambda _: self._end(level, done))
-
-    def _end(self, level: int, done: OnRequired) -> None:
+    def _outcome(self, level: int) -> KafkaError | None:
         """Answer by the state: a proposal whose wait ended may have been applied all the same."""
         if self.is_in_use(level):
-            done(None)
-        else:
-            done(self._older_brokers(level) or KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, _NO_MAJORITY))
+            return None
+        return self._older_brokers(level) or KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, _NO_MAJORITY)
 
     def _older_brokers(self, level: int) -> KafkaError | None:
         try:
@@ -120,22 +124,16 @@ class FeatureGate:
             return refusal.with_traceback(None)
         return None
 
-    def _propose(self, command: Command, done: Callable[[BaseException | None], None]) -> None:
-        """Propose a command, and call `done` once with its error. Wait for no election and no missing majority."""
-        waiting = [done]
-
-        def end(result: Any, error: BaseException | None) -> None:
-            if timer is not None:
-                timer.cancel()
-            if isinstance(result, list) and isinstance(result[0], KafkaError):  # of CreateTopics
-                error = result[0]
-            if waiting:
-                waiting.pop()(error)
-
-        timer = None
-        if self._settings.cluster is not None:
-            if self._cluster.leader == NO_BROKER:
-                return done(KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY))
-            late = KafkaError(ErrorCode.REQUEST_TIMED_OUT, _NO_MAJORITY)
-            timer = self._clock.call_at(self._clock.monotonic() + WAIT_SECONDS, lambda: end(None, late))
-        self._cluster.propose(command, end)
+    def _propose(self, command: Command) -> Steps[BaseException | None]:
+        """Propose a command, and return its error. Wait for no election and no missing majority."""
+        is_alone = self._settings.cluster is None
+        if not is_alone and self._cluster.leader == NO_BROKER:
+            return KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)
+        proposal = result_or_error(self._cluster.propose, command)
+        outcome = yield with_timeout(self._queue.scheduler.clock, inf if is_alone else WAIT_SECONDS, proposal)
+        if outcome is TIMED_OUT:
+            return KafkaError(ErrorCode.REQUEST_TIMED_OUT, _NO_MAJORITY)
+        error = (
+            outcome[0] if isinstance(outcome, list) else outcome
+        )  # CreateTopics has a result for each topic
+        return error if isinstance(error, BaseException) else None

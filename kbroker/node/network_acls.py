@@ -6,12 +6,14 @@ the feature level on, when no broker that ignores a denial can serve any more.
 
 from __future__ import annotations
 
+from math import inf
+
 from kbroker.cluster.features import NETWORK_ACLS
 from kbroker.cluster.state import Change
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.cooperative import Event, JobGroup, Steps, wait_for_value
+from kbroker.errors import ErrorCode
 from kbroker.node import waiting
 from kbroker.observe import logs
-from kbroker.seams import Timer
 from kbroker.security.acl_hosts import network_of
 from kbroker.security.acls import Acl, Permission
 from kbroker.server.services import Services
@@ -32,7 +34,8 @@ class NetworkAcls:
         self._services = services
         self._state = services.cluster.state
         self._waits = False  # the level is not in use, and this broker would begin to use it
-        self._timer: Timer | None = None
+        self._jobs = JobGroup(services.directory.queue)
+        self._may_be_due = Event(services.directory.queue)
         self._requiring = False
 
     async def start(self) -> None:
@@ -42,16 +45,15 @@ class NetworkAcls:
             return
         self._waits = True
         services.cluster.on_change(self._changed)
-        self._require()
+        self._jobs.start(self._run())
         await waiting.until(services.clock, lambda: not self._requiring, START_SECONDS)
         if self._waits:
             self._name_permissions("stored permission for a network will let clients in after the upgrade")
 
     def stop(self) -> None:
         """Propose nothing more."""
-        self._waits = False
-        if self._timer is not None:
-            self._timer.cancel()
+        self._waits = self._requiring = False
+        self._jobs.cancel()
 
     def _changed(self, change: Change) -> None:
         if not self._waits:
@@ -60,23 +62,17 @@ class NetworkAcls:
             self.stop()
             self._name_permissions("stored permission for a network lets clients in from now on")
         elif change.brokers_changed or any(network_of(acl.host) for acl in change.acls_added):
-            self._require_in(0.0)  # not while a command is applied
+            self._may_be_due.set()
 
-    def _require_in(self, seconds: float) -> None:
-        if self._waits and self._timer is None:
-            clock = self._services.clock
-            self._timer = clock.call_at(clock.monotonic() + seconds, self._require)
-
-    def _require(self) -> None:
-        self._timer = None
-        if not self._requiring and self._state.feature_level >= NETWORK_ACLS and self._stored():
-            self._requiring = True
-            self._services.gate.require(NETWORK_ACLS, self._required)
-
-    def _required(self, error: KafkaError | None) -> None:
-        self._requiring = False
-        if error is not None and error.code is not ErrorCode.UNSUPPORTED_VERSION:
-            self._require_in(RETRY_SECONDS)
+    def _run(self) -> Steps[None]:
+        while True:
+            error = None
+            if self._state.feature_level >= NETWORK_ACLS and self._stored():
+                self._requiring = True
+                error = yield wait_for_value(self._services.gate.require, NETWORK_ACLS)
+                self._requiring = False
+            may_pass = error is not None and error.code is not ErrorCode.UNSUPPORTED_VERSION
+            yield from self._may_be_due.wait(RETRY_SECONDS if may_pass else inf)
 
     def _stored(self) -> list[Acl]:
         return [acl for acl in self._state.acls if network_of(acl.host)]

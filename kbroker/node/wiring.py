@@ -81,7 +81,7 @@ def build_services(
         node_id, state, settings=settings, directory=directory, turn=turn, clock=clock, scheduler=scheduler
     )
     calls = Calls(node_id, membership.calls)
-    gate = FeatureGate(cluster, settings, clock=clock, random=random)
+    gate = FeatureGate(cluster, settings, queue=scheduler.requests, random=random)
     groups = GroupCoordinator(
         settings=settings,
         state=state,

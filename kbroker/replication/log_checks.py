@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from functools import partial
+from math import inf
 from typing import NamedTuple
 
+from kbroker.cooperative import Event, JobGroup, Queue, Steps, in_thread, sleep
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.throttle import PORTION_SECONDS, Throttle
-from kbroker.seams import Clock
 from kbroker.storage.checks.log_check import LogCheck
-from kbroker.storage.checks.verification import STEP_BYTES_MAX, Stretch, Verified, verify
+from kbroker.storage.checks.verification import STEP_BYTES_MAX, Stretch, verify
 from kbroker.storage.directory import LogDirectory
 
 logger = logs.get_logger("replication")
@@ -40,12 +40,14 @@ class _Queued(NamedTuple):
 class LogChecks:
     """The checks of one broker. They take turns in one thread."""
 
-    def __init__(self, throttle: Throttle, directory: LogDirectory, clock: Clock) -> None:
+    def __init__(self, throttle: Throttle, directory: LogDirectory, queue: Queue) -> None:
         self._throttle = throttle
         self._directory = directory
-        self._clock = clock
+        self._clock = directory.clock
         self._waiting: deque[_Queued] = deque()
-        self._busy = self._stopped = False
+        self._added = Event(queue)
+        self._jobs = JobGroup(queue)
+        self._jobs.on_event(self._added, self._read_in_turns, lambda: RETRY_SECONDS if self._waiting else inf)
 
     def read_all(self, partition: Partition, done: Callable[[], None]) -> LogCheck:
         """Check a log from its start to its present end."""
@@ -59,41 +61,35 @@ class LogChecks:
 
     def stop(self) -> None:
         """Begin no further step."""
-        self._stopped = True
+        self._jobs.cancel()
 
     def _add(self, check: LogCheck, partition: Partition, done: Callable[[], None]) -> LogCheck:
         if check.whole is not None:
             done()
         self._waiting.append(_Queued(check, partition, done))
-        if not self._busy:
-            self._step_in(0)
+        self._added.set()
         return check
 
-    def _step_in(self, seconds: float) -> None:
-        self._busy = True
-        self._clock.call_at(self._clock.monotonic() + seconds, self._step)
+    def _read_in_turns(self) -> Steps[None]:
+        while self._waiting:
+            queued = self._waiting[0]
+            if queued.stretch is None:
+                self._waiting.popleft()
+            elif size := STEP_BYTES_MAX if queued.urgent else self._throttle.portion(self._clock.monotonic()):
+                self._waiting.rotate(-1)
+                yield from self._read(queued, queued.stretch, size)
+            else:
+                yield sleep(self._clock, PORTION_SECONDS)
 
-    def _step(self) -> None:
-        while self._waiting and not self._stopped:
-            queued = self._waiting.popleft()
-            if queued.stretch is not None:
-                self._waiting.append(queued)
-                return self._read(queued, queued.stretch)
-        self._busy = False
-
-    def _read(self, queued: _Queued, stretch: Stretch) -> None:
-        size = STEP_BYTES_MAX if queued.urgent else self._throttle.portion(self._clock.monotonic())
-        if not size:
-            self._waiting.rotate()  # it keeps its turn
-            return self._step_in(PORTION_SECONDS)
-        work = partial(verify, self._directory.disk, stretch, size)
-        self._directory.threads.pool("repair", 1).run(work, partial(self._was_read, queued))
-
-    def _was_read(self, queued: _Queued, found: Verified | None, error: BaseException | None) -> None:
-        self._step_in(RETRY_SECONDS if found is None else 0)
-        if found is None:
+    def _read(self, queued: _Queued, stretch: Stretch, size: int) -> Steps[None]:
+        disk, threads = self._directory.disk, self._directory.threads.pool("repair", 1)
+        try:
+            found = yield in_thread(threads, verify, disk, stretch, size)
+        except (OSError, MemoryError) as error:
             logger.warning("log not checked now", partition=str(queued.partition.tp), error=str(error))
-        elif queued.stretch is not None and not self._stopped:
+            yield sleep(self._clock, RETRY_SECONDS)
+            return
+        if queued.stretch is not None:
             if not queued.urgent:
                 self._throttle.take(found.position - queued.stretch.position, self._clock.monotonic())
             queued.check.go_on(found)

@@ -18,11 +18,11 @@ from kbroker.cluster.leadership import obstacle_to_repair
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import Change, Topic
 from kbroker.cluster.unclean import end_of_wait, wait_for_records
+from kbroker.cooperative import Event, JobGroup, Steps, result_or_error
 from kbroker.errors import KafkaError
 from kbroker.model import NO_BROKER, TopicPartition
 from kbroker.observe import logs
 from kbroker.replication.context import ReplicationContext
-from kbroker.seams import Timer
 from kbroker.storage.checks.log_check import LogCheck
 from kbroker.storage.directory import LogDirectory
 
@@ -59,13 +59,13 @@ class Repairs:
         self._cases: dict[_Key, _Case] = {}
         self._copies: list[_Case] = []  # those that this broker makes now
         self._broker_epoch: int | None = None  # None before the start and after the stop
-        self._proposing = False
-        self._timer: Timer | None = None
-        self._look_at = inf
+        self._jobs = JobGroup(context.queue)
+        self._changed = Event(context.queue)
 
     def start(self, broker_epoch: int) -> None:
         """Take up the repairs that the state and the disk name, and those of damage that is found from now on."""
         self._broker_epoch = broker_epoch
+        self._jobs.on_event(self._changed, self._look, lambda: LOOK_SECONDS if self._cases else inf)
         self._directory.health.repair_with(self._damage_found)
         for tp in sorted(self._directory.health.damaged):
             self._damage_found(tp)
@@ -77,8 +77,7 @@ class Repairs:
     def stop(self) -> None:
         """Report and change nothing more."""
         self._broker_epoch = None
-        if self._timer is not None:
-            self._timer.cancel()
+        self._jobs.cancel()
 
     def apply(self, change: Change) -> None:
         """Follow a change of the cluster's state."""
@@ -103,25 +102,12 @@ class Repairs:
         if (topic.id, index) not in self._cases:
             now = self._context.clock.monotonic()
             self._cases[topic.id, index] = _Case(topic, TopicPartition(topic.name, index), now)
-        self._look_in(0)
+        self._changed.set()
 
     # -- a look at all cases
 
-    def _look_in(self, seconds: float) -> None:
-        clock = self._context.clock
-        if self._broker_epoch is not None and clock.monotonic() + seconds < self._look_at:
-            if self._timer is not None:
-                self._timer.cancel()
-            self._look_at = clock.monotonic() + seconds
-            self._timer = clock.call_at(self._look_at, self._look)
-
-    def _look(self) -> None:
-        self._timer, self._look_at = None, inf
-        if self._proposing or self._broker_epoch is None:
-            return
+    def _look(self) -> Steps[None]:
         self._cases = {key: case for key, case in self._cases.items() if not self._close(key, case)}
-        if self._cases:
-            self._look_in(LOOK_SECONDS)
         if self._context.state.feature_level < features.REPAIR or self._directory.health.failed is not None:
             return
         self._copies = list(filter(self._is_copied, self._cases.values()))
@@ -129,15 +115,10 @@ class Repairs:
         for case in list(self._cases.values()):
             if len(reports) < REPORTS_MAX and (report := self._report_of(case)) is not None:
                 reports.append(report)
-        if reports:
-            self._proposing = True
-            self._log.propose(
-                ReportReplicas(self._context.node_id, self._broker_epoch, reports), self._reported
+        if reports and self._broker_epoch is not None:  # after an error, the next look reports again
+            yield result_or_error(
+                self._log.propose, ReportReplicas(self._context.node_id, self._broker_epoch, reports)
             )
-
-    def _reported(self, result: object, error: BaseException | None) -> None:
-        self._proposing = False
-        self._look_in(LOOK_SECONDS)
 
     def _close(self, key: _Key, case: _Case) -> bool:
         """Close a case that needs no more attention, and return whether it was one."""
@@ -271,7 +252,7 @@ class Repairs:
         """Have the whole log read, and tell whether that has ended without damage."""
         if case.check is None:
             partition = self._context.replicas.hosted(*case.tp)
-            case.check = self._context.checks.read_all(partition, lambda: self._look_in(0))
+            case.check = self._context.checks.read_all(partition, self._changed.set)
         return bool(case.check.whole)
 
     def _end_check(self, case: _Case) -> None:

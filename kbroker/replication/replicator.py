@@ -67,7 +67,7 @@ class Replicator:
             follower_throttle=Throttle(lambda: settings.follower_replication_throttled_rate),
             repair_throttle=repair_throttle,
             move_throttle=Throttle(lambda: settings.kbroker_move_bytes_per_second),
-            checks=LogChecks(repair_throttle, replicas.directory, clock),
+            checks=LogChecks(repair_throttle, replicas.directory, queue),
             cuts=Places(1, queue),
         )
         self._connections = connections

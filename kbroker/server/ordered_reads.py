@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.cooperative import Awaited, Steps
+from kbroker.cooperative import Steps, wait_for_value, with_timeout
 from kbroker.net.buffers import SHARED_SIZE
 from kbroker.net.responses import ResponseQueue
 from kbroker.seams import Clock
@@ -25,13 +25,7 @@ WAIT_SECONDS_MAX = 60.0
 
 def after_earlier(responses: ResponseQueue, clock: Clock, handle: Callable[[], Any]) -> Steps[Any]:
     """Call a handler once the responses before its own are sent, and return its answer."""
-    is_first: Awaited[None] = Awaited()
-    responses.when_first(is_first)
-    timer = clock.call_at(clock.monotonic() + WAIT_SECONDS_MAX, lambda: is_first(None))
-    try:
-        yield from is_first
-    finally:
-        timer.cancel()
+    yield with_timeout(clock, WAIT_SECONDS_MAX, wait_for_value(responses.when_first))
     if not responses.open:
         return NO_RESPONSE
     slot = responses.waiting[-1]  # its own: no later request has been read

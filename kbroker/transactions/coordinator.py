@@ -63,7 +63,7 @@ class TransactionCoordinator:
     ) -> None:
         self._settings = settings
         self._state = state = cluster.state
-        self._catch_up = CatchUp(cluster, clock)
+        self._catch_up = CatchUp(cluster, scheduler.transactions)
         self._new_producer_id = new_producer_id
         self._turn = turn
         self._clock = clock

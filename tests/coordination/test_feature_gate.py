@@ -14,6 +14,7 @@ from kbroker.coordination.feature_gate import WAIT_SECONDS, FeatureGate
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER
 from tests.support.in_memory_broker import InMemoryBroker
+from tests.support.storage import scheduler_on
 
 VOTERS = {"node.id": "1", "kbroker.cluster.voters": "1@127.0.0.1:9092,2@127.0.0.1:9093,3@127.0.0.1:9094"}
 
@@ -66,7 +67,7 @@ def in_a_cluster(house, *, leader):
         status=SimpleNamespace(voters=[1, 2, 3]),
         propose=lambda _, done: pending.append(done),
     )
-    return FeatureGate(log, Settings.load(VOTERS), clock=house.clock, random=house.random), pending
+    return FeatureGate(log, Settings.load(VOTERS), queue=scheduler_on(house.clock).requests, random=house.random), pending
 
 
 def test_no_election_is_awaited(house):

@@ -50,7 +50,7 @@ class Seat:
         # Epochs by broker. The one that has ended may have been the controller, and its successor must know.
         self._ended: dict[int, int] = {}
         self._measure: Callable[[], Steps[Usage | None]] | None = None  # from `start` on
-        self._usage = UsageExchange(peers, clock, queue, self._own_usage)
+        self._usage = UsageExchange(peers, queue, self._own_usage)
         log.on_term(self._begin_term, self.stop)
         log.on_change(self._changed)
         log.on_voters(self._voters_changed)

@@ -8,10 +8,9 @@ import msgspec
 
 from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.peers import Channel, Peers
-from kbroker.cooperative import Queue, Steps
+from kbroker.cooperative import Event, Queue, Steps
 from kbroker.errors import ProtocolError
 from kbroker.model import BrokerId
-from kbroker.seams import Clock, Timer
 
 # Longest wait for all answers. A broker that is later takes no replicas in that round.
 ANSWER_SECONDS_MAX = 5.0
@@ -40,26 +39,25 @@ _decoder: msgspec.msgpack.Decoder[UsageQuestion | UsageAnswer] = msgspec.msgpack
 class UsageExchange:
     """Both ends of the USAGE channel. Used from the feature level MOVES on."""
 
-    def __init__(
-        self, peers: Peers, clock: Clock, queue: Queue, measure: Callable[[], Steps[Usage | None]]
-    ) -> None:
+    def __init__(self, peers: Peers, queue: Queue, measure: Callable[[], Steps[Usage | None]]) -> None:
         self._peers = peers
-        self._clock = clock
         self._queue = queue
         self._measure = measure
         self._number = 0
         self._awaited: set[int] = set()
         self._answers: dict[int, Usage] = {}
         self._waiting: list[Collected] = []
-        self._timer: Timer | None = None
+        self._complete = Event(queue)  # no broker is awaited any more
         peers.on_message(Channel.USAGE, self._received)
         peers.on_disconnected(self._settled)
 
     def collect(self, brokers: Iterable[int], done: Collected) -> None:
         """Call `done` with the usage of those brokers that answer in time. Joins a collection that is under way."""
         self._waiting.append(done)
-        if len(self._waiting) > 1:
-            return
+        if len(self._waiting) == 1:
+            self._queue.add(self._collect(brokers))
+
+    def _collect(self, brokers: Iterable[int]) -> Steps[None]:
         self._number += 1
         peers, question = self._peers, msgspec.msgpack.encode(UsageQuestion(self._number))
         others = [id for id in brokers if id != peers.node_id]
@@ -67,8 +65,12 @@ class UsageExchange:
             peers.node_id,
             *(id for id in others if peers.send(BrokerId(id), Channel.USAGE, question)),
         }
-        self._timer = self._clock.call_at(self._clock.monotonic() + ANSWER_SECONDS_MAX, self._finish)
         self._queue.add_last(self._answer(peers.node_id, self._number))
+        yield from self._complete.wait(ANSWER_SECONDS_MAX)
+        waiting, answers = self._waiting, self._answers
+        self._waiting, self._answers, self._awaited = [], {}, set()
+        for done in waiting:
+            done(answers)
 
     def _received(self, sender: BrokerId, payload: bytes) -> None:
         try:
@@ -97,12 +99,4 @@ class UsageExchange:
         if broker in self._awaited:
             self._awaited.remove(broker)
             if not self._awaited:
-                self._finish()
-
-    def _finish(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        waiting, answers = self._waiting, self._answers
-        self._waiting, self._answers, self._awaited = [], {}, set()
-        for done in waiting:
-            done(answers)
+                self._complete.set()

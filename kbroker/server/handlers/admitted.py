@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from kbroker.cooperative import Awaited, Steps
+from kbroker.cooperative import Resume, Steps, with_timeout
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock
@@ -16,18 +16,15 @@ LOOK_SECONDS = 0.25
 
 def until_granted(ticket: Ticket, partition: Partition, clock: Clock, deadline: float) -> Steps[bool]:
     """Wait until the ticket is granted, or the partition is not led here. Return False if the time is over first."""
+
+    def granted(resume: Resume) -> None:
+        ticket.when_granted(partial(resume, None, None))
+
     while not ticket.is_granted and partition.is_leader:
         now = clock.monotonic()
         if now >= deadline:
             return False
-        woken: Awaited[None] = Awaited()
-        wake = partial(woken, None)
-        ticket.when_granted(wake)
-        timer = clock.call_at(min(now + LOOK_SECONDS, deadline), wake)
-        try:
-            yield from woken
-        finally:
-            timer.cancel()
+        yield with_timeout(clock, min(LOOK_SECONDS, deadline - now), granted)
     return True
 
 

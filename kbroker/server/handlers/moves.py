@@ -14,7 +14,7 @@ from kbroker.cluster.moves.planner import Plan, plan
 from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.unregistering import check_removal
 from kbroker.cluster.weak_topics import NAMES_MAX, some
-from kbroker.cooperative import Awaited, Steps, Work
+from kbroker.cooperative import Steps, Work, wait_for_value
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import (
     AlterMovesRequest,
@@ -178,7 +178,7 @@ def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Seq
     """Plan with these further aims. KafkaError if one of the removals could not end."""
     state, now = services.cluster.state, services.clock.monotonic()
     _check_registered(services, remove)
-    if mover is None:
+    if mover is None or services.seat is None:
         if remove:
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST, f"Broker {remove[0]} runs alone, and is the whole cluster."
@@ -190,9 +190,7 @@ def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Seq
     aims = mover.policy.aims(now, balance=balance, leaving=remove)
     usage: dict[int, Usage] = {}
     if aims.balance or aims.leaving or mover.policy.has_work(now):
-        collected: Awaited[dict[int, Usage]] = Awaited()
-        mover.collect_usage(collected)
-        usage = yield from collected
+        usage = yield wait_for_value(services.seat.collect_usage)
     planned = yield from plan(state, aims, usage)
     _check_can_leave(planned, set(remove).difference(state.intents.leaving))
     return planned

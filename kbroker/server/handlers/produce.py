@@ -6,10 +6,19 @@ The handler takes the batches from a decoded request, and the fast path from the
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any, Final, Protocol, cast
 
-from kbroker.cooperative import PAUSE, STEP_SECONDS, Awaited, Steps, Work, is_large, run_now
+from kbroker.cooperative import (
+    PAUSE,
+    STEP_SECONDS,
+    Awaited,
+    Steps,
+    Work,
+    is_large,
+    run_now,
+    wait_for_value,
+    with_timeout,
+)
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.produce import (
@@ -346,11 +355,8 @@ class Produce:
             if clock.monotonic() >= deadline:
                 self._refusal = disk_is_behind(partition)
                 return
-            moved: Awaited[ErrorCode] = Awaited()
-            timer = clock.call_at(deadline, partial(moved, ErrorCode.REQUEST_TIMED_OUT))
-            partition.when_less_congested(timeout_ms, moved)
-            yield from moved
-            timer.cancel()
+            less_congested = wait_for_value(partition.when_less_congested, timeout_ms)
+            yield with_timeout(clock, deadline - clock.monotonic(), less_congested)
 
     def _has_permits(self, permits: ProducePermits, until: float) -> bool:
         """Ask the transaction's coordinator about the batches of one step. Tell whether it has answered for all."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
 
 from kbroker.cluster.commands import Command
-from kbroker.cooperative import Awaited, Steps, weighed_slices
+from kbroker.cooperative import TIMED_OUT, Steps, result_or_error, weighed_slices, with_timeout
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
 from kbroker.security.acls import Resource
@@ -47,10 +47,8 @@ def catch_up(services: Services) -> Steps[KafkaError | None]:
     """
     if services.settings.cluster is None:
         return None
-    ended: Awaited[BaseException | None] = Awaited()
-    services.cluster.barrier(lambda _, error: ended(error))
-    yield from ended
-    return None if ended.value is None else KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)
+    error = yield result_or_error(services.cluster.barrier)
+    return None if error is None else KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)
 
 
 def outcome_of(services: Services, command: object) -> Steps[Any]:
@@ -97,10 +95,7 @@ def proposed_briefly(services: Services, command: Command, count: int) -> Steps[
         return (yield from proposed(services, command, count))
     if services.cluster.leader == NO_BROKER:
         return [KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)] * count
-    ended: Awaited[Sequence[Any]] = Awaited()
-    unknown = [KafkaError(ErrorCode.REQUEST_TIMED_OUT)] * count
-    timer = services.clock.call_at(services.clock.monotonic() + BRIEF_SECONDS, lambda: ended(unknown))
-    services.cluster.propose(command, lambda results, error: ended(unknown if error else results))
-    yield from ended
-    timer.cancel()
-    return ended.value
+    proposal = result_or_error(services.cluster.propose, command)
+    results = yield with_timeout(services.clock, BRIEF_SECONDS, proposal)
+    is_unknown = results is TIMED_OUT or isinstance(results, BaseException)
+    return [KafkaError(ErrorCode.REQUEST_TIMED_OUT)] * count if is_unknown else results

@@ -6,9 +6,8 @@ from collections.abc import Iterable
 
 from kbroker.cluster import features
 from kbroker.cluster.commands import NewReplicas, Reassign
-from kbroker.cluster.moves.room import Usage
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Awaited, Steps
+from kbroker.cooperative import Steps, wait_for_value
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.cluster import (
     AlterPartitionReassignmentsRequest,
@@ -80,16 +79,14 @@ def handle_alter_partition_reassignments(
 
 
 def _lack_of_room(services: Services, moves: list[NewReplicas]) -> Steps[str]:
-    from kbroker.cluster.moves.reassignments import lack_of_room
-
     state = services.cluster.state
     if services.seat is None or state.feature_level < features.MOVES:
         return ""
     if not any(_adds_replicas(state, each) for each in moves):
         return ""
-    collected: Awaited[dict[int, Usage]] = Awaited()
-    services.seat.collect_usage(collected)
-    return (yield from lack_of_room(state, (yield from collected), moves))
+    from kbroker.cluster.moves.reassignments import lack_of_room
+
+    return (yield from lack_of_room(state, (yield wait_for_value(services.seat.collect_usage)), moves))
 
 
 def _adds_replicas(state: ClusterState, move: NewReplicas) -> bool:

@@ -13,11 +13,11 @@ from weakref import WeakValueDictionary
 from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
-from kbroker.cooperative import Job, Places, Queue, Steps, Threads
+from kbroker.cooperative import Job, Places, Queue, Steps, Threads, sleep
 from kbroker.errors import ErrorCode, KafkaError, wait_for_code
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
-from kbroker.seams import Clock, Timer
+from kbroker.seams import Clock
 from kbroker.share.dead_letters.letters import Letters, Obstacle, Reason
 from kbroker.share.dead_letters.originals import KeyAndValue, Malformed, Originals
 from kbroker.share.dead_letters.topics import LetterTopics
@@ -124,8 +124,7 @@ class Copier:
         self._source = source
         self._copiers = copiers
         self._leader_epoch = source.partition.leader_epoch
-        self._is_running = False
-        self._timer: Timer | None = None  # of the next attempt
+        self._job: Job[None] | None = None  # while it copies, or waits for its next attempt
         self._backoff = BACKOFF_SECONDS_MIN
         self._obstacle: Obstacle | None = None  # that is reported
         self._refused_to = -1  # the last offset of a batch that the topic has refused
@@ -144,43 +143,34 @@ class Copier:
 
     def run(self) -> None:
         """Copy the records that are ARCHIVING, unless that is under way or has just failed."""
-        if not self._is_running and self._timer is None:
-            self._is_running = True
-            Job(self._copy_all(), self._copiers.queue, self._ended, expected=(Exception,)).start()
+        if self._job is None:
+            self._job = Job(
+                self._copy_with_retries(), self._copiers.queue, self._ended, expected=(Exception,)
+            )
+            self._job.start()
 
     def hurry(self) -> None:
         """End the pause after a failed attempt."""
-        self._cancel_timer()
         self._backoff = BACKOFF_SECONDS_MIN
-        self.run()
+        if self._job is None:
+            self.run()
+        else:
+            self._job.wake()
 
     def end(self) -> None:
-        """Make no more attempts. One that is under way ends at its next step."""
-        self._cancel_timer()
+        """Make no more attempts: the source has ended. One that is under way ends at its next step."""
+        if self._job is not None:
+            self._job.wake()
         self._report(None, is_over=False)
 
-    def _cancel_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
     def _ended(self, error: BaseException | None) -> None:
-        self._is_running = False
+        self._job = None
         if self._source.ended:
             return
         if error is None or not self._source.archiving:
-            return self._report(None, is_over=bool(self._source.config.dead_letter_topic))
-        if not isinstance(error, Obstacle):
-            return self._source.failed(error)
-        if error.reason is not Reason.UNAVAILABLE or self._backoff >= REPORTED_FROM_SECONDS:
-            self._report(error.with_traceback(None), is_over=False)
-        clock = self._copiers.clock
-        self._timer = clock.call_at(clock.monotonic() + self._backoff, self._try_again)
-        self._backoff = min(2 * self._backoff, BACKOFF_SECONDS_MAX)
-
-    def _try_again(self) -> None:
-        self._timer = None
-        self.run()
+            self._report(None, is_over=bool(self._source.config.dead_letter_topic))
+        else:
+            self._source.failed(error)
 
     def _report(self, obstacle: Obstacle | None, *, is_over: bool) -> None:
         before, self._obstacle = self._obstacle, obstacle
@@ -190,6 +180,19 @@ class Copier:
             self._copiers.unblock(self._source.key.group_id, before.reason, is_over=is_over)
 
     # -- the steps
+
+    def _copy_with_retries(self) -> Steps[None]:
+        while not self._source.ended:
+            try:
+                return (yield from self._copy_all())
+            except Obstacle as obstacle:
+                if self._source.ended or not self._source.archiving:
+                    return None
+                if obstacle.reason is not Reason.UNAVAILABLE or self._backoff >= REPORTED_FROM_SECONDS:
+                    self._report(obstacle.with_traceback(None), is_over=False)
+            seconds, self._backoff = self._backoff, min(2 * self._backoff, BACKOFF_SECONDS_MAX)
+            yield sleep(self._copiers.clock, seconds)
+        return None
 
     def _copy_all(self) -> Steps[None]:
         source, copiers = self._source, self._copiers

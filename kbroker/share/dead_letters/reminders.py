@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterable
 
 from kbroker.cluster import features
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Queue, Work, slices
+from kbroker.cooperative import Job, JobGroup, Queue, Steps, Work, sleep, slices
 from kbroker.coordination.calls import Calls
 from kbroker.model import NO_BROKER, BrokerId
 from kbroker.replication.replicas import Replicas
-from kbroker.seams import Clock, Timer
+from kbroker.seams import Clock
 from kbroker.share.methods import RESUME_LETTERS
 from kbroker.share.stored import ShareKey
 
@@ -41,26 +41,26 @@ class Reminders:
         self._partitions = partitions
         self._calls = calls
         self._clock = clock
-        self._queue = queue
-        self._timer: Timer | None = None
+        self._jobs = JobGroup(queue)
+        self._rounds: Job[None] | None = None
 
     def begin(self) -> None:
         """Make rounds until no stored state has such a record."""
-        if self._timer is None:
-            self._timer = self._clock.call_at(self._clock.monotonic() + INTERVAL_SECONDS, self._round)
+        if self._rounds is None or self._rounds.ended:
+            self._rounds = self._jobs.start(self._run())
 
     def stop(self) -> None:
         """Make no more rounds."""
-        if self._timer is not None:
-            self._timer.cancel()
+        self._jobs.cancel()
 
-    def _round(self) -> None:
-        self._timer = None
-        if keys := list(self._archiving()):
-            self.begin()
+    def _run(self) -> Steps[None]:
+        while True:
+            yield sleep(self._clock, INTERVAL_SECONDS)
+            if not (keys := list(self._archiving())):
+                return
             # A directory of Kafka may have such states while an older broker is registered.
             if self._cluster.feature_level >= features.DEAD_LETTERS:
-                self._queue.add(self._remind(keys))
+                yield from self._remind(keys)
 
     def _remind(self, keys: list[ShareKey]) -> Work[None]:
         for some in slices(keys, KEY_ITEMS):
