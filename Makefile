@@ -69,18 +69,11 @@ else
 KBROKER := $(BIN)/kbroker
 PYTEST := $(BIN)/python -m pytest
 endif
-# The unit tests that `make integration` runs on the build too: the tenth that drives compiled modules hardest.
-TENTH := tests/testing/faults/test_requests.py tests/testing/faults/test_events.py \
-	tests/node/test_slow_logs.py tests/node/test_cold_reads.py tests/net tests/replication tests/coordination tests/transactions tests/server/test_large_requests.py
-# The tenth of the compat scenarios that `make integration` runs on three brokers too: those that meet several brokers.
-CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
 # The tests that depend most on the system.
 MACOS_TESTS := tests/macos tests/readme tests/net tests/peers/test_links.py tests/server/test_listeners.py tests/cli/test_ends.py \
 	$(patsubst %,tests/testing/test_%.py,broker apart cluster) $(patsubst %,tests/storage/test_%.py,disk write_back)
 COMPAT_TESTS ?= tests/compat
 SIM_TESTS ?= tests/sim
-# The part of them that `make test` runs: the model, and each rule of replication on real brokers.
-SIM_RULES := tests/sim/spec tests/sim/rules
 UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes \
 	--ignore=tests/browser --ignore=tests/readme
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
@@ -89,14 +82,6 @@ SPREAD := -n auto --dist worksteal
 UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1) --dist worksteal
 # Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
 SIDE_BY_SIDE := -n 4 --dist loadfile
-STAGES := $(BIN)/python -m tools.stages
-# Lanes of tools/stages.py. At most two that depend on the real clock run side by side; builds and the simulation fill their
-# idle time. Both lanes of the last stage end with WITH_CLIENTS, so that they end together.
-WITH_CLIENTS := browser,compiled-cluster-tenth,compiled-tenth
-WITH_FAULTS := compiled-faults,compiled-power-cuts
-SLOW := slow-unit,python-clients
-# The Python of Debian 13, which docker/Dockerfile builds on.
-IMAGE_PYTHON := 3.13
 # macOS has no timeout(1); there each test's own limit must do.
 # After SIGINT, unlike SIGTERM, pytest reports the failures so far and stops the servers that its fixtures have started.
 LIMIT := $(shell command -v timeout >/dev/null && echo timeout -s INT -k 60)
@@ -104,11 +89,11 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -s INT -k 60)
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help venv run test slow readme integration everything style format types unit sim fuzz mutants compiled faults failover power-cuts compat \
-	integration-clients integration-faults integration-containers browser screenshot macos oldest docs image containers kubernetes dist bench clean
+.PHONY: help venv run readme style format types unit sim fuzz mutants compiled faults failover power-cuts compat \
+	browser screenshot macos oldest docs image containers kubernetes dist bench clean
 
 help:  ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' .ci/stages.mk Makefile
 	@echo '  ARGS="--port 9093" is passed to the broker, PYTEST_ARGS="-k fetch" to pytest, PYTHON=... picks the Python'
 
 venv: $(RUN_STAMP)  ## install what the broker needs into .venv, unless it is there
@@ -117,31 +102,8 @@ venv: $(RUN_STAMP)  ## install what the broker needs into .venv, unless it is th
 run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127.0.0.1:9092 (ARGS="--data-dir DIR ...")
 	@exec env KBROKER_PORT_OPTION='make run ARGS="--port 9093"' $(KBROKER) start $(ARGS)
 
-test: $(DEV_STAMP)  ## style, types, the quick tests of every package, the simulated rules, a stock client: needs only Python and make
-	@SHORT=yes $(STAGES) style quick-unit+types,aimed-rules
-
-slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scenarios of the Python clients: needs only Python and make
-	@SHORT=yes $(STAGES) --keep-going $(SLOW)
-
-integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
-	@SHORT=yes $(STAGES) --keep-going \
-		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,python-clients,aimed-others+kubernetes-programs \
-		chart-installed,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_CLIENTS)+chart-rendered,oldest,macos,more-seeds
-
-# The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
-integration-clients: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+drivers compiled-compat+aimed-others $(WITH_CLIENTS) oldest+macos
-
-integration-faults: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+jars+more-seeds $(WITH_FAULTS) $(SLOW)
-
-integration-containers: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs kubernetes+containers
-
-everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
-	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest readme macos test-macos aimed many-seeds spec fuzz recipes-and-chaos faults failover \
-		many-power-cuts compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
-		image containers kubernetes dist
+# `make test`, `make slow`, `make integration` and `make everything`, and their stages.
+include .ci/stages.mk
 
 style: $(DEV_STAMP)  ## ruff (lint and layout) and the direction of imports
 	$(BIN)/ruff check .
@@ -238,87 +200,6 @@ clean:  ## remove the environment, caches and build results
 	rm -rf $(VENV) .cache .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis dist build
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# Further stages of test, integration and everything. Each runs alone too.
-compiled-%:
-	@$(MAKE) ON=compiled $*
-
-jars: $(RUN_STAMP)
-	$(BIN)/python -m tools.kafka install
-
-# The programs that embed the stock clients. Else the first test of each builds it, while other tests wait for a broker.
-drivers: jars $(DEV_STAMP)
-	$(BIN)/python -m tools.class_archive
-	$(BIN)/python -m tests.compat.registry
-
-test-macos:
-	@tests/macos/run $(MAKE) test
-
-quick-unit:
-	@$(MAKE) unit SHORT=yes MARKED="not slow"
-
-slow-unit:
-	@$(MAKE) unit SHORT=yes MARKED=slow UNIT_TESTS="$(UNIT_TESTS) --slow-files"
-
-python-clients:
-	@$(MAKE) compat COMPAT_TESTS="tests/compat --python-clients"
-
-aimed-rules:
-	@$(MAKE) aimed SIM_TESTS="$(SIM_RULES)" SPREAD=
-
-# One process, for the time in which the compat scenarios wait for their clients.
-aimed-others:
-	@$(MAKE) aimed SIM_TESTS="tests/sim $(addprefix --ignore=,$(SIM_RULES))" SPREAD=
-
-more-seeds:
-	@$(MAKE) seeds SEEDS=40
-
-many-power-cuts:
-	@$(MAKE) power-cuts CUTS=100
-
-many-seeds:
-	@$(MAKE) seeds SEEDS=2000 SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--backup SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=1000 SEED_OPTIONS=--histories SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=100 SEED_OPTIONS=--overload SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=150 SEED_OPTIONS=--retention SIM_LIMIT=7200
-
-# These mostly wait for clients, so more of them run than there are cores.
-recipes-and-chaos: $(DEV_STAMP)
-	KBROKER_RECIPE_ROUNDS=30 KBROKER_CHAOS_SEEDS=100 \
-		$(PYTEST) $(patsubst %,tests/testing/faults/test_%.py,recipes chaos transactions) -n 4 $(PYTEST_ARGS)
-
-spec: $(DEV_STAMP)
-	$(BIN)/python -m tests.sim.spec
-
-tenth:
-	@$(MAKE) unit UNIT_TESTS="$(TENTH)"
-
-cluster:
-	@$(MAKE) compat PEER=cluster
-
-cluster-tenth:
-	@$(MAKE) compat PEER=cluster COMPAT_TESTS="$(CLUSTER_TENTH)"
-
-compat-kafka: jars
-	@$(MAKE) compat PEER=kafka SIDE_BY_SIDE= COMPAT_LIMIT=7200
-
-browser-kafka: jars
-	@$(MAKE) browser PEER=kafka
-
-kubernetes-programs: $(DEV_STAMP)
-	$(if $(KBROKER_KUBERNETES_CONTEXT),,$(BIN)/python -m tests.kubernetes.local --programs)
-
-# The two parts of `make kubernetes`. The tests on the cluster are the longest lane, so the others run beside them.
-chart-installed:
-	@$(MAKE) kubernetes SHORT=yes MARKED=needs_kubernetes
-
-chart-rendered: kubernetes-programs
-	$(PYTEST) tests/kubernetes -m 'not long and not needs_kubernetes' -rfEs $(PYTEST_ARGS)
-
-unit-image-python: $(RUN_STAMP)
-	programs=$$($(BIN)/python -m tools.conda python=$(IMAGE_PYTHON)) && \
-		$(MAKE) unit VENV=.cache/venv-$(IMAGE_PYTHON) PYTHON="$$programs/python"
-
 $(VENV)/.made:
 	@echo 'installing into $(VENV): half a minute, this time alone'
 	@test -n "$(PYTHON)" || { echo 'kbroker needs Python 3.11 or newer; install one and say: make PYTHON=/path/to/python3' >&2; exit 1; }
@@ -353,7 +234,7 @@ $(DOCS_STAMP): $(RUN_STAMP)
 	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --no-compile --group docs
 	@touch $@
 
-$(COMPILED_STAMP): $(DEV_STAMP) packaging/compile.py $(shell find kbroker -name '*.py')
+$(COMPILED_STAMP): $(DEV_STAMP) packaging/compile.py packaging/compiled-modules.txt $(shell find kbroker -name '*.py')
 	@[ -n "$(CAN_COMPILE)" ] || { echo 'the build needs a C compiler and Python headers: apt-get install gcc python3-dev' >&2; exit 1; }
 	rm -rf $(COMPILED)
 	HATCH_BUILD_HOOK_ENABLE_CUSTOM=true KBROKER_COMPILE_CACHE=$(CURDIR)/.cache/compiling-$(OPTIMIZATION) \

@@ -1,7 +1,7 @@
 """A build hook: compiles the path of a Produce, a Fetch and a commit (docs/decisions/0010: what that gains, and why so).
 
-The modules are named in pyproject.toml. They stay ordinary Python, checked by mypy --strict; mypyc makes an extension of
-each, and where there is none for the Python at hand the module beside it is imported. Off unless asked for:
+The modules are named in compiled-modules.txt. They stay ordinary Python, checked by mypy --strict; mypyc makes an extension
+of each, and where there is none for the Python at hand the module beside it is imported. Off unless asked for:
 
     HATCH_BUILD_HOOK_ENABLE_CUSTOM=true python -m pip wheel --no-deps .
 
@@ -22,6 +22,7 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
+MODULES = "packaging/compiled-modules.txt"
 # The types are checked by `make types`; here an error would only be one in a library that is not installed.
 MYPY_OPTIONS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent")
 # For this warning of -Wall, gcc reads the lines of the 47 MB of generated C again and again: for minutes.
@@ -45,9 +46,10 @@ class CompileHook(BuildHookInterface[Any]):
         """Compile, and have the extensions packed beside their sources."""
         if version == "editable":
             return
+        names = (Path(self.root) / MODULES).read_text().split()
+        modules = [name.replace(".", "/") + ".py" for name in names]
         # hatchling calls `finalize` of a wheel that was packed; where packing fails, the folder goes with this process
         self._work = tempfile.TemporaryDirectory(prefix="kbroker-compile-")
-        modules = [name.replace(".", "/") + ".py" for name in self.config["modules"]]
         try:
             built = _compile(
                 Path(self.root), modules, Path(os.environ.get(CACHE_VARIABLE) or self._work.name)

@@ -6,6 +6,7 @@ python -m tests.structure            every finding with its file and line
 from __future__ import annotations
 
 import ast
+import re
 import gc
 import re
 from collections import defaultdict
@@ -55,6 +56,18 @@ def imports_of(path: Path, modules: Container[str]) -> Iterator[str]:
             for name in node.names:
                 member = f"{node.module}.{name.name}"
                 yield member if member in modules else node.module
+
+
+def imports_between_tests() -> set[str]:
+    """Return a line `IMPORTER IMPORTED` for each test module that a file of the tests imports."""
+    imports = re.compile(r"^ *(?:from (tests\S*) import (\(.*?\)|[^\n]*)|import (tests\S*))", re.M | re.S)
+    found = set()
+    for path in (ROOT / "tests").rglob("*.py"):
+        for package, names, module in imports.findall(path.read_text()):
+            for each in [module, package, *(f"{package}.{name}" for name in re.findall(r"\w+", names))]:
+                if ".test_" in each and (ROOT / f"{each.replace('.', '/')}.py").exists():
+                    found.add(f"{module_of(path)} {each}")
+    return found
 
 
 def circles() -> list[set[str]]:

@@ -6,7 +6,6 @@ import ast
 import os
 import subprocess
 import sys
-import tomllib
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -63,11 +62,10 @@ def test_every_module_says_what_it_is():
 
 
 def compiled_modules():
-    with (ROOT / "pyproject.toml").open("rb") as file:
-        return tomllib.load(file)["tool"]["hatch"]["build"]["targets"]["wheel"]["hooks"]["custom"]["modules"]
+    return (ROOT / "packaging/compiled-modules.txt").read_text().split()
 
 
-def test_all_that_pyproject_names_is_compiled_or_none_of_it():
+def test_all_listed_modules_are_compiled_or_none_of_them():
     origins = [Path(find_spec(name).origin) for name in compiled_modules()]
 
     assert {is_compiled()} == {path.suffix == ".so" for path in origins}
@@ -99,12 +97,6 @@ def test_imports_point_one_way():
     assert 0 == result.returncode, result.stdout[-3000:]
 
 
-# Fields of a Slot that the path of a small request sets in line: a call would cost it a per cent.
-SET_FOR_SPEED = {
-    "kbroker/server/dispatch.py": {"answer.queue", "answer.version", "answer.correlation_id"},
-}
-
-
 def test_no_modules_import_each_other_in_a_circle():
     """Covers every file, with imports inside functions and for types. The contract in pyproject.toml adds subfolders."""
     assert [] == structure.circles()
@@ -112,13 +104,14 @@ def test_no_modules_import_each_other_in_a_circle():
 
 @pytest.mark.parametrize("folder", structure.OWNED)
 def test_no_module_assigns_a_field_of_another_modules_object(folder):
-    found = [place.split(" ") for place in structure.foreign_fields(folder)]
+    assert [] == structure.foreign_fields(folder)
 
-    assert [] == [
-        (place, field)
-        for place, field in found
-        if field not in SET_FOR_SPEED.get(place.partition(":")[0], ())
-    ]
+
+def test_no_further_test_module_imports_another():
+    """Put what two test modules share into a conftest.py or a module of helpers. The list of exceptions only shrinks."""
+    known = (ROOT / "tests/imports_between_tests.txt").read_text().splitlines()
+
+    assert set(known) == structure.imports_between_tests()
 
 
 def test_only_storage_uses_the_writer_and_the_context_of_a_log():

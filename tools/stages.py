@@ -104,7 +104,7 @@ def claim(target: str) -> bool:
 
 
 def run(target: str, *, capture: bool) -> Result:
-    """Run one target. Its time limit is in the Makefile."""
+    """Run one target. Its time limit is in its recipe."""
     began = time.monotonic()
     TIMES.mkdir(parents=True, exist_ok=True)
     times_of(target).write_text("")

@@ -92,7 +92,7 @@ def test_an_advertised_listener_without_a_host_has_the_containers_name():
         ("/srv/kafka", FakeFiles(), "/srv/kafka"),
     ],
 )
-def test_data_is_kept_where_a_volume_mount_ated(named, files, expected):
+def test_data_is_kept_where_a_volume_is_mounted(named, files, expected):
     assert expected == settings_of(files, KAFKA_LOG_DIRS=named).log_dir
 
 

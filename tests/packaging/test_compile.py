@@ -33,14 +33,14 @@ def temporary(tmp_path, monkeypatch):
 def root(tmp_path, monkeypatch):
     """A project of one module; the hook goes there."""
     folder = tmp_path / "project"
-    folder.mkdir()
+    (folder / "packaging").mkdir(parents=True)
+    (folder / "packaging/compiled-modules.txt").write_text("one\n")
     monkeypatch.chdir(folder)
     return folder
 
 
 def hook(compile_py, root):
-    config = {"modules": ["one"]}
-    return compile_py.CompileHook(str(root), config, None, None, str(root / "dist"), "wheel")
+    return compile_py.CompileHook(str(root), {}, None, None, str(root / "dist"), "wheel")
 
 
 def build_data():
