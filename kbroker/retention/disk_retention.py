@@ -128,7 +128,7 @@ class DiskRetention:
         if feedback.reading.excess_bytes(percent) <= 0:
             feedback.decide(percent, 0)
             if is_above and self.survey.space().room_bytes() < 0:
-                self._note_obstacle(reasons.RECOPIES, reasons.RECOPIES, is_wait=True)
+                self._note_obstacle(reasons.COPIED_AGAIN, reasons.COPIED_AGAIN, is_wait=True)
             return False
         if self._state.feature_level < features.DISK_RETENTION:
             self._note_obstacle(reasons.OLD_BROKER, reasons.OLD_BROKER)

@@ -7,7 +7,7 @@ and goes on only while the disk is above its share and the steps help.
 
 Three figures follow from the readings:
 
-- The *yield* is the space that a deleted byte has freed in the last steps. It is 1 before the first.
+- The *freed ratio* is the space that a deleted byte has freed in the last steps. It is 1 before the first.
 - The *excess* is the space in use above the share.
 - The *lasting excess* leaves out what others have taken lately. Each reading of the last 40 s tells what the excess
   would be now if only the broker's own logs had changed since. The lowest of these counts.
@@ -18,12 +18,12 @@ The first row that holds decides:
 |-----------------------------------------------------------|--------------|-------------------------------------|
 | no excess                                                 | BELOW        | nothing                             |
 | all that may go would not end the excess                  | TOO_FEW      | nothing                             |
-| no space has returned for 40 s, or the yield is too small | NO_HELP      | one segment, ever more rarely       |
+| no space has returned for 40 s, or the ratio is too small | NO_HELP      | one segment, ever more rarely       |
 | no lasting excess                                         | OTHERS       | nothing                             |
 | the space of the last step has not returned yet           | AWAITS_SPACE | what the logs have grown since then |
 | else                                                      | STEP         | that, and a small part of the rest  |
 
-Invariant: no step is larger than the lasting excess at the measured yield, except for rounding up to a segment.
+Invariant: no step is larger than the lasting excess at the measured ratio, except for rounding up to a segment.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ HELD_SECONDS = 10.0
 # Another program that writes during a step can look like a snapshot. So one more segment is tried after this time, and
 # again whenever the time has doubled.
 FIRST_TRIAL_SECONDS = 300.0
-# A step deletes this part of the lasting excess. So it does not overshoot up to a yield of as much.
+# A step deletes this part of the lasting excess. So it does not overshoot up to a freed ratio of as much.
 STEPS_PER_EXCESS = 8
 # Its bounds, as parts of the logs. Without the lower one the share would never be reached.
 STEPS_PER_LOGS_MIN, STEPS_PER_LOGS_MAX = 32, 512
-# Space has returned if the yield is at least the first of these. A rise beyond the second is another program's doing.
-YIELD_MIN, YIELD_MAX = 1 / 32, 8.0
+# Space has returned if the freed ratio is at least the first of these. A rise beyond the second is another program's doing.
+FREED_RATIO_MIN, FREED_RATIO_MAX = 1 / 32, 8.0
 
 
 class Reading(NamedTuple):
@@ -122,7 +122,7 @@ class Feedback:
         return self._readings[-1]
 
     @property
-    def measured_yield(self) -> float:
+    def freed_ratio(self) -> float:
         """The space that a deleted byte has freed in the last steps."""
         removed = sum(each.removed_bytes for each in self._returns)
         return sum(each.freed_bytes for each in self._returns) / removed if removed else 1.0
@@ -148,15 +148,15 @@ class Feedback:
         """
         fullest = self._fullest
         risen_bytes = reading.freed_since(fullest)
-        if risen_bytes >= self._awaited_bytes * YIELD_MIN:
+        if risen_bytes >= self._awaited_bytes * FREED_RATIO_MIN:
             return True
         has_held = risen_bytes >= 0 and reading.at - fullest.at >= HELD_SECONDS
         return has_held and 2 * reading.written_since(fullest) >= self._awaited_bytes
 
     def _note_return(self, reading: Reading) -> None:
         fullest, removed = self._fullest, self._awaited_bytes
-        freed = reading.freed_since(fullest) + self.measured_yield * reading.written_since(fullest)
-        self._returns.append(_Return(reading.at, removed, min(freed, YIELD_MAX * removed)))
+        freed = reading.freed_since(fullest) + self.freed_ratio * reading.written_since(fullest)
+        self._returns.append(_Return(reading.at, removed, min(freed, FREED_RATIO_MAX * removed)))
         while self._returns[0].at < reading.at - LASTING_SECONDS:
             self._returns.popleft()
         self._fullest, self._awaited_bytes, self.awaited_since = reading, 0, None
@@ -164,19 +164,19 @@ class Feedback:
     def missing_bytes(self, percent: int) -> int:
         """Return the excess that is left once the space of all deleted segments has returned."""
         coming = self.reading.deleted_bytes + (0 if self._is_overdue else self._awaited_bytes)
-        return self.reading.excess_bytes(percent) - int(self.measured_yield * coming)
+        return self.reading.excess_bytes(percent) - int(self.freed_ratio * coming)
 
     def enough_bytes(self, percent: int) -> int:
         """Return the bytes of deletable segments beyond which `decide` need not know of more."""
-        return max(1, ceil(self.missing_bytes(percent) / min(self.measured_yield, 1.0)))
+        return max(1, ceil(self.missing_bytes(percent) / min(self.freed_ratio, 1.0)))
 
     def decide(self, percent: int, deletable_bytes: int) -> Decision:
         """Return the next step. Call `stepped` once it is accepted."""
-        reading, rate, missing = self.reading, self.measured_yield, self.missing_bytes(percent)
+        reading, rate, missing = self.reading, self.freed_ratio, self.missing_bytes(percent)
         if reading.excess_bytes(percent) <= 0:
             self._awaited_bytes, self.awaited_since, self._stopped_at = 0, None, None
             return self._rest(Verdict.BELOW)
-        # A low yield may be a wrong measurement, which only a further step corrects.
+        # A low ratio may be a wrong measurement, which only a further step corrects.
         if deletable_bytes * max(rate, 1.0) < missing:
             return Decision(Verdict.TOO_FEW)
         if self._is_overdue or deletable_bytes * rate < missing:

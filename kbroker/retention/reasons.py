@@ -7,7 +7,7 @@ from kbroker.retention.survey import Deletable
 from kbroker.sizes import size_text
 
 OLD_BROKER = "a broker runs an earlier version: upgrade it"
-RECOPIES = (
+COPIED_AGAIN = (
     "replicas that this broker had lost are being copied again, and no records go for those: enlarge the disk if they "
     "do not fit"
 )

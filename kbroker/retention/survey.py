@@ -1,7 +1,7 @@
 """`Survey`: measures a broker's disk and logs, and finds the segments that may go. Deletes nothing.
 
 A replica that its broker has lost, with a disk or to damage, is copied again without the controller's check of the room.
-Such a *recopy* must not cost records, because the new disk may be far too small. So its bytes count as free space until
+Such a copy must not cost records, because the new disk may be far too small. So its bytes count as free space until
 it has been in sync. The copies of moves were checked, and count like all other records.
 """
 
@@ -25,7 +25,7 @@ from kbroker.retention.deletions import may_lose_records
 from kbroker.retention.feedback import Reading
 from kbroker.storage.retention import Old, bytes_below_start
 
-# An empty file in the folder of a replica that has been in sync. A recopy begins without it.
+# An empty file in the folder of a replica that has been in sync. A new copy begins without it.
 WAS_IN_SYNC_FILE = "was-in-sync"
 
 _SavedEnds = Mapping[tuple[UUID, int], int]
@@ -120,10 +120,10 @@ class Survey:
         """Measure for the feedback. OSError."""
         directory, removals = self._directory, self._directory.removals
         journal_bytes = sum(map(directory.disk.size, directory.journal.paths))
-        counted, recopies = list[Partition](), list[Partition]()
+        counted, copies = list[Partition](), list[Partition]()
         for partition in self._partitions:
             if partition.gone is None and partition.log.size:
-                (recopies if self._is_recopy(partition) else counted).append(partition)
+                (copies if self._is_copied_again(partition) else counted).append(partition)
             yield 1
         # No pause from here on: a write or a removal between two of these figures would look like another program's.
         space, logs = self.space(), [each.log for each in counted]
@@ -131,7 +131,7 @@ class Survey:
         return Reading(
             at=self._clock.monotonic(),
             total_bytes=space.total_bytes,
-            free_bytes=space.free_bytes + sum(each.log.size for each in recopies),
+            free_bytes=space.free_bytes + sum(each.log.size for each in copies),
             own_bytes=journal_bytes + removals.waiting_bytes + sum(log.size for log in logs),
             deleted_bytes=removals.waiting_bytes
             + sum(bytes_below_start(log.segments, log.start, log.end) for log in logs),
@@ -144,7 +144,7 @@ class Survey:
         saved = None if self._backup is None else (yield from self._backup.saved_ends())
         found = Deletable(self._clock.wall_ms(), self._settings.kbroker_retention_disk_min_age_ms)
         for partition in self._partitions:
-            if partition.gone is None and partition.log.size and not self._is_recopy(partition):
+            if partition.gone is None and partition.log.size and not self._is_copied_again(partition):
                 self._add(found, partition, saved, bytes_max)
             yield 1 + 4 * len(found.segments.get(partition, ()))
         return found
@@ -174,7 +174,7 @@ class Survey:
             return end, Held.NOT_BACKED_UP
         return stable, Held.UNDECIDED if stable < partition.high_watermark else Held.YOUNG
 
-    def _is_recopy(self, partition: Partition) -> bool:
+    def _is_copied_again(self, partition: Partition) -> bool:
         """Tell whether a replica is being copied again. One that a full disk has put out of sync is not."""
         if (partition.topic_id, partition.tp.partition) in self._directory.folders.replaced:
             return True

@@ -67,7 +67,9 @@ def in_a_cluster(house, *, leader):
         status=SimpleNamespace(voters=[1, 2, 3]),
         propose=lambda _, done: pending.append(done),
     )
-    return FeatureGate(log, Settings.load(VOTERS), queue=scheduler_on(house.clock).requests, random=house.random), pending
+    return FeatureGate(
+        log, Settings.load(VOTERS), queue=scheduler_on(house.clock).requests, random=house.random
+    ), pending
 
 
 def test_no_election_is_awaited(house):
