@@ -164,10 +164,13 @@ class DiskRetention:
         """Delete the next step, if there is one. Return whether the disk is still above its share after that."""
         self._sync_if_space_is_late(feedback)
         starts = {each: each.log.start for each in self._partitions}
+        epochs = {each: each.leader_epoch for each in starts}
         found = yield from self.survey.deletable(bytes_max=feedback.enough_bytes(percent))
         if any(each.log.start != starts.get(each) for each in found.segments):
             # Another broker's deletion has come meanwhile, and may have been enough.
             feedback = yield from self._measure()
+        if any(each.gone is not None or each.leader_epoch != epochs.get(each) for each in found.segments):
+            return True  # after an unclean election, other records have these offsets
         verdict, step_bytes = feedback.decide(percent, found.size_bytes)
         if verdict is Verdict.BELOW:
             return False

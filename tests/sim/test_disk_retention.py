@@ -5,6 +5,7 @@ from contextlib import contextmanager
 import pytest
 
 from kbroker.config import Settings
+from kbroker.cooperative import sleep
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import AlterMovesRequest, DescribeMovesRequest, DescribeRefusalsRequest
 from kbroker.protocol.records import build_batch, record
@@ -60,6 +61,27 @@ def test_all_replicas_lose_what_a_leader_or_a_follower_has_too_much(size, short)
         assert all(2 * sim[each].disk.used() <= sim[each].disk.capacity for each in short)
         assert 3 == sim[0].node.services.disk_retention.deleted_records
         assert 3 == len(sim[0].lines("records deleted for disk space"))
+
+
+def test_segments_that_were_chosen_before_an_election_are_chosen_again(monkeypatch):
+    deletable, epochs = survey.Survey.deletable, []
+
+    def slowly(self, **limits):
+        epochs.append(view(sim).leader_epoch)
+        found = yield from deletable(self, **limits)
+        yield sleep(self._clock, 20 if len(epochs) == 1 else 0)
+        return found
+
+    with loaded(3) as sim:
+        monkeypatch.setattr(survey.Survey, "deletable", slowly)
+        exceed(sim[2], 3)
+        sim.until(lambda: epochs)
+        sim[0].stop()
+        sim.start()
+
+        sim.until(lambda: replica(sim[2]).log.start)
+
+        assert epochs[0] < epochs[-1]
 
 
 def test_the_oldest_segments_of_all_topics_go_first():
