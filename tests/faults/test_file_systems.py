@@ -244,11 +244,6 @@ def test_a_killed_broker_starts_on_a_btrfs_that_another_program_has_filled(new_d
     assert_holds(broker, "t", acknowledged)
 
 
-def percent_used(disk):
-    usage = os.statvfs(disk.path)
-    return 100 - 100 * usage.f_bavail / usage.f_blocks
-
-
 @pytest.mark.long
 @pytest.mark.timeout(400)
 def test_retention_by_disk_usage_reaches_its_share_on_a_btrfs_that_compresses(stack, broker_in, tmp_path):
@@ -259,7 +254,7 @@ def test_retention_by_disk_usage_reaches_its_share_on_a_btrfs_that_compresses(st
     broker = broker_in(disk.path, kbroker_retention_disk_min_age_ms="0")
     create(broker, "t")
     with closing(broker.wire()) as wire:
-        while percent_used(disk) < 70:
+        while disk.percent_used() < 70:
             assert {0} == {send(wire, "t", noise()) for _ in range(50)}
             disk.sync()
 
@@ -267,9 +262,9 @@ def test_retention_by_disk_usage_reaches_its_share_on_a_btrfs_that_compresses(st
         "config", "set", "broker", "", "kbroker.retention.disk.percent=50", "-b", broker.bootstrap_servers
     )
 
-    eventually(lambda: percent_used(disk) <= 50, "the share", limit_s=180, pause_s=1)
+    eventually(lambda: disk.percent_used() <= 50, "the share", limit_s=180, pause_s=1)
     disk.sync()
-    assert percent_used(disk) > 45
+    assert disk.percent_used() > 45
     assert "deletions free too little" not in broker.log.read_text()
 
 

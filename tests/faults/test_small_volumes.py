@@ -1,6 +1,5 @@
 """Three brokers on volumes of 1 GiB get more records than those hold."""
 
-import os
 import time
 from itertools import count, dropwhile, islice
 
@@ -15,6 +14,7 @@ pytestmark = [pytest.mark.faults, pytest.mark.long, pytest.mark.timeout(1200)]
 
 PARTITIONS = 12
 MIB_PER_SECOND = 40  # at most
+BACKLOG_SECONDS = 4  # of records without a response, after which the producer waits
 VALUE = bytes(16 << 10)
 RECORDS_PER_MIB = 64
 
@@ -33,28 +33,28 @@ def load(cluster, mebibytes, *, until=lambda: False, partitions=PARTITIONS, rate
         Producer({"bootstrap.servers": cluster.bootstrap_servers, "enable.idempotence": True}),
         [],
     )
-    numbers = count()
-    for _ in range(mebibytes // rate):
-        began = time.monotonic()
-        for number in islice(numbers, rate * RECORDS_PER_MIB):
+    numbers, began, records_per_second = count(), time.monotonic(), rate * RECORDS_PER_MIB
+
+    def has_room():
+        producer.poll(0)
+        return len(producer) <= BACKLOG_SECONDS * records_per_second
+
+    for second in range(mebibytes // rate):
+        time.sleep(max(0, began + second - time.monotonic()))
+        for number in islice(numbers, records_per_second):
             producer.produce(
                 "clicks",
                 VALUE,
                 partition=number % partitions,
                 on_delivery=lambda error, _: outcomes.append(error),
             )
-        eventually(lambda: not producer.flush(0.5) or until(), "the records are acknowledged")
+        eventually(lambda: until() or has_room(), "the records are acknowledged")
         if until():
             break
-        time.sleep(max(0, began + 1 - time.monotonic()))
+    eventually(lambda: until() or not producer.flush(0.5), "the last records are acknowledged")
     producer.purge()
     producer.flush(WAIT_SECONDS)
     return outcomes
-
-
-def percent_used(path):
-    usage = os.statvfs(path)
-    return 100 - 100 * usage.f_bavail / usage.f_blocks
 
 
 def have_logged(cluster, event):
@@ -69,7 +69,7 @@ def test_retention_by_the_share_of_the_disk_lets_them_take_5_gib(disks, new_clus
     fullest = []
 
     def measure():
-        fullest.append(max(percent_used(disk.path) for disk in disks))
+        fullest.append(max(disk.percent_used() for disk in disks))
 
     began = time.monotonic()
     outcomes = load(cluster, 5 << 10, until=measure, partitions=partitions, rate=rate)

@@ -76,6 +76,10 @@ class SmallDisk:
         found = os.statvfs(self.path)
         return found.f_bavail * found.f_frsize
 
+    def percent_used(self) -> float:
+        found = os.statvfs(self.path)
+        return 100 - 100 * found.f_bavail / found.f_blocks
+
     def sync(self) -> None:
         """Make all that was written to this file system durable."""
         run("sync", "--file-system", self.path)
