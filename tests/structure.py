@@ -6,7 +6,6 @@ python -m tests.structure            every finding with its file and line
 from __future__ import annotations
 
 import ast
-import re
 import gc
 import re
 from collections import defaultdict
