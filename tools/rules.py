@@ -80,8 +80,8 @@ FAMILIES = (
         "The backup",
         "B",
         "tests/sim/spec/backup.py",
-        "A *point* is one numbered [backup](design-backup.md). It ends at each partition's *mark*, a noted high "
-        "watermark. It is *whole* if consistent across partitions, and otherwise *partial*. A *sweep* deletes old points.",
+        "A *point* is one numbered [backup](design-backup.md). It ends at a high watermark of each "
+        "partition. It is *whole* if consistent across partitions, and otherwise *partial*. A *sweep* deletes old points.",
     ),
 )
 

@@ -1,6 +1,6 @@
 """The names and formats of the objects in a bucket. Pure: knows no store and no broker.
 
-    points/NUMBER.point        a restore point: its `Summary`, the cluster's state, and a `Row` for each partition
+    points/NUMBER.point        a restore point: its `Summary`, the cluster's state, and each partition's `PartitionEntry`
     data/NUMBER-RANDOM.chunk   record batches of one partition, as they lie in its log
     data/NUMBER-RANDOM.pack    the newest batches of several partitions, one after the other
     data/NUMBER-RANDOM.index   the extents of older chunks of one partition
@@ -74,8 +74,8 @@ class Index(Struct, frozen=True, array_like=True, gc=False):
     data_bytes: Size  # of the extents
 
 
-class Row(Struct, frozen=True, array_like=True, gc=False):
-    """One partition's log in a point. A partition without a row is empty, at offset 0.
+class PartitionEntry(Struct, frozen=True, array_like=True, gc=False):
+    """One partition's log in a point. A partition without an entry is empty, at offset 0.
 
     The batches are those of `indexes`, then those of `extents`. The first ones may lie below `start`.
     """
@@ -83,13 +83,13 @@ class Row(Struct, frozen=True, array_like=True, gc=False):
     topic_id: UUID
     partition: int
     start: int = 0  # the log start offset
-    end: int = 0  # the high watermark at the cut; lower in a row that lacks records
+    end: int = 0  # the high watermark in the offset snapshot; lower in an entry that lacks records
     last_epoch: int = -1  # the leader epoch of the record before `end`
     indexes: tuple[Index, ...] = ()
     extents: tuple[Extent, ...] = ()
-    lack: str = ""  # why the row is not the log at the cut; empty if it is
+    lack: str = ""  # why the entry is not the log up to that offset; empty if it is
     is_left_out: bool = False  # the topic has opted out: the log is empty, and goes on at `end`
-    leader_epoch: int = -1  # of the leader that has compared the row with its log
+    leader_epoch: int = -1  # of the leader that has compared the entry with its log
 
     @property
     def key(self) -> Key:
@@ -108,18 +108,18 @@ class Summary(Struct, frozen=True, array_like=True):
     number: int
     token: bytes  # random; the writer's cluster has committed it before
     cluster_id: str
-    # The controller's clock when the cut began. A whole point has all that was committed before.
+    # The controller's clock when the offset snapshot began. A whole point has all that was committed before.
     time_ms: int
     flaw: str  # why the point is partial; empty if it is whole
     topics: int
     partitions: int
-    lacking: int  # rows that lack records
+    lacking: int  # entries that lack records
     data_bytes: int
     brokers: int
     kbroker_version: str
     # Versions before 0.12 have noted neither of these.
-    running_ms: int = -1  # the `RunningTime` when the cut began
-    is_consistent: bool = False  # the marks fit together, even if some rows lack records
+    running_ms: int = -1  # the `RunningTime` when the offset snapshot began
+    is_consistent: bool = False  # the end offsets fit together, even if some entries lack records
 
     @property
     def ages_from_ms(self) -> int:
@@ -128,7 +128,7 @@ class Summary(Struct, frozen=True, array_like=True):
 
     @property
     def is_whole(self) -> bool:
-        """Whether the point is a consistent cut with all its records."""
+        """Whether the point has consistent end offsets, and all records below them."""
         return not self.flaw
 
 
@@ -137,7 +137,7 @@ class Point(Struct, frozen=True):
 
     summary: Summary
     state: bytes  # a snapshot of the cluster's state, as `restored_state.for_point` leaves it
-    rows: list[Row]
+    entries: list[PartitionEntry]
 
 
 def point_name(number: int) -> str:
@@ -171,7 +171,7 @@ def encode_point(point: Point) -> bytes:
     """Return a point's object."""
     head = _HEAD.pack(_POINT_MAGIC, VERSION) + _section(_encoder.encode(point.summary))
     assert len(head) <= SUMMARY_BYTES_MAX, f"a summary of {len(head)} bytes"
-    return head + _section(zlib.compress(_encoder.encode((point.state, point.rows)), 1))
+    return head + _section(zlib.compress(_encoder.encode((point.state, point.entries)), 1))
 
 
 def decode_summary(name: str, data: Buffer) -> Summary:
@@ -182,8 +182,8 @@ def decode_summary(name: str, data: Buffer) -> Summary:
 def decode_point(name: str, data: Buffer) -> Point:
     """Return the point in the object of this name. Raise ObjectDamaged."""
     summary, rest = _summary_in(name, memoryview(data))
-    state, rows = _decode(name, _unpacked(name, rest), _body_decoder)
-    return Point(summary, state, rows)
+    state, entries = _decode(name, _unpacked(name, rest), _body_decoder)
+    return Point(summary, state, entries)
 
 
 def encode_index(name: str, extents: tuple[Extent, ...]) -> tuple[Index, bytes]:
@@ -208,17 +208,17 @@ def check(part: Extent | Index, data: Buffer) -> None:
         raise ObjectDamaged(f"{part.name} is damaged: its checksum is wrong")
 
 
-def extents_of(row: Row, get: Callable[[str], Buffer]) -> Iterator[Extent]:
-    """Yield a row's extents that reach beyond its start, by offset. `get` returns the object of an index."""
-    for index in row.indexes:
-        yield from (each for each in decode_index(index, get(index.name)) if each.end > row.start)
-    yield from (each for each in row.extents if each.end > row.start)
+def extents_of(entry: PartitionEntry, get: Callable[[str], Buffer]) -> Iterator[Extent]:
+    """Yield an entry's extents that reach beyond its start, by offset. `get` returns the object of an index."""
+    for index in entry.indexes:
+        yield from (each for each in decode_index(index, get(index.name)) if each.end > entry.start)
+    yield from (each for each in entry.extents if each.end > entry.start)
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
 # Made at the import: msgspec can crash the process if several threads are the first to decode a type.
 _summary_decoder = msgspec.msgpack.Decoder(Summary)
-_body_decoder = msgspec.msgpack.Decoder(tuple[bytes, list[Row]])
+_body_decoder = msgspec.msgpack.Decoder(tuple[bytes, list[PartitionEntry]])
 _extents_decoder = msgspec.msgpack.Decoder(tuple[Extent, ...])
 
 

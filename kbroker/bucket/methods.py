@@ -1,6 +1,6 @@
 """The backup's calls from and to the controller, as MessagePack arrays. A new field goes to the end with a default.
 
-Each answer begins with the reason of a refusal, and needs no other field: `node/backups.py` answers for a broker
+Each response begins with the reason of a refusal, and needs no other field: `node/backups.py` answers for a broker
 without a bucket.
 """
 
@@ -11,22 +11,22 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from kbroker.bucket.layout import Key, Row
+from kbroker.bucket.layout import Key, PartitionEntry
 from kbroker.coordination.calls import BACKUP_METHODS, Method
 
 
 class Stage(IntEnum):
-    """The partitions that a call marks. A cut asks all brokers for one stage after the other (rule B2c)."""
+    """The partitions whose offsets a call collects. A snapshot takes the stages in this order (rule B2c)."""
 
-    LOOK = 0  # all, without a cut: has anything changed?
+    CHECK = 0  # all, for a check for changes: nothing is held or pinned
     TRANSACTIONS = 1  # `__transaction_state`, whose watermarks are held from then on
     GROUPS = 2
     SHARES = 3
     RECORDS = 4  # all others
 
 
-class Mark(Struct, frozen=True, array_like=True, gc=False):
-    """A partition's committed offsets at its leader."""
+class OffsetRange(Struct, frozen=True, array_like=True, gc=False):
+    """A partition's log start offset and high watermark at its leader."""
 
     topic_id: UUID
     partition: int
@@ -41,48 +41,48 @@ class Mark(Struct, frozen=True, array_like=True, gc=False):
         return self.topic_id, self.partition
 
 
-class TakeMarks(Struct, array_like=True):
-    """A request for the marks of those partitions of a stage that the broker leads."""
+class CollectOffsets(Struct, array_like=True):
+    """A request for the offsets of those partitions of a stage that the broker leads."""
 
     url: str
-    cut: bytes  # random: tells the calls of one cut from those of another
+    snapshot_id: bytes  # random: tells the calls of one backup from those of another
     stage: Stage
 
 
-class Marks(Struct, array_like=True):
-    """The answer to `TakeMarks`. Partitions whose leader cannot tell what is committed are missing."""
+class Collected(Struct, array_like=True):
+    """The response to `CollectOffsets`. Partitions whose leader cannot tell what is committed are missing."""
 
     refusal: str
-    marks: list[Mark] = []
+    ranges: list[OffsetRange] = []
 
 
 class Release(Struct, array_like=True):
     """Let the watermarks rise again. Refused if they were not held all the time."""
 
-    cut: bytes
+    snapshot_id: bytes
 
 
 class Released(Struct, array_like=True):
-    """The answer to `Release`."""
+    """The response to `Release`."""
 
     refusal: str
 
 
 class Upload(Struct, array_like=True):
-    """Bring these rows up to their marks. The call is repeated, without rows, until the answer has the new ones."""
+    """Extend these entries to the snapshot's offsets. Repeated, without entries, until the response has the new ones."""
 
-    cut: bytes
+    snapshot_id: bytes
     number: int  # of the point
-    tidies: bool  # also replace the objects that keep deleted records in the bucket
-    rows: list[Row] | None
+    repacks: bool  # also replace the objects that keep deleted records in the bucket
+    entries: list[PartitionEntry] | None
 
 
 class Uploaded(Struct, array_like=True):
-    """The answer to `Upload`."""
+    """The response to `Upload`."""
 
     refusal: str
-    rows: list[Row] | None = None  # None: not done yet
-    witness: str = ""  # one of the new objects
+    entries: list[PartitionEntry] | None = None  # None: not done yet
+    sample_name: str = ""  # of one of the new objects
     stored_bytes: int = 0  # so far
 
 
@@ -91,7 +91,7 @@ class AwaitCommits(Struct, array_like=True):
 
 
 class Committed(Struct, array_like=True):
-    """The answer to `AwaitCommits`."""
+    """The response to `AwaitCommits`."""
 
     refusal: str
 
@@ -122,7 +122,7 @@ class Step(IntEnum):
 
 
 class Advice(Struct, array_like=True):
-    """The answer to `Report`."""
+    """The response to `Report`."""
 
     problem: str  # why there is no whole last point, so far
     step: Step = Step.LEAVE
@@ -136,13 +136,18 @@ class AskSaved(Struct, array_like=True):
 
 
 class Saved(Struct, array_like=True):
-    """The answer to `AskSaved`."""
+    """The response to `AskSaved`."""
 
     refusal: str
     ends: list[tuple[Key, int]] = []
 
 
-TAKE_MARKS = Method(BACKUP_METHODS[0], TakeMarks, Marks)
+def refusal_of(response: Collected | Released | Committed | None) -> str:
+    """Return why a call has failed; empty if it has not."""
+    return "does not answer" if response is None else response.refusal
+
+
+COLLECT_OFFSETS = Method(BACKUP_METHODS[0], CollectOffsets, Collected)
 RELEASE = Method(BACKUP_METHODS[1], Release, Released)
 UPLOAD = Method(BACKUP_METHODS[2], Upload, Uploaded)
 AWAIT_COMMITS = Method(BACKUP_METHODS[3], AwaitCommits, Committed)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from mmap import mmap
 from typing import NamedTuple
 
-from kbroker.bucket import rows
+from kbroker.bucket import planner
 from kbroker.bucket.layout import Key
-from kbroker.bucket.marked import MarkedLogs
+from kbroker.bucket.pins import PinnedLogs
 from kbroker.cooperative import Steps, in_thread
 from kbroker.errors import KafkaError
 from kbroker.protocol.crc import crc32c_from
@@ -24,11 +24,11 @@ _COMPACTED = "compaction could not wait for its upload"
 
 
 class Unreadable(Exception):
-    """The log cannot give the batches of the cut. The text says why."""
+    """The log cannot give the batches of the offset snapshot. The text says why."""
 
 
 class Deleted(Unreadable):
-    """The batches were deleted after the cut."""
+    """The batches were deleted after the offset snapshot."""
 
 
 class Piece(NamedTuple):
@@ -43,14 +43,14 @@ class Piece(NamedTuple):
 
 
 class LogReader:
-    """A partition's log up to its mark. The methods raise Unreadable."""
+    """A partition's log up to its end offset. The methods raise Unreadable."""
 
-    def __init__(self, marked: MarkedLogs, key: Key, threads: Threads) -> None:
-        found = marked.get(key)
+    def __init__(self, pins: PinnedLogs, key: Key, threads: Threads) -> None:
+        found = pins.get(key)
         if found is None:
             raise Unreadable(_COMPACTED)
-        self.partition, self.mark = found
-        self._marked = marked
+        self.partition, self.offsets = found
+        self._pins = pins
         self._log = self.partition.log
         self._threads = threads
         self._check_unchanged()
@@ -64,8 +64,8 @@ class LogReader:
         """The size of the whole log."""
         return self._log.size
 
-    def seen_from(self, offset: int) -> Steps[rows.Local]:
-        """Return the facts that decide on a row which ends at `offset`."""
+    def seen_from(self, offset: int) -> Steps[planner.Local]:
+        """Return the facts that decide on an entry which ends at `offset`."""
         log, beyond = self._log, 0
         region = yield from self._find(offset, log.readable, 0, min_one=True)
         if region is not None:
@@ -74,11 +74,11 @@ class LogReader:
                 if segment.file is region.file:
                     break
             beyond -= region.at
-        return rows.Local(self.epochs.epoch_at(offset - 1), log.size - beyond, beyond, log.may_have_gaps)
+        return planner.Local(self.epochs.epoch_at(offset - 1), log.size - beyond, beyond, log.may_have_gaps)
 
     def read(self, offset: int, head: Piece | None = None) -> Steps[Piece]:
         """Return the batches from the one that holds `offset`, as many as fit a chunk, behind a `head` that ends there."""
-        end, room = self.mark.end, rows.CHUNK_BYTES_MAX
+        end, room = self.offsets.end, planner.CHUNK_BYTES_MAX
         piece, buffer = head or Piece(memoryview(b""), 0, offset, offset, True), None
         while piece.end < end and len(piece.data) < room:
             used = len(piece.data)
@@ -97,9 +97,9 @@ class LogReader:
         return piece
 
     def _check_unchanged(self) -> None:
-        if self._marked.get(self.mark.key) is None:
+        if self._pins.get(self.offsets.key) is None:
             raise Unreadable(_COMPACTED)
-        if not self.partition.is_leader or self.partition.leader_epoch != self.mark.leader_epoch:
+        if not self.partition.is_leader or self.partition.leader_epoch != self.offsets.leader_epoch:
             raise Unreadable(
                 "its leader has changed" if self.partition.gone is None else "its replica is gone"
             )
@@ -127,7 +127,7 @@ class LogReader:
         try:
             yield from self._log.load_paced(region, self._threads)
             piece = yield in_thread(
-                self._threads, _with_region, piece, region, buffer, self.epochs, self.mark.end, gaps
+                self._threads, _with_region, piece, region, buffer, self.epochs, self.offsets.end, gaps
             )
         except (OSError, scan.Damaged) as error:
             raise self._failure(error, piece.end) from error

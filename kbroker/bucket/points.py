@@ -1,6 +1,6 @@
 """`OwnPoints`: the series of restore points that this cluster writes, in the bucket and in the cluster's log.
 
-A point is the cluster's own if the cluster has committed its token before (rule B6a). Knows nothing of cuts and uploads.
+A point is the cluster's own if the cluster has committed its token before (rule B6a). Knows nothing of uploads.
 """
 
 from __future__ import annotations
@@ -8,16 +8,15 @@ from __future__ import annotations
 from functools import partial
 
 from kbroker.bucket import layout
-from kbroker.bucket.layout import Point, Summary
+from kbroker.bucket.context import BackupContext
+from kbroker.bucket.layout import Key, Point, Summary
 from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
 from kbroker.cluster import commands as c
 from kbroker.cluster.lineage import is_drill
-from kbroker.cluster.log import ReplicatedLog
 from kbroker.cooperative import Steps, in_thread
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import same_cluster_id
 from kbroker.observe import logs
-from kbroker.seams import Random, Threads
 
 logger = logs.get_logger("backup")
 
@@ -29,17 +28,20 @@ class ForeignPrefix(BucketError):
 class OwnPoints:
     """Used by the controller. The methods raise BucketError, and KafkaError where another controller was faster."""
 
-    def __init__(self, bucket: Bucket, cluster: ReplicatedLog, *, threads: Threads, random: Random) -> None:
-        self._bucket = bucket
-        self._cluster = cluster
-        self._state = cluster.state
-        self._threads = threads
-        self._random = random
+    def __init__(self, context: BackupContext) -> None:
+        self._bucket, self._cluster, self._state = context.bucket, context.cluster, context.cluster.state
+        self._threads, self._random = context.threads, context.random
         # A point whose creation has failed, and may still take effect. The next try has its token, so that an outage
         # does not push that token out of the cluster's state.
         self._in_doubt: Summary | None = None
         self.newest: Point | None = None  # None: not read yet, or the next point builds on none
         self.numbers: list[int] = []  # of the points in the bucket at the last `catch_up`, sorted
+
+    @property
+    def saved_ends(self) -> list[tuple[Key, int]]:
+        """The offsets up to which the newest point has the records of the logs."""
+        entries = self.newest.entries if self.newest else []
+        return [(entry.key, entry.end) for entry in entries if entry.start < entry.end]
 
     def catch_up(self) -> Steps[None]:
         """Find the newest point in the bucket, and adopt it if a former controller could not."""

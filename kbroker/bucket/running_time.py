@@ -7,7 +7,7 @@ controllers does not count: after a start, a long stop cannot be told from a wro
 
 from __future__ import annotations
 
-from kbroker.bucket.cuts import Cut
+from kbroker.bucket.offset_snapshot import OffsetSnapshot
 from kbroker.bucket.points import OwnPoints
 from kbroker.cluster.state import ClusterState
 from kbroker.seams import Clock
@@ -26,11 +26,11 @@ class RunningTime:
         """Return the present time."""
         return self._at(self._clock.monotonic())
 
-    def of_cut(self, cut: Cut) -> int:
-        """Return the time for the point of a cut. A bucket's first point sets the clock."""
+    def of_snapshot(self, snapshot: OffsetSnapshot) -> int:
+        """Return the time for the point of an offset snapshot. A bucket's first point sets the clock."""
         if self._state.backup.swept_ms < 0:
-            self._offset_ms = cut.time_ms - _ms(cut.began)
-        return self._at(cut.began)
+            self._offset_ms = snapshot.time_ms - _ms(snapshot.began)
+        return self._at(snapshot.began)
 
     def _at(self, monotonic: float) -> int:
         newest = self._points.newest

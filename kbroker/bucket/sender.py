@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from mmap import mmap
 
-from kbroker.bucket import layout, rows
+from kbroker.bucket import layout, planner
 from kbroker.bucket.layout import Extent, Index
 from kbroker.bucket.pieces import Piece
 from kbroker.bucket.store import Bucket
@@ -67,7 +67,7 @@ class Sender:
         self._error: BaseException | None = None
         self._pack: tuple[str, mmap] | None = None
         self.unstored: set[str] = set()  # named, and not known to be in the bucket
-        self.witness = ""  # an object that is stored
+        self.sample_name = ""  # of an object that is stored
         self.stored_bytes = 0
 
     def chunk(self, piece: Piece) -> Steps[Extent]:
@@ -83,7 +83,7 @@ class Sender:
             yield from self._send_pack()
         if self._pack is None:
             name = layout.data_name(self._number, self._random.getrandbits(64), "pack")
-            self._pack = name, mmap(-1, max(PACK_BYTES_MAX, rows.CHUNK_BYTES_MIN))
+            self._pack = name, mmap(-1, max(PACK_BYTES_MAX, planner.CHUNK_BYTES_MIN))
             self.unstored.add(name)
         name, buffer = self._pack
         buffer.write(piece.data)
@@ -139,7 +139,7 @@ class Sender:
         self._error = self._error or error
         if error is None:
             self.unstored.discard(name)
-            self.witness = name
+            self.sample_name = name
             self.stored_bytes += size
 
     def _check(self) -> None:

@@ -1,5 +1,6 @@
-"""`Sweep`: deletes old points and the objects that no kept point needs, and finds objects that the newest point lacks.
+"""The bucket's garbage collection. `Sweeper` decides whether it is due, and a `Sweep` does it.
 
+A sweep deletes old points and the objects that no kept point needs, and finds objects that the newest point lacks.
 Later points reach only what the oldest kept point reaches, and objects with higher numbers (rule B7b). So two points
 decide: that one, and the newest whole one up to it. Objects of other names are never touched.
 A store may protect objects for a time. The sweep deletes the others, and the protected points stay usable (rule B8e).
@@ -11,18 +12,19 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import islice
+from math import inf
 from typing import NamedTuple
 
 from kbroker.bucket import layout
-from kbroker.bucket.layout import Key, Point, Row, Summary
-from kbroker.bucket.points import read_point
+from kbroker.bucket.context import EXPECTED, BackupContext
+from kbroker.bucket.layout import Key, PartitionEntry, Point, Summary
+from kbroker.bucket.points import OwnPoints, read_point
+from kbroker.bucket.running_time import RunningTime
 from kbroker.bucket.store import Bucket, BucketError, Listed, ObjectDamaged, ObjectMissing, ObjectProtected
 from kbroker.cluster.commands import SweepPoints
-from kbroker.cluster.log import ReplicatedLog
-from kbroker.cooperative import Steps, in_thread
+from kbroker.cooperative import Job, Steps, in_thread
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
-from kbroker.seams import Threads
 
 logger = logs.get_logger("backup")
 
@@ -30,6 +32,10 @@ logger = logs.get_logger("backup")
 OBJECTS_PER_STEP = 1000
 # After so many failed deletions in a row the younger objects are left alone: a retention policy protects them too.
 FAILURES_MAX = 5
+# A sweep that has failed is repeated after this share of the time between sweeps, unless objects were protected.
+RETRY_SHARE = 0.1
+
+UploadAnew = Callable[[set[Key]], None]  # takes the partitions whose objects are lost
 
 
 class Now(NamedTuple):
@@ -43,24 +49,73 @@ class Now(NamedTuple):
         return min(self.wall_ms - summary.time_ms, self.running_ms - summary.ages_from_ms)
 
 
-class Sweep:
-    """One sweep, beside the rounds. `numbers` are the points in the bucket, of which `newest` is the last."""
+class Sweeper:
+    """Starts one sweep at a time for a controller, and remembers how the last one ended."""
 
     def __init__(
-        self,
-        bucket: Bucket,
-        cluster: ReplicatedLog,
-        numbers: list[int],
-        newest: Point,
-        *,
-        threads: Threads,
-        upload_anew: Callable[[set[Key]], None],
+        self, context: BackupContext, points: OwnPoints, running_time: RunningTime, upload_anew: UploadAnew
     ) -> None:
-        self._bucket = bucket
-        self._cluster = cluster
+        self._context = context
+        self._points = points
+        self._running_time = running_time
+        self._upload_anew = upload_anew
+        self._job: Job[None] | None = None
+        self._tried_at = self._repacked_at = -inf
+        self._needs_retry = False
+        self.problem = ""  # of the last sweep
+
+    def is_due(self) -> bool:
+        """Tell whether `kbroker.bucket.sweep.interval.ms` has passed, or a failed sweep should be retried."""
+        swept_ms = self._context.cluster.state.backup.swept_ms
+        interval_ms = self._context.settings.kbroker_bucket_sweep_interval_ms
+        if swept_ms < 0 or (self._job is not None and not self._job.ended):
+            return False
+        if self._context.clock.monotonic() < self._tried_at + interval_ms * 0.001 * RETRY_SHARE:
+            return False
+        return self._needs_retry or self._running_time.now_ms() - swept_ms >= interval_ms
+
+    def start_after(self, back_up: Callable[[bool], Steps[None]], began: float) -> Steps[None]:
+        """Run `back_up(repacks)`, and then start a sweep in a job of its own. An error before that is raised too."""
+        context, points, self._tried_at = self._context, self._points, began
+        # A repack uploads logs anew, so the retries of a failed sweep go without it.
+        interval_seconds = context.settings.kbroker_bucket_sweep_interval_ms * 0.001
+        repacks = not self._needs_retry or began >= self._repacked_at + interval_seconds
+        try:
+            yield from back_up(repacks)
+            self._repacked_at = began if repacks else self._repacked_at
+            yield from points.catch_up()  # rule B6b: the backup may have taken long enough for a twin to sweep
+        except EXPECTED as error:
+            self._ended(error)
+            raise
+        if points.newest is not None:
+            sweep = Sweep(context, points.numbers, points.newest, self._upload_anew)
+            now = Now(context.clock.wall_ms(), self._running_time.now_ms())
+            steps = sweep.run(now, context.settings.kbroker_bucket_keep_ms)
+            self._job = Job(steps, context.queue, self._ended, expected=EXPECTED)
+            self._job.start()
+
+    def cancel(self) -> None:
+        """Give up the running sweep."""
+        if self._job is not None:
+            self._job.cancel()
+
+    def _ended(self, error: BaseException | None) -> None:
+        problem = "" if error is None else str(error)
+        if problem and problem != self.problem:
+            logger.warning("bucket not swept", url=self._context.bucket.url, why=problem)
+        self.problem = problem
+        self._needs_retry = error is not None and not isinstance(error, ObjectProtected)
+
+
+class Sweep:
+    """One sweep, beside the backups. `numbers` are the points in the bucket, of which `newest` is the last."""
+
+    def __init__(
+        self, context: BackupContext, numbers: list[int], newest: Point, upload_anew: UploadAnew
+    ) -> None:
+        self._bucket, self._cluster, self._threads = context.bucket, context.cluster, context.threads
         self._numbers = numbers
         self._newest = newest
-        self._threads = threads
         self._upload_anew = upload_anew
         self._objects = self._bytes = 0  # deleted
         self._failure: BucketError | None = None  # of the first deletion that has failed
@@ -75,8 +130,8 @@ class Sweep:
         try:
             for number in sorted(kept.intersection([floor, *self._numbers])):
                 point = yield in_thread(self._threads, read_point, self._bucket, number)
-                for row in point.rows:
-                    needed.update((yield from self._objects_of(row)))
+                for entry in point.entries:
+                    needed.update((yield from self._objects_of(entry)))
         except (ObjectDamaged, ObjectMissing):  # nothing is deleted; a later sweep has another floor
             yield from self._sweep_data(0, needed, set())
             raise
@@ -123,9 +178,9 @@ class Sweep:
             with suppress(ObjectDamaged, ObjectMissing):  # this point is of no use; the next may be
                 if number != covered + 1:
                     point = yield in_thread(self._threads, read_point, self._bucket, number)
-                    for row in point.rows:
+                    for entry in point.entries:
                         with suppress(ObjectDamaged, ObjectMissing):
-                            needed.update((yield from self._objects_of(row)))
+                            needed.update((yield from self._objects_of(entry)))
                 covered = number
 
     def _old_enough(self, now: Now, keep_ms: int) -> Steps[tuple[int, int]]:
@@ -139,11 +194,11 @@ class Sweep:
                 floor, spared = number, number if summary.is_whole else spared
         return floor, spared
 
-    def _objects_of(self, row: Row) -> Steps[dict[str, int]]:
-        """Return the least size of each object that a row needs."""
-        if not row.indexes:
-            return _sizes(self._bucket, row)
-        sizes: dict[str, int] = yield in_thread(self._threads, _sizes, self._bucket, row)
+    def _objects_of(self, entry: PartitionEntry) -> Steps[dict[str, int]]:
+        """Return the least size of each object that an entry needs."""
+        if not entry.indexes:
+            return _sizes(self._bucket, entry)
+        sizes: dict[str, int] = yield in_thread(self._threads, _sizes, self._bucket, entry)
         return sizes
 
     def _sweep_data(self, floor: int, needed: set[str], staying: set[int]) -> Steps[None]:
@@ -152,8 +207,8 @@ class Sweep:
         Report the objects that the newest point misses, also if nothing can be deleted.
         """
         missing: dict[str, int] = {}
-        for row in self._newest.rows:
-            for name, size in ((yield from self._readable_objects_of(row)) or {}).items():
+        for entry in self._newest.entries:
+            for name, size in ((yield from self._readable_objects_of(entry)) or {}).items():
                 missing[name] = max(size, missing.get(name, 0))
         listing = _listing(self._bucket)
         while some := (yield in_thread(self._threads, _next_objects, listing)):
@@ -168,26 +223,26 @@ class Sweep:
                 left = yield from self._delete(sorted(each.name for each in garbage))
                 self._objects += len(garbage) - len(left)
                 self._bytes += sum(each.size for each in garbage if each.name not in left)
-        for row in self._newest.rows if missing else ():
-            if lost := missing.keys() & ((yield from self._readable_objects_of(row)) or ()):
-                self._report(row, f"{min(lost)} is missing or too short")
+        for entry in self._newest.entries if missing else ():
+            if lost := missing.keys() & ((yield from self._readable_objects_of(entry)) or ()):
+                self._report(entry, f"{min(lost)} is missing or too short")
 
-    def _readable_objects_of(self, row: Row) -> Steps[dict[str, int] | None]:
+    def _readable_objects_of(self, entry: PartitionEntry) -> Steps[dict[str, int] | None]:
         try:
-            return (yield from self._objects_of(row))
+            return (yield from self._objects_of(entry))
         except (ObjectDamaged, ObjectMissing) as error:
-            self._report(row, str(error))
+            self._report(entry, str(error))
             return None
 
-    def _report(self, row: Row, why: str) -> None:
-        topic = self._cluster.state.topics_by_id.get(row.topic_id)
+    def _report(self, entry: PartitionEntry, why: str) -> None:
+        topic = self._cluster.state.topics_by_id.get(entry.topic_id)
         logger.error(
             "the bucket has lost an object: the partition is uploaded anew",
-            partition=f"{row.topic_id if topic is None else topic.name}-{row.partition}",
+            partition=f"{entry.topic_id if topic is None else topic.name}-{entry.partition}",
             why=why,
             cure="let no lifecycle rule and no other program delete below the prefix",
         )
-        self._upload_anew({row.key})
+        self._upload_anew({entry.key})
 
 
 def _delete(bucket: Bucket, names: list[str]) -> tuple[set[str], BucketError | None]:
@@ -216,9 +271,9 @@ def _summary_of(bucket: Bucket, number: int) -> Summary | None:
         return None
 
 
-def _sizes(bucket: Bucket, row: Row) -> dict[str, int]:
-    sizes = {each.name: each.size for each in row.indexes}
-    return sizes | {each.name: each.at + each.size for each in layout.extents_of(row, bucket.get)}
+def _sizes(bucket: Bucket, entry: PartitionEntry) -> dict[str, int]:
+    sizes = {each.name: each.size for each in entry.indexes}
+    return sizes | {each.name: each.at + each.size for each in layout.extents_of(entry, bucket.get)}
 
 
 def _listing(bucket: Bucket) -> Iterator[Listed]:

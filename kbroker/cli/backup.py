@@ -213,9 +213,9 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
 
 def _check(bucket: Bucket, point: Point) -> tuple[int, list[dict[str, Any]]]:
     """Return the number of a point's sound records, and its faults."""
-    records, done, rows = 0, 0, [(row, row.start) for row in point.rows]
+    records, done, wanted = 0, 0, [(entry, entry.start) for entry in point.entries]
     with Progress("verifying", total_bytes=point.summary.data_bytes) as progress:
-        planned, faults = _tried(partial(reads.plan, bucket, indexes={}), rows)
+        planned, faults = _tried(partial(reads.plan, bucket, indexes={}), wanted)
         check = partial(_tried, partial(_records_in, bucket))
         for read, (count, found) in _side_by_side(check, planned, READS_AT_ONCE):
             records += count
@@ -252,16 +252,16 @@ def _records_in(bucket: Bucket, read: Read) -> tuple[int, list[Fault]]:
         if not (fetched := salvage(bucket, read)).faults:
             break
     count = 0
-    for (row, extent), view in zip(read.parts, fetched.views, strict=True):
+    for (entry, extent), view in zip(read.parts, fetched.views, strict=True):
         try:
             for batch in reads.batches_of(extent, view):
                 if not batch.crc_ok:
                     raise ObjectDamaged(
                         f"{read.name} is damaged: the batch at offset {batch.base_offset} has a wrong CRC"
                     )
-                count += batch.count if batch.next_offset > row.start and not batch.is_control else 0
+                count += batch.count if batch.next_offset > entry.start and not batch.is_control else 0
         except ObjectDamaged as damage:
-            fetched.faults.extend(reads.faults_of(row, [(extent.base, extent.end)], damage))
+            fetched.faults.extend(reads.faults_of(entry, [(extent.base, extent.end)], damage))
     return count, fetched.faults
 
 

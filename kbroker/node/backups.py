@@ -55,15 +55,10 @@ def new_backup(
             )
         return None
     from kbroker.bucket.backup import Backup
+    from kbroker.bucket.context import BackupContext
 
-    return Backup(
-        bucket,
-        settings=settings,
-        cluster=cluster,
-        partitions=partitions,
-        calls=calls,
-        health=health,
-        clock=clock,
-        threads=threads,
-        random=random,
-    )
+    pool = threads.pool(
+        "bucket-points", 2, low_priority=True
+    )  # a thread for the backup, and one for the sweep
+    context = BackupContext(bucket, settings, cluster, calls, clock, pool, partitions.directory.queue, random)
+    return Backup(context, partitions, health, threads)

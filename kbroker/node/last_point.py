@@ -1,28 +1,29 @@
-"""The first step of the stop of a broker that has a bucket: the wait for a last restore point, where one is needed."""
+"""The first step of the stop of a broker that has a bucket: the wait for a last restore point, where one is needed.
+
+`bucket/shutdown.py` describes the stages, which the controller leads. Imported only by a broker that has a bucket.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from kbroker.bucket.methods import Phase, Step
+from kbroker.bucket.shutdown_reporter import ShutdownReporter
 from kbroker.node import waiting
 from kbroker.observe import logs
 from kbroker.server.connections import Connections
 from kbroker.server.services import Services
 
-if TYPE_CHECKING:
-    from kbroker.bucket.departure import Departure
-
 logger = logs.get_logger("backup")
 
-# Time that requests under way and appended records get to be committed before the last cut.
+# Time that requests under way and appended records get to be committed before the last backup.
 COMMIT_SECONDS = 5.0
 # A stop that has waited so long says what for.
 NOTICE_SECONDS = 1.0
 
 
 async def await_last_point(
-    departure: Departure,
+    reporter: ShutdownReporter,
     services: Services,
     connections: Connections,
     *,
@@ -34,7 +35,7 @@ async def await_last_point(
     began = clock.monotonic()
 
     def is_over() -> bool:
-        return departure.may_leave or bool(obstacle()) or clock.monotonic() >= began + seconds
+        return reporter.may_leave or bool(obstacle()) or clock.monotonic() >= began + seconds
 
     def is_settled() -> bool:
         return not services.driver.running and waiting.all_committed(services.partitions)
@@ -45,8 +46,8 @@ async def await_last_point(
         began + NOTICE_SECONDS,
         lambda: logger.info("stop waits for a last restore point", seconds_max=seconds),
     )
-    departure.note_stopping()
-    await waiting.until(clock, lambda: departure.must_drop_clients or is_over())
+    reporter.enter(Phase.STOPPING)
+    await waiting.until(clock, lambda: reporter.advice.step is Step.DROP_CLIENTS or is_over())
     if not is_over():
         turn_clients_away()
         connections.pause_all()
@@ -54,12 +55,12 @@ async def await_last_point(
         if not waiting.all_committed(services.partitions):
             logger.warning("the last restore point may lack records of acks=1", why="they are not committed")
         services.turn.run()
-        connections.disconnect_all()  # a request that still waits must not be acknowledged after the cut
-        departure.note_quiet()
+        connections.disconnect_all()  # a request that still waits must not be acknowledged after the backup
+        reporter.enter(Phase.QUIET)
         await waiting.until(clock, is_over)
     notice.cancel()
-    advice = departure.advice
-    if not (departure.may_leave or advice.point):
+    advice = reporter.advice
+    if not (reporter.may_leave or advice.point):
         why = obstacle() or f"kbroker.bucket.stop.timeout.ms is over: {advice.problem}"
         logger.warning("stop without a whole last restore point", why=why)
     elif advice.problem:

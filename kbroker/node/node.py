@@ -391,7 +391,7 @@ class Node:
 
         self.health.stop()
         await await_last_point(
-            backup.departure,
+            backup.shutdown_reporter,
             self.services,
             self.connections,
             turn_clients_away=turn_clients_away,

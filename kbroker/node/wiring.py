@@ -184,7 +184,7 @@ def build_background(services: Services, *, compact_in_process: bool = False) ->
             clock=services.clock,
             threads=directory.threads,
             in_process=compact_in_process,
-            uploads=None if services.backup is None else services.backup.leader,
+            uploads=None if services.backup is None else services.backup.participant,
         ),
     )
 

@@ -184,7 +184,7 @@ class Partition(Observer, Settler):
         self._watchers: dict[Watcher, None] | None = None
         self.gone: ErrorCode | None = None  # why this partition is not served any more
         self.has_deadlines = False  # `Replicas` watches the deadlines of this partition's waiters
-        self.is_held = False  # the high watermark does not rise: a backup takes its cut
+        self.is_held = False  # the high watermark does not rise: a backup collects its offsets
         self.is_leader = False
         self.was_in_sync = False  # at some time: it is no copy in the making
         state = config.state

@@ -5,7 +5,7 @@ from uuid import UUID
 import pytest
 
 from kbroker.bucket import layout
-from kbroker.bucket.layout import Extent, Point, Row, Summary
+from kbroker.bucket.layout import Extent, PartitionEntry, Point, Summary
 from kbroker.bucket.store import ObjectDamaged
 
 EXTENTS = (
@@ -13,7 +13,7 @@ EXTENTS = (
     Extent("data/000000000007-00000000000000bb.pack", 50, 70, 1, 10, 11, True),
 )
 INDEX, INDEX_BYTES = layout.encode_index(layout.data_name(7, 0xCC, "index"), EXTENTS[:1])
-ROW = Row(UUID(int=1), 2, 3, 11, 4, (INDEX,), EXTENTS[1:], leader_epoch=5)
+ROW = PartitionEntry(UUID(int=1), 2, 3, 11, 4, (INDEX,), EXTENTS[1:], leader_epoch=5)
 POINT = Point(
     Summary(7, b"token", "cluster", 1_700_000_000_000, "", 1, 3, 0, 970, 3, "0.8.0"), b"state", [ROW]
 )
@@ -34,13 +34,13 @@ def test_the_objects_of_the_first_release_are_read():
     point = layout.decode_point(NAME, RELEASED_POINT)
 
     assert (POINT.summary, b"state") == (point.summary, point.state)
-    assert list(EXTENTS) == list(layout.extents_of(point.rows[0], lambda name: RELEASED_INDEX))
+    assert list(EXTENTS) == list(layout.extents_of(point.entries[0], lambda name: RELEASED_INDEX))
 
 
 def test_a_point_is_read_back_and_its_summary_from_its_first_bytes():
     data = layout.encode_point(Point(POINT.summary, POINT.state, [ROW] * 1000))
 
-    assert [ROW] * 1000 == layout.decode_point(NAME, data).rows
+    assert [ROW] * 1000 == layout.decode_point(NAME, data).entries
     assert POINT.summary == layout.decode_summary(NAME, data[:100])
 
 
@@ -63,16 +63,16 @@ def test_a_point_under_another_number_is_refused():
 
 
 def test_a_point_that_names_an_object_outside_its_prefix_is_refused():
-    row = Row(UUID(int=1), 0, extents=(Extent("../../etc/passwd", 0, 1, 0, 0, 1, True),))
+    entry = PartitionEntry(UUID(int=1), 0, extents=(Extent("../../etc/passwd", 0, 1, 0, 0, 1, True),))
 
     with pytest.raises(ObjectDamaged):
-        layout.decode_point(NAME, layout.encode_point(Point(POINT.summary, b"", [row])))
+        layout.decode_point(NAME, layout.encode_point(Point(POINT.summary, b"", [entry])))
 
 
-def test_extents_below_the_start_of_a_row_are_left_out():
-    row = Row(UUID(int=1), 0, 10, 11, 4, (INDEX,), EXTENTS[1:])
+def test_extents_below_the_start_of_an_entry_are_left_out():
+    entry = PartitionEntry(UUID(int=1), 0, 10, 11, 4, (INDEX,), EXTENTS[1:])
 
-    assert [EXTENTS[1]] == list(layout.extents_of(row, lambda name: INDEX_BYTES))
+    assert [EXTENTS[1]] == list(layout.extents_of(entry, lambda name: INDEX_BYTES))
 
 
 @pytest.mark.parametrize(

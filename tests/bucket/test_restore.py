@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from kbroker.bucket import layout
-from kbroker.bucket.layout import Row
+from kbroker.bucket.layout import PartitionEntry
 from kbroker.bucket.restore import points, reads
 from kbroker.bucket.store import BucketRefused
 from kbroker.cluster import commands as c
@@ -55,11 +55,11 @@ def refusal(broker):
 def test_each_log_has_its_start_its_gaps_and_its_end_also_after_a_crash(tmp_path, fsync):
     backup = HandMade(tmp_path / "backup", partitions=6)
     backup.point(
-        backup.row(batch_at(0, 2), batch_at(2, padding=300_000) + batch_at(3)),
-        backup.row(batch_at(100, 2), batch_at(102, 2) + batch_at(104, 3), partition=1, start=105),
-        backup.row(batch_at(7) + batch_at(20), partition=2, start=5, end=30),  # compacted
-        backup.row(partition=3, start=40, end=40, is_left_out=True),
-        backup.row(partition=4, start=0, end=9),  # compaction has left nothing
+        backup.entry(batch_at(0, 2), batch_at(2, padding=300_000) + batch_at(3)),
+        backup.entry(batch_at(100, 2), batch_at(102, 2) + batch_at(104, 3), partition=1, start=105),
+        backup.entry(batch_at(7) + batch_at(20), partition=2, start=5, end=30),  # compacted
+        backup.entry(partition=3, start=40, end=40, is_left_out=True),
+        backup.entry(partition=4, start=0, end=9),  # compaction has left nothing
     )
     before = contents(backup.folder)
 
@@ -78,7 +78,7 @@ def test_each_log_has_its_start_its_gaps_and_its_end_also_after_a_crash(tmp_path
 
 
 def test_the_same_flag_at_a_later_start_needs_no_backup_any_more(backup, restored):
-    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.entry(batch_at(0)))
     with restored(kbroker_restore_at="2030-01-01") as broker:
         broker.produce("t", "1")
     shutil.rmtree(backup.folder)
@@ -91,9 +91,9 @@ def test_the_same_flag_at_a_later_start_needs_no_backup_any_more(backup, restore
 
 
 def test_flags_that_stayed_set_restore_nothing_older_than_the_own_backup(backup, restored, tmp_path):
-    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.entry(batch_at(0)))
     own = HandMade(tmp_path / "backup-2")
-    own.point(own.row(batch_at(0, 2)))
+    own.point(own.entry(batch_at(0, 2)))
 
     said = refusal(restored(kbroker_bucket_url=own.url))
     shutil.rmtree(backup.folder)
@@ -106,7 +106,7 @@ def test_flags_that_stayed_set_restore_nothing_older_than_the_own_backup(backup,
 
 
 def test_an_own_bucket_with_a_damaged_point_or_out_of_reach_lets_no_restore_begin(backup, restored, tmp_path):
-    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.entry(batch_at(0)))
     own = HandMade(tmp_path / "own")
     own.bucket.put(layout.point_name(7), b"damaged")
 
@@ -116,9 +116,9 @@ def test_an_own_bucket_with_a_damaged_point_or_out_of_reach_lets_no_restore_begi
 
 
 def test_an_interrupted_restore_goes_on_whatever_the_own_bucket_holds(backup, restored, tmp_path):
-    row = backup.row(batch_at(0))
-    backup.point(row)
-    own, name = HandMade(tmp_path / "own"), row.extents[0].name
+    entry = backup.entry(batch_at(0))
+    backup.point(entry)
+    own, name = HandMade(tmp_path / "own"), entry.extents[0].name
     whole = backup.bucket.get(name)
     backup.bucket.delete([name])
     assert "is missing" in refusal(restored(kbroker_bucket_url=own.url))
@@ -148,7 +148,7 @@ def test_the_proposed_prefix_lies_beside_both_backups(own, source, following):
 
 
 def test_a_used_directory_is_refused_and_keeps_its_records(backup, restored):
-    backup.point(backup.row(batch_at(0, 5)))
+    backup.point(backup.entry(batch_at(0, 5)))
     with restored(kbroker_restore_url="") as broker:
         broker.produce("t", "0")
 
@@ -162,9 +162,9 @@ def test_a_used_directory_is_refused_and_keeps_its_records(backup, restored):
     "fault, words", [("missing", "is missing"), ("flipped", "checksum is wrong"), ("cut", "bytes were")]
 )
 def test_a_faulty_object_is_named_and_the_restore_goes_on_once_it_is_back(backup, restored, fault, words):
-    row = backup.row(batch_at(10, 2), batch_at(12), batch_at(13), start=11)
-    backup.point(row)
-    first, name = row.extents[0].name, row.extents[2].name
+    entry = backup.entry(batch_at(10, 2), batch_at(12), batch_at(13), start=11)
+    backup.point(entry)
+    first, name = entry.extents[0].name, entry.extents[2].name
     whole = backup.bucket.get(name)
     if fault == "missing":
         backup.bucket.delete([name])
@@ -175,7 +175,7 @@ def test_a_faulty_object_is_named_and_the_restore_goes_on_once_it_is_back(backup
 
     backup.bucket.put(name, whole)
     backup.bucket.delete([first])  # it is not read again
-    backup.point(backup.row(batch_at(0, 50)))  # nor is a newer point taken
+    backup.point(backup.entry(batch_at(0, 50)))  # nor is a newer point taken
     with restored(kbroker_restore_url="") as broker:
         assert [11, 12, 13] == offsets(broker)
 
@@ -191,7 +191,7 @@ def test_wrong_options_are_named_before_a_directory_is_made(backup, restored, tm
 
 
 def test_a_start_with_the_wrong_prefix_leaves_the_directory_fit_for_the_right_one(backup, restored):
-    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.entry(batch_at(0)))
 
     assert "has no restore point" in refusal(restored(kbroker_restore_url=f"{backup.url}-typo"))
 
@@ -208,7 +208,7 @@ def test_a_point_of_a_later_feature_level_is_refused(backup, restored):
 
 def test_a_topic_name_that_leads_out_of_the_directory_is_refused(backup, restored, tmp_path):
     backup.scene.state.topics["t"].name = "../outside"
-    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.entry(batch_at(0)))
 
     assert "was not written by kbroker (Topic name is invalid" in refusal(restored())
     assert ["backup", "data"] == sorted(each.name for each in tmp_path.iterdir())
@@ -216,7 +216,7 @@ def test_a_topic_name_that_leads_out_of_the_directory_is_refused(backup, restore
 
 def test_a_point_larger_than_the_disk_is_refused_before_it_is_read(backup, restored):
     extent = layout.Extent(layout.data_name(1, 1, "chunk"), 0, 1 << 60, 0, 0, 1, True)
-    backup.point(Row(TOPIC_ID, 0, end=1, extents=(extent,)))
+    backup.point(PartitionEntry(TOPIC_ID, 0, end=1, extents=(extent,)))
 
     assert "give it a larger volume" in refusal(restored())
 
@@ -244,7 +244,7 @@ def test_the_newest_whole_point_up_to_a_time_is_chosen():
 
 
 def test_a_partial_point_is_restored_only_on_request(backup, restored):
-    backup.point(backup.row(batch_at(0)), flaw="broker 1 was away")
+    backup.point(backup.entry(batch_at(0)), flaw="broker 1 was away")
 
     assert re.search("no whole point.*broker 1 was away.*--allow-partial", refusal(restored()))
 
@@ -262,12 +262,14 @@ def test_a_pack_is_one_request_for_all_its_partitions_and_indexes_are_followed()
     older = backup.stored(batch_at(1), batch_at(0), batch_at(0))
     backup.number = 3
     newer = backup.stored(batch_at(2), batch_at(1), batch_at(1))
-    rows = [Row(TOPIC_ID, at, 0, 3, 0, (index,) * (at == 0), (older[at], newer[at])) for at in range(3)]
+    entries = [
+        PartitionEntry(TOPIC_ID, at, 0, 3, 0, (index,) * (at == 0), (older[at], newer[at])) for at in range(3)
+    ]
 
-    planned = reads.plan(backup.bucket, [(rows[0], 0), (rows[1], 0), (rows[2], 1)]).reads
+    planned = reads.plan(backup.bucket, [(entries[0], 0), (entries[1], 0), (entries[2], 1)]).reads
 
     assert [[(0, 0)], [(0, 1), (1, 0)], [(0, 2), (1, 1), (2, 1)]] == [
-        [(row.partition, extent.base) for row, extent in read.parts] for read in planned
+        [(entry.partition, extent.base) for entry, extent in read.parts] for read in planned
     ]
     assert [batch_at(2), batch_at(1), batch_at(1)] == reads.fetch(backup.bucket, planned[2])
 
@@ -281,12 +283,12 @@ def named_losses(caplog):
 def test_a_damaged_backup_is_refused_and_then_gives_all_that_it_has(tmp_path, caplog):
     backup = HandMade(tmp_path / "backup", partitions=5)
     three = [batch_at(10), batch_at(11, 2) + batch_at(13, 2) + batch_at(15), batch_at(16)]
-    rows = [backup.row(*three, partition=at, start=10) for at in range(5)]
-    index, _ = layout.encode_index(layout.data_name(1, 0, "index"), rows[3].extents[:2])
-    rows[3] = replace(rows[3], indexes=(index,), extents=rows[3].extents[2:])
-    backup.point(*rows)
-    backup.bucket.delete([rows[0].extents[1].name, rows[1].extents[0].name, rows[1].extents[2].name])
-    backup.flip(rows[2].extents[1].name, at=len(batch_at(11, 2)) + 70)
+    entries = [backup.entry(*three, partition=at, start=10) for at in range(5)]
+    index, _ = layout.encode_index(layout.data_name(1, 0, "index"), entries[3].extents[:2])
+    entries[3] = replace(entries[3], indexes=(index,), extents=entries[3].extents[2:])
+    backup.point(*entries)
+    backup.bucket.delete([entries[0].extents[1].name, entries[1].extents[0].name, entries[1].extents[2].name])
+    backup.flip(entries[2].extents[1].name, at=len(batch_at(11, 2)) + 70)
     options = {"data_dir": tmp_path / "data", "kbroker_restore_url": backup.url}
 
     assert re.search(
@@ -315,9 +317,9 @@ def test_a_damaged_backup_is_refused_and_then_gives_all_that_it_has(tmp_path, ca
 def test_records_whose_abort_marker_is_lost_are_committed_by_no_later_marker(backup, tmp_path, caplog):
     before = in_transaction(0, 1) + marker_at(1, 1, COMMIT) + in_transaction(2, 1) + in_transaction(3, 2)
     after = in_transaction(6, 1) + marker_at(7, 1, COMMIT) + in_transaction(8, 1) + marker_at(9, 1, COMMIT)
-    row = backup.row(before, marker_at(4, 1, ABORT) + marker_at(5, 2, ABORT), after)
-    backup.point(row)
-    backup.bucket.delete([row.extents[1].name])
+    entry = backup.entry(before, marker_at(4, 1, ABORT) + marker_at(5, 2, ABORT), after)
+    backup.point(entry)
+    backup.bucket.delete([entry.extents[1].name])
 
     with inside.Broker(kbroker_restore_url=backup.url, kbroker_restore_partial_enable=True) as broker:
         assert [0, 8] == offsets(broker, isolation="read_committed")
@@ -326,10 +328,10 @@ def test_records_whose_abort_marker_is_lost_are_committed_by_no_later_marker(bac
     assert [{"partition": "t-0", "offsets": "4-5", "transactions_aborted_in": "2-10"}] == named_losses(caplog)
 
 
-@pytest.mark.parametrize("at", [20, -1], ids=["summary", "rows"])
+@pytest.mark.parametrize("at", [20, -1], ids=["summary", "entries"])
 def test_a_damaged_point_is_passed_over_only_on_request(backup, restored, at):
-    backup.point(backup.row(batch_at(0)))
-    backup.flip(backup.point(backup.row(batch_at(0, 2))), at=at)
+    backup.point(backup.entry(batch_at(0)))
+    backup.flip(backup.point(backup.entry(batch_at(0, 2))), at=at)
 
     assert re.search("02.point is damaged.*--allow-partial", refusal(restored()))
 
@@ -346,7 +348,7 @@ def test_a_topic_keeps_the_retention_that_it_had_from_its_brokers(tmp_path):
     backup = HandMade(tmp_path / "backup", configs={})
     backup.topic_defaults = restored_state.topic_defaults(Settings({"log.retention.ms": "-1"}))
     own = backup.create("own", 2, configs={"retention.ms": "5"})
-    backup.point(backup.row(batch_at(0)), backup.row(batch_at(0), topic_id=own))
+    backup.point(backup.entry(batch_at(0)), backup.entry(batch_at(0), topic_id=own))
 
     with inside.Broker(kbroker_restore_url=backup.url, log_retention_hours=168) as broker:
         broker.call(retain)
@@ -358,7 +360,7 @@ def test_a_topic_keeps_the_retention_that_it_had_from_its_brokers(tmp_path):
 
 def test_suspended_retention_deletes_nothing_until_a_start_without_it(tmp_path):
     backup = HandMade(tmp_path / "backup", configs={"retention.ms": "5", "retention.bytes": "0"})
-    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.entry(batch_at(0)))
 
     for is_suspended, left in (True, [0]), (False, []):
         options = {"kbroker_restore_url": backup.url, "kbroker_retention_suspended": is_suspended}

@@ -74,7 +74,7 @@ async def test_a_result_is_freed_without_the_garbage_collector():
 async def test_reads_run_ahead_by_a_limited_size(monkeypatch):
     backup, world = HandMade(bucket=MemoryBucket()), AtOnce()
     monkeypatch.setattr(source, "AHEAD_BYTES_MAX", 3 * len(batch_at(0)))
-    planned = reads.plan(backup.bucket, [(backup.row(*map(batch_at, range(6))), 0)]).reads
+    planned = reads.plan(backup.bucket, [(backup.entry(*map(batch_at, range(6))), 0)]).reads
     backup.bucket.requests.clear()
 
     async with aclosing(source.Source(backup.bucket, clock=world, threads=world).fetched(planned)) as fetched:

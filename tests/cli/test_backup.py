@@ -20,7 +20,7 @@ def backup(tmp_path):
 
 
 def test_list_shows_whole_partial_and_damaged_points(cli, backup):
-    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.entry(batch_at(0)))
     backup.point(flaw="broker 1 \x1b[31mwas away")
     backup.flip(backup.point(), at=20)
 
@@ -36,9 +36,9 @@ def test_list_shows_whole_partial_and_damaged_points(cli, backup):
 
 def test_list_finds_the_points_that_have_a_topic_and_tells_it_from_its_successor(cli, backup):
     backup.point()
-    row = backup.row(batch_at(0), topic_id=backup.create("orders", 2))
+    entry = backup.entry(batch_at(0), topic_id=backup.create("orders", 2))
     for flaw in ("", "", "broker 1 was away"):
-        backup.point(row, backup.row(batch_at(0, 9)), flaw=flaw)
+        backup.point(entry, backup.entry(batch_at(0, 9)), flaw=flaw)
     backup.create("orders", 3)
     backup.point()
     backup.scene.apply(c.DeleteTopics([UUID(int=3)]))
@@ -62,8 +62,8 @@ def test_the_parent_of_a_prefix_and_too_early_a_time_lead_to_the_right_ones(cli,
 
 
 def test_verify_reads_the_point_of_a_listed_time_and_writes_nothing(cli, backup):
-    backup.point(backup.row(batch_at(0, 2), batch_at(2)), backup.row(batch_at(0), partition=1))
-    backup.point(backup.row(batch_at(0, 7)))
+    backup.point(backup.entry(batch_at(0, 2), batch_at(2)), backup.entry(batch_at(0), partition=1))
+    backup.point(backup.entry(batch_at(0, 7)))
     before, listed = contents(backup.folder), cli("backup", "list", backup.url).rows
 
     assert (
@@ -75,10 +75,10 @@ def test_verify_reads_the_point_of_a_listed_time_and_writes_nothing(cli, backup)
 
 
 def test_verify_names_every_faulty_object_with_its_partition_and_offsets(cli, backup):
-    rows = backup.row(batch_at(0), batch_at(1)), backup.row(batch_at(0), partition=1)
-    index, _ = layout.encode_index(layout.data_name(1, 0, "index"), rows[0].extents[:1])
-    backup.point(replace(rows[0], indexes=(index,), extents=rows[0].extents[1:]), rows[1])
-    missing, damaged = rows[0].extents[1].name, rows[1].extents[0].name
+    entries = backup.entry(batch_at(0), batch_at(1)), backup.entry(batch_at(0), partition=1)
+    index, _ = layout.encode_index(layout.data_name(1, 0, "index"), entries[0].extents[:1])
+    backup.point(replace(entries[0], indexes=(index,), extents=entries[0].extents[1:]), entries[1])
+    missing, damaged = entries[0].extents[1].name, entries[1].extents[0].name
     backup.bucket.delete([missing])
     backup.flip(damaged)
 

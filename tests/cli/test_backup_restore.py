@@ -103,13 +103,13 @@ def test_each_log_has_its_start_its_gaps_and_its_end_also_after_a_crash(broker, 
         "t", 2, 6, configs | {"min.insync.replicas": "2", "leader.replication.throttled.replicas": "*"}
     )
     backup.point(
-        backup.row(batch_at(0, 2), batch_at(2, padding=300_000) + batch_at(3, padding=20_000), topic_id=id),
-        backup.row(
+        backup.entry(batch_at(0, 2), batch_at(2, padding=300_000) + batch_at(3, padding=20_000), topic_id=id),
+        backup.entry(
             batch_at(100, 2), batch_at(102, 2) + batch_at(104, 3), topic_id=id, partition=1, start=105
         ),
-        backup.row(batch_at(7) + batch_at(20), topic_id=id, partition=2, start=5, end=30),  # compacted
-        backup.row(topic_id=id, partition=3, start=40, end=40, is_left_out=True),
-        backup.row(topic_id=id, partition=4, start=0, end=HUGE),  # compaction has left nothing
+        backup.entry(batch_at(7) + batch_at(20), topic_id=id, partition=2, start=5, end=30),  # compacted
+        backup.entry(topic_id=id, partition=3, start=40, end=40, is_left_out=True),
+        backup.entry(topic_id=id, partition=4, start=0, end=HUGE),  # compaction has left nothing
     )
 
     result = restore("-o", "json").json
@@ -129,7 +129,7 @@ def test_each_log_has_its_start_its_gaps_and_its_end_also_after_a_crash(broker, 
 
 
 def test_a_consumer_gets_no_emptied_batch_of_a_compacted_topic(backup, restore, client):
-    backup.point(backup.row(batch_at(0), build_batch((), base_offset=1, last_offset_delta=3) + batch_at(5)))
+    backup.point(backup.entry(batch_at(0), build_batch((), base_offset=1, last_offset_delta=3) + batch_at(5)))
 
     restore()
 
@@ -138,13 +138,13 @@ def test_a_consumer_gets_no_emptied_batch_of_a_compacted_topic(backup, restore, 
     )
 
 
-def coordinator_row(backup, topic, number, *batches):
-    """Return the row of an internal topic, with a chunk for each batch of keys and values, or of these and a producer."""
+def coordinator_entry(backup, topic, number, *batches):
+    """Return the entry of an internal topic, with a chunk for each batch of keys and values, or of these and a producer."""
     pieces = []
     for offset, (key, value, *producer) in enumerate(batches):
         of = {"producer_id": producer[0], "producer_epoch": 0, "transactional": True} if producer else {}
         pieces.append(build_batch([record(value, key=key)], base_offset=offset, epoch=0, **of))
-    return backup.row(*pieces, topic_id=backup.create(topic, number))
+    return backup.entry(*pieces, topic_id=backup.create(topic, number))
 
 
 def transaction(producer_id, status, *partitions):
@@ -160,7 +160,7 @@ def commit(group, offset, *, topic="t", partition=0, topic_id=TOPIC_ID, metadata
 
 def test_a_transaction_is_visible_in_all_partitions_or_in_none(broker, backup, restore):
     ended = in_transaction(0, 1) + in_transaction(1, 2) + marker_at(2, 1, ABORT) + marker_at(3, 2, COMMIT)
-    states = coordinator_row(
+    states = coordinator_entry(
         backup,
         TRANSACTIONS_TOPIC,
         9,
@@ -169,12 +169,12 @@ def test_a_transaction_is_visible_in_all_partitions_or_in_none(broker, backup, r
         transaction(3, Status.ONGOING, 0),
         transaction(4, Status.PREPARE_COMMIT, 0, 1),
     )
-    pending = coordinator_row(
+    pending = coordinator_entry(
         backup, GROUPS_TOPIC, 8, commit("g", 1), (*commit("g", 4), 4), (*commit("g", 5), 3)
     )
     backup.point(
-        backup.row(ended, in_transaction(4, 3) + in_transaction(5, 4)),
-        backup.row(in_transaction(0, 4) + marker_at(1, 4, COMMIT), partition=1),
+        backup.entry(ended, in_transaction(4, 3) + in_transaction(5, 4)),
+        backup.entry(in_transaction(0, 4) + marker_at(1, 4, COMMIT), partition=1),
         states,
         pending,
     )
@@ -193,9 +193,9 @@ def test_a_commit_before_lost_states_of_transactions_commits_no_later_transactio
 ):
     backup = HandMade(tmp_path / "backup")
     fates = (transaction(3, each, 0) for each in (Status.PREPARE_COMMIT, Status.PREPARE_ABORT))
-    states = coordinator_row(backup, TRANSACTIONS_TOPIC, 9, *fates)
+    states = coordinator_entry(backup, TRANSACTIONS_TOPIC, 9, *fates)
     backup.scene.apply(c.EnableTransactions())
-    backup.point(backup.row(in_transaction(0, 3) + marker_at(1, 3, COMMIT) + in_transaction(2, 3)), states)
+    backup.point(backup.entry(in_transaction(0, 3) + marker_at(1, 3, COMMIT) + in_transaction(2, 3)), states)
     backup.bucket.delete([states.extents[1].name])
 
     with ExitStack() as stack:
@@ -231,7 +231,7 @@ def test_a_tool_that_replaces_all_configs_does_not_open_a_half_restored_topic(br
 
 
 def test_groups_get_their_offsets_in_this_topic_only_and_only_on_request(cli, broker, backup, restore):
-    commits = coordinator_row(
+    commits = coordinator_entry(
         backup,
         GROUPS_TOPIC,
         8,
@@ -248,8 +248,8 @@ def test_groups_get_their_offsets_in_this_topic_only_and_only_on_request(cli, br
         share_records.snapshot_record(key, state, 1),
         share_records.update_record(key, state._replace(start=3), []),
     ]
-    shares = coordinator_row(backup, SHARE_STATE_TOPIC, 7, *starts)
-    backup.point(backup.row(batch_at(0, 5)), backup.row(batch_at(0), partition=1), commits, shares)
+    shares = coordinator_entry(backup, SHARE_STATE_TOPIC, 7, *starts)
+    backup.point(backup.entry(batch_at(0, 5)), backup.entry(batch_at(0), partition=1), commits, shares)
 
     assert [] == restore("--as", "none", "-o", "json").json["groups"]
     assert ["audit"] == restore("--as", "one", "--group", "audit", "-o", "json").json["groups"]
@@ -272,11 +272,11 @@ def test_a_restore_reads_only_its_topic_and_few_points(broker, backup, restore, 
         own, foreign = batch_at(offset, padding=100), batch_at(offset, padding=5000)
         for key, extent in zip((0, "other", 1), backup.stored(own, foreign, own), strict=True):
             extents[key].append(extent)
-        rows = [
-            replace(backup.row(partition=at, end=offset + 1), extents=tuple(extents[at])) for at in (0, 1)
+        entries = [
+            replace(backup.entry(partition=at, end=offset + 1), extents=tuple(extents[at])) for at in (0, 1)
         ]
         backup.point(
-            *rows, replace(backup.row(topic_id=other, end=offset + 1), extents=tuple(extents["other"]))
+            *entries, replace(backup.entry(topic_id=other, end=offset + 1), extents=tuple(extents["other"]))
         )
     read, get = [], backup.bucket.get
     monkeypatch.setattr(
@@ -287,7 +287,7 @@ def test_a_restore_reads_only_its_topic_and_few_points(broker, backup, restore, 
 
     assert [[*range(40)]] * 2 == [offsets(broker, each) for each in range(2)]
     assert sum(len(data) for name, data in read if name.startswith("data/")) <= 1.2 * sum(
-        each.data_bytes for each in rows
+        each.data_bytes for each in entries
     )
     assert {layout.point_name(1), layout.point_name(40)} == {
         name for name, _ in read if name.startswith("points/")
@@ -296,9 +296,9 @@ def test_a_restore_reads_only_its_topic_and_few_points(broker, backup, restore, 
 
 def test_an_interrupted_restore_keeps_clients_out_and_goes_on_with_its_point(broker, backup, restore, client):
     id = backup.create("t", 2, configs={"retention.ms": "5"})
-    row = backup.row(*(batch_at(each, padding=9 << 20) for each in range(6)), topic_id=id)
-    backup.point(row)
-    refuse_reads_of(backup, row.extents[5].name)
+    entry = backup.entry(*(batch_at(each, padding=9 << 20) for each in range(6)), topic_id=id)
+    backup.point(entry)
+    refuse_reads_of(backup, entry.extents[5].name)
 
     assert "t is unfinished, and closed to clients" in restore(code=1).err
 
@@ -309,8 +309,8 @@ def test_an_interrupted_restore_keeps_clients_out_and_goes_on_with_its_point(bro
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER in error_codes(client.ask(fetch_request("t"), 12))
     broker.kill()
     broker.start()
-    backup.point(backup.row(batch_at(0, 50), topic_id=id))
-    refuse_reads_of(backup, row.extents[0].name)
+    backup.point(backup.entry(batch_at(0, 50), topic_id=id))
+    refuse_reads_of(backup, entry.extents[0].name)
     assert "unfinished restore of another point" in restore("--id", uuid_text(TOPIC_ID), code=1).err
 
     assert "going on with t" in restore("--suspend-retention").err
@@ -321,7 +321,7 @@ def test_an_interrupted_restore_keeps_clients_out_and_goes_on_with_its_point(bro
 def test_a_producer_of_the_deleted_topic_loses_no_record_to_its_old_sequence_numbers(
     broker, backup, restore, client
 ):
-    backup.point(backup.row(batch_at(0, producer_id=5, producer_epoch=0, base_sequence=0)))
+    backup.point(backup.entry(batch_at(0, producer_id=5, producer_epoch=0, base_sequence=0)))
     restore()
 
     again = build_batch([record(b"1")], producer_id=5, producer_epoch=0, base_sequence=0)
@@ -333,10 +333,10 @@ def test_a_producer_of_the_deleted_topic_loses_no_record_to_its_old_sequence_num
 def test_a_topic_with_records_is_refused_and_both_printed_ways_bring_the_deleted_one_back(
     cli, broker, backup, restore
 ):
-    backup.point(backup.row(batch_at(0, 3)))
+    backup.point(backup.entry(batch_at(0, 3)))
     broker.produce("t", *["the successor's"] * 4)
     successor = broker.call(lambda node: node.cluster.state.topics["t"].id)
-    backup.point(backup.row(batch_at(0), topic_id=backup.create("t", successor.int)))
+    backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", successor.int)))
 
     beside, _saving, copy, deletion, in_place = commands_in(restore(code=1))  # the point above has saved it
 
@@ -361,7 +361,7 @@ def test_a_living_topic_is_copied_as_of_a_time_and_its_deletion_is_not_proposed(
     broker.produce("t", "0", "1", "2")
     id = backup.create("t", broker.call(lambda node: node.cluster.state.topics["t"].id).int)
     for count in (1, 2, 3):
-        backup.point(backup.row(batch_at(0, count), topic_id=id))
+        backup.point(backup.entry(batch_at(0, count), topic_id=id))
 
     assert ["restore"] == [words[1] for words in commands_in(restore(code=1))]
     restore("--as", "earlier", "--at", "2027-01-15T08:01:30Z")
@@ -371,8 +371,8 @@ def test_a_living_topic_is_copied_as_of_a_time_and_its_deletion_is_not_proposed(
 
 def test_the_last_whole_point_before_the_deletion_is_found_among_empty_successors(broker, backup, restore):
     for count in range(1, 7):
-        backup.point(backup.row(batch_at(0, count)))
-    backup.point(backup.row(batch_at(0, 6), lack="it was deleted"), flaw="t-0 lacks records")
+        backup.point(backup.entry(batch_at(0, count)))
+    backup.point(backup.entry(batch_at(0, 6), lack="it was deleted"), flaw="t-0 lacks records")
     for number in (2, 3):
         backup.create("t", number)
         backup.point()
@@ -393,7 +393,7 @@ def test_the_last_whole_point_before_the_deletion_is_found_among_empty_successor
 def test_a_record_that_arrives_in_an_empty_topic_after_its_check_is_not_overwritten(
     broker, backup, restore, monkeypatch
 ):
-    backup.point(backup.row(batch_at(0, 3)))
+    backup.point(backup.entry(batch_at(0, 3)))
     broker.create_topic("t")
     delete_if_empty = target._delete_if_empty
 
@@ -411,7 +411,7 @@ def test_a_record_that_arrives_in_an_empty_topic_after_its_check_is_not_overwrit
 
 def test_a_topic_keeps_the_retention_that_it_had_from_its_brokers(broker, backup, restore):
     backup.topic_defaults = restored_state.topic_defaults(Settings({"log.retention.ms": "-1"}))
-    backup.point(backup.row(batch_at(0), topic_id=backup.create("t", 2, configs={})))
+    backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", 2, configs={})))
 
     assert "t gets its former retention.ms=-1" in restore().err
 
@@ -420,7 +420,7 @@ def test_a_topic_keeps_the_retention_that_it_had_from_its_brokers(broker, backup
 
 
 def test_old_records_are_warned_of_and_stay_while_retention_is_suspended(cli, broker, backup, restore):
-    backup.point(backup.row(batch_at(0), topic_id=backup.create("t", 2, configs={"retention.ms": "5"})))
+    backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", 2, configs={"retention.ms": "5"})))
     assert "older than retention.ms=5" in restore("--as", "short").err
 
     resume = restore("--suspend-retention").out.partition("suspended until: kbroker ")[2]
@@ -435,8 +435,8 @@ def test_old_records_are_warned_of_and_stay_while_retention_is_suspended(cli, br
 def test_a_damaged_topic_is_refused_and_then_restored_without_what_is_named(broker, backup, restore):
     before = in_transaction(0, 1) + marker_at(1, 1, COMMIT) + in_transaction(2, 1)
     after = in_transaction(4, 1) + marker_at(5, 1, COMMIT) + in_transaction(6, 1) + marker_at(7, 1, COMMIT)
-    first = backup.row(before, marker_at(3, 1, ABORT), after)
-    second = backup.row(batch_at(0), batch_at(1) + batch_at(2) + batch_at(3), batch_at(4), partition=1)
+    first = backup.entry(before, marker_at(3, 1, ABORT), after)
+    second = backup.entry(batch_at(0), batch_at(1) + batch_at(2) + batch_at(3), batch_at(4), partition=1)
     index, _ = layout.encode_index(layout.data_name(1, 0, "index"), second.extents[:1])
     backup.point(first, replace(second, indexes=(index,), extents=second.extents[1:]))
     backup.bucket.delete([first.extents[1].name])
@@ -453,9 +453,9 @@ AWAY = "it has no leader"
 
 
 def test_another_topics_offline_partition_does_not_age_a_restore(broker, backup, restore):
-    scratch = backup.row(topic_id=backup.create("scratch", 2), lack=AWAY)
-    backup.point(backup.row(batch_at(0)))
-    backup.point(backup.row(batch_at(0, 3)), scratch, flaw="scratch-0 lacks records", is_consistent=False)
+    scratch = backup.entry(topic_id=backup.create("scratch", 2), lack=AWAY)
+    backup.point(backup.entry(batch_at(0)))
+    backup.point(backup.entry(batch_at(0, 3)), scratch, flaw="scratch-0 lacks records", is_consistent=False)
 
     assert "partial" not in restore().err
 
@@ -465,8 +465,8 @@ def test_another_topics_offline_partition_does_not_age_a_restore(broker, backup,
 def test_newer_records_in_a_point_that_is_partial_for_the_topic_leave_the_choice_to_the_user(
     broker, backup, restore
 ):
-    backup.point(backup.row(batch_at(0)))
-    backup.point(backup.row(batch_at(0, 3)), backup.row(partition=1, lack=AWAY), flaw="some lack records")
+    backup.point(backup.entry(batch_at(0)))
+    backup.point(backup.entry(batch_at(0, 3)), backup.entry(partition=1, lack=AWAY), flaw="some lack records")
 
     assert re.search("t-1 lacks records.*--allow-partial.*--point 1", restore(code=1).err)
     assert "--allow-partial" in restore("--point", "2", code=1).err
@@ -480,15 +480,15 @@ def test_newer_records_in_a_point_that_is_partial_for_the_topic_leave_the_choice
 
 
 @pytest.mark.parametrize("lack, is_consistent, code", [("", True, 0), (AWAY, True, 1), ("", False, 1)])
-def test_only_a_topic_with_transactions_needs_their_coordinators_and_a_consistent_cut(
+def test_only_a_topic_with_transactions_needs_their_coordinators_and_consistent_end_offsets(
     broker, backup, restore, lack, is_consistent, code
 ):
-    rows = (
-        backup.row(in_transaction(0, 1) + marker_at(1, 1, COMMIT), batch_at(2)),
-        backup.row(batch_at(0), topic_id=backup.create("plain", 2)),
-        backup.row(topic_id=backup.create(TRANSACTIONS_TOPIC, 9), lack=lack),
+    entries = (
+        backup.entry(in_transaction(0, 1) + marker_at(1, 1, COMMIT), batch_at(2)),
+        backup.entry(batch_at(0), topic_id=backup.create("plain", 2)),
+        backup.entry(topic_id=backup.create(TRANSACTIONS_TOPIC, 9), lack=lack),
     )
-    backup.point(*rows, flaw="broker 1 was away", is_consistent=is_consistent)
+    backup.point(*entries, flaw="broker 1 was away", is_consistent=is_consistent)
 
     restore("--topic", "plain")
     said = restore(code=code).err
@@ -499,9 +499,9 @@ def test_only_a_topic_with_transactions_needs_their_coordinators_and_a_consisten
 def test_offsets_need_only_the_coordinators_of_their_groups(broker, backup, restore):
     id, (key, value), own = backup.create(GROUPS_TOPIC, 8, 2), commit("g", 1), spread("g") % 2
     backup.point(
-        backup.row(batch_at(0)),
-        backup.row(build_batch([record(value, key=key)], epoch=0), topic_id=id, partition=own),
-        backup.row(topic_id=id, partition=1 - own, lack=AWAY),
+        backup.entry(batch_at(0)),
+        backup.entry(build_batch([record(value, key=key)], epoch=0), topic_id=id, partition=own),
+        backup.entry(topic_id=id, partition=1 - own, lack=AWAY),
         flaw="broker 1 was away",
     )
 
@@ -512,11 +512,11 @@ def test_offsets_need_only_the_coordinators_of_their_groups(broker, backup, rest
 
 
 def test_leader_epochs_go_on_above_those_of_later_points_also_after_an_interruption(broker, backup, restore):
-    row = backup.row(batch_at(0, 3))
-    backup.point(row)
+    entry = backup.entry(batch_at(0, 3))
+    backup.point(entry)
     backup.scene.apply(c.RaiseEpochs([c.EpochFloor(TOPIC_ID, 1, 5000)]))
-    backup.point(row)
-    refuse_reads_of(backup, row.extents[0].name)
+    backup.point(entry)
+    refuse_reads_of(backup, entry.extents[0].name)
     restore("--point", "1", code=1)
     refuse_reads_of(backup, None)
     assert "unfinished restore of another point" in restore("--point", "2", code=1).err
@@ -528,11 +528,11 @@ def test_leader_epochs_go_on_above_those_of_later_points_also_after_an_interrupt
 
 
 def test_the_printed_commands_work_for_a_name_that_looks_like_an_option(cli, broker, backup, restore):
-    backup.point(backup.row(batch_at(0)))
+    backup.point(backup.entry(batch_at(0)))
     resume = restore("--as", "-pay", "--suspend-retention").out.partition("suspended until: kbroker ")[2]
     cli(*shlex.split(resume))
     assert NEVER_DELETED == overrides(broker, "-pay")
-    backup.point(backup.row(batch_at(0, 2)))
+    backup.point(backup.entry(batch_at(0, 2)))
 
     *_, deletion, again = commands_in(restore("--as", "-pay", code=1))
     cli(*deletion)
@@ -542,8 +542,8 @@ def test_the_printed_commands_work_for_a_name_that_looks_like_an_option(cli, bro
 
 
 def test_a_partial_or_damaged_point_is_taken_or_passed_over_only_on_request(broker, backup, restore):
-    backup.point(backup.row(batch_at(0), lack="it has no leader"), flaw="t-0 lacks records")
-    backup.flip(backup.point(backup.row(batch_at(0, 2))))
+    backup.point(backup.entry(batch_at(0), lack="it has no leader"), flaw="t-0 lacks records")
+    backup.flip(backup.point(backup.entry(batch_at(0, 2))))
 
     assert "--allow-partial" in restore(code=1).err
     assert [] == broker.topics()
@@ -608,7 +608,7 @@ class TestWithAcls:
         self, cli, broker, backup, restore, monkeypatch
     ):
         monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
-        backup.point(backup.row(batch_at(0)), coordinator_row(backup, GROUPS_TOPIC, 8, commit("g", 1)))
+        backup.point(backup.entry(batch_at(0)), coordinator_entry(backup, GROUPS_TOPIC, 8, commit("g", 1)))
 
         def restored(**expected):
             return restore("--offsets", "--sasl-user", "anne", **expected)
@@ -633,14 +633,14 @@ class TestWithAcls:
         restored()
 
         assert ([0], {("t", 0): 1}) == (offsets(broker), broker.committed_offsets("g"))
-        backup.point(backup.row(batch_at(0, 9)))
+        backup.point(backup.entry(batch_at(0, 9)))
         assert "--sasl-user anne" in restored(code=1).err
 
     def test_a_denied_restore_creates_nothing_and_an_allowed_one_is_audited_by_partition(
         self, cli, broker, backup, restore, monkeypatch, tmp_path
     ):
         monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
-        backup.point(backup.row(*map(batch_at, range(5))), backup.row(partition=1, start=10, end=10))
+        backup.point(backup.entry(*map(batch_at, range(5))), backup.entry(partition=1, start=10, end=10))
         cli("acl", "allow", "anne", "alter,create", "--cluster", "--sasl-user", "admin")
         cli("acl", "allow", "anne", "write,describe-configs", "--topic", "t", "--sasl-user", "admin")
         [grant] = commands_in(restore("--sasl-user", "anne", code=1))

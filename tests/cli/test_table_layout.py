@@ -176,8 +176,8 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
             RawStreamer(scene, name, word_count("counting")).join()
         backup = HandMade(tmp_path / "backup")
         backup.point(flaw="broker 1 did not answer in time, and so its partitions lack records")
-        backup.point(row := backup.row(batch_at(0)))
-        backup.flip(row.extents[0].name)
+        backup.point(entry := backup.entry(batch_at(0)))
+        backup.flip(entry.extents[0].name)
 
         for screen.is_terminal in (False, True):
             shown = [cli(*line.replace("NAME", name).split()).out for line in TABLES]

@@ -175,9 +175,9 @@ def test_five_brokers_share_a_restore_that_goes_on_after_a_missing_object_and_a_
     new_cluster, tmp_path
 ):
     backup = HandMade(tmp_path / "backup", partitions=5)
-    rows = [backup.row(batch_at(10), batch_at(11), partition=each, start=10) for each in range(5)]
-    backup.point(*rows)
-    name = rows[0].extents[1].name
+    entries = [backup.entry(batch_at(10), batch_at(11), partition=each, start=10) for each in range(5)]
+    backup.point(*entries)
+    name = entries[0].extents[1].name
     hidden = (backup.folder / name).rename(tmp_path / "hidden")
     cluster = new_cluster(
         5,

@@ -82,15 +82,15 @@ def consumed(cluster, topic, count):
 
 
 def wait_for_point(url, has):
-    """Wait until the newest whole point's row of orders-0 satisfies `has`."""
+    """Wait until the newest whole point's entry of orders-0 satisfies `has`."""
     bucket = open_bucket(parse_bucket_url(url))
 
-    def row():
+    def entry():
         point = points.read_chosen(bucket, None, allow_partial=False)[1]
         topic = topics.topic_in(point, points.state_of(point), "orders")
-        return topic and topic.rows[0]
+        return topic and topic.entries[0]
 
-    return eventually(row, "a point", such_that=lambda found: found and has(found), despite=BucketRefused)
+    return eventually(entry, "a point", such_that=lambda found: found and has(found), despite=BucketRefused)
 
 
 def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets_in_all_ways(
@@ -110,11 +110,11 @@ def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets
 
     assert [b"3"] == consumed(cluster, "payments", 1)
     with producing(cluster):
-        deleted = wait_for_point(url, lambda row: row.end > 100)
+        deleted = wait_for_point(url, lambda entry: entry.end > 100)
         # `Cluster.delete_topic` waits until the name is gone, and the producer may be faster.
         output(started(cluster, "kbroker topic delete orders"))
-        successor = wait_for_point(url, lambda row: row.topic_id != deleted.topic_id and row.end)
-        wait_for_point(url, lambda row: row.end > successor.end)  # the page shows it in several points
+        successor = wait_for_point(url, lambda entry: entry.topic_id != deleted.topic_id and entry.end)
+        wait_for_point(url, lambda entry: entry.end > successor.end)  # the page shows it in several points
 
         refused = reader.types("kbroker backup restore", status=1)
         beside, saving, copy, deletion, in_place = re.findall(r"(?m)^ +(kbroker .*)$", refused)
@@ -151,7 +151,7 @@ def test_a_restore_outlasts_a_killed_leader_and_a_killed_command_while_a_produce
     chunks = (
         b"".join(batch_at(at + each, padding=50_000) for each in range(20)) for at in range(7, 1507, 20)
     )
-    backup.point(backup.row(*chunks, start=7))
+    backup.point(backup.entry(*chunks, start=7))
     cluster, command = new_cluster(3).start(), f"kbroker backup restore {backup.url} --topic orders"
 
     def stored_bytes():

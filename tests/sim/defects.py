@@ -14,10 +14,10 @@ from unittest.mock import Mock, patch
 
 from msgspec.structs import replace
 
-from kbroker.bucket import pieces, rows
-from kbroker.bucket.leader import Leader
-from kbroker.bucket.marked import MarkedLogs
+from kbroker.bucket import pieces, planner
 from kbroker.bucket.methods import Released
+from kbroker.bucket.participant import BackupParticipant
+from kbroker.bucket.pins import PinnedLogs
 from kbroker.cluster import condition, replaced
 from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.commands import RegisterBroker
@@ -306,13 +306,13 @@ def _compact_first_batches_away(job, *arguments, **named):
     return job(*arguments, **named | {"keeps_epochs": False})
 
 
-@_wraps("B2b", Leader, "_release")
-def _claim_that_the_hold_has_lasted(release, leader, request, answer):
-    release(leader, request, lambda _: answer(Released("")))
+@_wraps("B2b", BackupParticipant, "_release")
+def _claim_that_the_hold_has_lasted(release, participant, request, answer):
+    release(participant, request, lambda _: answer(Released("")))
 
 
-@_wraps("B3", MarkedLogs, "when_free")
-def _compact_during_uploads(_, marked, partition, seconds, go_on):
+@_wraps("B3", PinnedLogs, "when_free")
+def _compact_during_uploads(_, pins, partition, seconds, go_on):
     go_on()
 
 
@@ -321,14 +321,14 @@ def _overlook_gaps(read, source, *arguments):
     return (yield from read(source, *arguments))._replace(is_dense=True)
 
 
-@_wraps("B5", rows, "kept")
-def _overlook_other_epochs(kept, row, mark, local, **named):
-    return kept(row, mark, local._replace(last_epoch=row.last_epoch), **named)
+@_wraps("B5", planner, "kept")
+def _overlook_other_epochs(kept, entry, offsets, local, **named):
+    return kept(entry, offsets, local._replace(last_epoch=entry.last_epoch), **named)
 
 
 @_wraps("B9", last_point, "await_last_point")
-def _serve_clients_during_the_last_round(await_last_point, departure, services, connections, **named):
-    return await_last_point(departure, services, Mock(), **named | {"turn_clients_away": Mock()})
+def _serve_clients_during_the_last_backup(await_last_point, reporter, services, connections, **named):
+    return await_last_point(reporter, services, Mock(), **named | {"turn_clients_away": Mock()})
 
 
 @_wraps("L2", History, "replaces")

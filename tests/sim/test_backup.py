@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from kbroker.bucket import layout, leader, rounds, rows, sender, sweep
+from kbroker.bucket import layout, participant, planner, runner, sender, sweep
 from kbroker.bucket.methods import Stage
 from kbroker.bucket.points import read_point
 from kbroker.cluster import features
@@ -20,7 +20,7 @@ from tests.sim.checks.points import Saved, garbage_in, point_in, point_numbers
 from tests.sim.cluster import SimCluster
 from tests.sim.defects import planted
 from tests.sim.faults.kinds import ALL
-from tests.sim.runs.backup import FAULT_SECONDS, late_marks, with_bucket
+from tests.sim.runs.backup import FAULT_SECONDS, late_offsets, with_bucket
 from tests.sim.runs.restore import check_restore
 from tests.sim.runs.run import COMPACTED, run_seed
 from tests.sim.transactional import Scene
@@ -155,20 +155,20 @@ def test_an_open_transaction_is_in_no_partition_of_a_point_and_a_committed_one_i
 
 
 @contextmanager
-def one_late_mark(stage, seconds):
-    """Let broker 2 wait before it marks a stage, once the yielded list has an item. Takes that item out."""
+def one_late_stage(stage, seconds):
+    """Let broker 2 wait before it reads the offsets of a stage, once the yielded list has an item. Takes that item out."""
     armed = []
 
     def delay(broker, request):
         return seconds if (broker, request.stage) == (2, stage) and armed and armed.pop() else 0
 
-    with late_marks(delay):
+    with late_offsets(delay):
         yield armed
 
 
 @pytest.mark.parametrize("version, seconds", [(1, 0.5), (2, 0.5), (2, 1.5)])
-def test_a_transaction_that_commits_between_the_marks_of_its_partitions_is_not_torn(version, seconds):
-    with one_late_mark(Stage.RECORDS, seconds) as armed, backed_up(3) as sim:
+def test_a_transaction_that_commits_during_an_offset_snapshot_is_not_torn(version, seconds):
+    with one_late_stage(Stage.RECORDS, seconds) as armed, backed_up(3) as sim:
         sim.wait(sim.client.create_topic("u", replicas=[[0]]))
         producer = Scene(sim).producer(version=version)
         for topic in ("t", "u"):
@@ -182,12 +182,14 @@ def test_a_transaction_that_commits_between_the_marks_of_its_partitions_is_not_t
         point = next_point(sim)
 
         assert point.point.summary.is_whole
-        assert [seconds > leader.HOLD_SECONDS] * 2 == [b"both" in point.values(topic) for topic in ("t", "u")]
+        assert [seconds > participant.HOLD_SECONDS] * 2 == [
+            b"both" in point.values(topic) for topic in ("t", "u")
+        ]
 
 
-def test_a_group_that_commits_during_a_cut_is_not_ahead_of_its_log():
+def test_a_group_that_commits_during_an_offset_snapshot_is_not_ahead_of_its_log():
     options = {"offsets.topic.num.partitions": "3"}
-    with one_late_mark(Stage.GROUPS, 0.5) as armed, backed_up(3, options, replicas=[[0]]) as sim:
+    with one_late_stage(Stage.GROUPS, 0.5) as armed, backed_up(3, options, replicas=[[0]]) as sim:
         group = next(
             each
             for each in "abcdefgh"
@@ -209,10 +211,10 @@ def test_a_topic_that_opts_out_keeps_only_its_offsets_and_can_opt_in_again():
     with backed_up(config={"remote.log.copy.disable": "true"}) as sim:
         write(sim, b"private")
         sim.wait(sim.client.commit("g", "t", 0, 1))
-        row = saved(sim).logs["t", 0].row
+        entry = saved(sim).logs["t", 0].entry
         write(sim, b"no change")
-        assert (1, 1, True) == (row.start, row.end, row.is_left_out)
-        assert row == saved(sim).logs["t", 0].row
+        assert (1, 1, True) == (entry.start, entry.end, entry.is_left_out)
+        assert entry == saved(sim).logs["t", 0].entry
         assert not is_in_bucket(sim, b"private")
 
         sim.wait(sim.client.set_config("t", "remote.log.copy.disable", "false"))
@@ -220,25 +222,25 @@ def test_a_topic_that_opts_out_keeps_only_its_offsets_and_can_opt_in_again():
         assert [b"private", b"no change"] == saved(sim).values("t")
 
 
-def test_a_row_has_few_extents_after_many_rounds_and_many_chunks():
+def test_an_entry_has_few_extents_after_many_backups_and_many_chunks():
     with (
-        patch.multiple(rows, CHUNK_BYTES_MAX=2000, CHUNK_BYTES_MIN=1500, INDEX_EXTENTS=2),
+        patch.multiple(planner, CHUNK_BYTES_MAX=2000, CHUNK_BYTES_MIN=1500, INDEX_EXTENTS=2),
         backed_up() as sim,
     ):
         values, counts = [b"%d" % number for number in range(100)], []
         for value in values:
             write(sim, value)
-            counts.append(len(saved(sim).logs["t", 0].row.extents))
+            counts.append(len(saved(sim).logs["t", 0].entry.extents))
 
         point = saved(sim)
 
         assert values == point.values("t")
-        assert point.logs["t", 0].row.indexes
-        assert max(counts) <= rows.PACKED_MAX + 3
+        assert point.logs["t", 0].entry.indexes
+        assert max(counts) <= planner.PACKED_MAX + 3
 
 
 def test_a_batch_that_is_larger_than_a_chunk_is_one_by_itself():
-    with patch.multiple(rows, CHUNK_BYTES_MAX=200, CHUNK_BYTES_MIN=100), backed_up() as sim:
+    with patch.multiple(planner, CHUNK_BYTES_MAX=200, CHUNK_BYTES_MIN=100), backed_up() as sim:
         write(sim, b"small", bytes(5000), b"last")
 
         assert [b"small", bytes(5000), b"last"] == saved(sim).values("t")
@@ -308,11 +310,11 @@ def test_flags_that_stay_set_let_a_replaced_broker_join_and_restore_no_older_bac
 
 
 def test_a_log_with_many_indexes_is_restored_although_one_request_in_ten_fails():
-    with patch.multiple(rows, CHUNK_BYTES_MAX=80, CHUNK_BYTES_MIN=1, INDEX_EXTENTS=1), backed_up() as sim:
+    with patch.multiple(planner, CHUNK_BYTES_MAX=80, CHUNK_BYTES_MIN=1, INDEX_EXTENTS=1), backed_up() as sim:
         write(sim, *[b"one"] * 100)
         point = saved(sim)
 
-    assert len(point.logs["t", 0].row.indexes) > 90
+    assert len(point.logs["t", 0].entry.indexes) > 90
     check_restore(sim.store.objects, point.point.summary.number, OPTIONS, 0, failing=0.1)
 
 
@@ -340,9 +342,9 @@ def test_an_idle_cluster_sends_no_requests_and_counts_as_saved():
         assert (True, "") == (status(sim).unsaved_ms < 1000, status(sim).problem)
 
 
-def test_a_round_of_small_writes_costs_one_object_for_each_broker_and_a_point():
+def test_a_backup_of_small_writes_costs_one_object_for_each_broker_and_a_point():
     with backed_up(3, replicas=[[0], [1], [2]] * 3) as sim:
-        for _ in range(2):  # the first round also reads one object of each broker
+        for _ in range(2):  # the first backup also reads one object of each broker
             sim.store.faults["down"] = 1
             for partition in range(9):
                 write(sim, b"small", partition=partition)
@@ -394,7 +396,7 @@ def test_a_bucket_that_is_back_gets_all_and_the_log_has_one_line_for_each_change
 
 def test_a_backlog_is_read_no_faster_than_the_bucket_takes_it():
     with (
-        patch.multiple(rows, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500),
+        patch.multiple(planner, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500),
         patch.object(sender, "SENDING_BYTES_MAX", 2500),
         backed_up() as sim,
     ):
@@ -412,8 +414,8 @@ def test_a_backlog_is_read_no_faster_than_the_bucket_takes_it():
 
 def test_an_upload_that_hangs_is_shown_and_given_up_and_the_next_takes_no_more_memory():
     with (
-        patch.object(rounds, "STALL_SECONDS", 40),
-        patch.multiple(rows, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500),
+        patch.object(runner, "STALL_SECONDS", 40),
+        patch.multiple(planner, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500),
         patch.object(sender, "SENDING_BYTES_MAX", 2500),
         backed_up() as sim,
     ):
@@ -434,7 +436,7 @@ def test_an_upload_that_hangs_is_shown_and_given_up_and_the_next_takes_no_more_m
 @pytest.mark.parametrize("compacts_meanwhile", [False, True])
 def test_the_upload_of_a_compacted_log_goes_on_after_an_outage_unless_compaction_has(compacts_meanwhile):
     with (
-        patch.multiple(rows, CHUNK_BYTES_MAX=100, CHUNK_BYTES_MIN=50),
+        patch.multiple(planner, CHUNK_BYTES_MAX=100, CHUNK_BYTES_MIN=50),
         patch.object(sender, "SENDING_BYTES_MAX", 1),
         backed_up(config=COMPACTED) as sim,
     ):
@@ -457,7 +459,7 @@ def test_the_upload_of_a_compacted_log_goes_on_after_an_outage_unless_compaction
 
 
 def test_chunks_that_were_stored_before_an_outage_are_not_uploaded_again():
-    with patch.multiple(rows, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500), backed_up() as sim:
+    with patch.multiple(planner, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500), backed_up() as sim:
         sim.store.faults["down"] = 1
         write(sim, *[bytes(1000)] * 30)
         sim.store.faults.clear()
@@ -486,7 +488,7 @@ def test_a_new_controller_adopts_the_point_that_the_former_one_has_stored():
 @pytest.mark.parametrize("kind", ["pack", "chunk", "index", "point"])
 def test_an_object_that_the_bucket_has_lost_is_replaced(kind):
     with (
-        patch.multiple(rows, CHUNK_BYTES_MAX=200, CHUNK_BYTES_MIN=100, INDEX_EXTENTS=2),
+        patch.multiple(planner, CHUNK_BYTES_MAX=200, CHUNK_BYTES_MIN=100, INDEX_EXTENTS=2),
         backed_up(options=SWEEPING) as sim,
     ):
         values = [bytes(100)] * 5 + [b"last"]
@@ -514,7 +516,7 @@ def test_a_prefix_that_is_emptied_under_a_running_broker_gets_all_records_again(
 
 
 def test_a_key_that_was_deleted_and_compacted_during_an_outage_does_not_come_back():
-    with patch.object(rows, "CHUNK_BYTES_MIN", 1), backed_up(config=COMPACTED) as sim:
+    with patch.object(planner, "CHUNK_BYTES_MIN", 1), backed_up(config=COMPACTED) as sim:
         write(sim, bytes(200), key=b"filler that stays")
         write(sim, b"deleted", key=b"key")
         saved(sim)
@@ -528,7 +530,7 @@ def test_a_key_that_was_deleted_and_compacted_during_an_outage_does_not_come_bac
 
 @pytest.mark.parametrize("size", [1, 3])
 def test_a_log_that_is_compacted_promptly_is_not_uploaded_again(size):
-    with patch.object(rows, "CHUNK_BYTES_MIN", 3000), backed_up(size, config=COMPACTED) as sim:
+    with patch.object(planner, "CHUNK_BYTES_MIN", 3000), backed_up(size, config=COMPACTED) as sim:
         write_lasting_keys(sim)
         saved(sim)
 
@@ -543,8 +545,8 @@ def test_a_log_that_is_compacted_promptly_is_not_uploaded_again(size):
         assert b"value 40" not in sim.leader_of("t").records("t", 0).values()
 
 
-def test_a_tombstone_that_compaction_has_dropped_stays_in_the_merged_tail_of_its_row():
-    with patch.multiple(rows, CHUNK_BYTES_MIN=3000, PACKED_MAX=4), backed_up(config=COMPACTED) as sim:
+def test_a_tombstone_that_compaction_has_dropped_stays_in_the_merged_tail_of_its_entry():
+    with patch.multiple(planner, CHUNK_BYTES_MIN=3000, PACKED_MAX=4), backed_up(config=COMPACTED) as sim:
         write_lasting_keys(sim)
         write(sim, b"deleted", key=b"doomed")
         saved(sim)
@@ -556,14 +558,14 @@ def test_a_tombstone_that_compaction_has_dropped_stays_in_the_merged_tail_of_its
             point = saved(sim)
 
         assert [b"deleted", None] == [each.value for each in point.committed("t") if each.key == b"doomed"]
-        assert len(point.logs["t", 0].row.extents) <= 7
+        assert len(point.logs["t", 0].entry.extents) <= 7
 
 
-def test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_cut():
+def test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_snapshot():
     with backed_up(config=COMPACTED) as sim:
         saved(sim)
         gate = hold_uploads(sim)
-        write(sim, b"at the cut", key=b"key")
+        write(sim, b"snapshot", key=b"key")
         sim.until(lambda: gate.waiting)
         write(sim, *[b"later"] * 12, key=b"key")
         sim.run(10)  # longer than compaction waits for a point
@@ -571,19 +573,19 @@ def test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_cu
 
         point = next_point(sim)
 
-        assert (True, [b"at the cut"]) == (point.point.summary.is_whole, point.values("t"))
-        compact_away(sim, b"at the cut")
+        assert (True, [b"snapshot"]) == (point.point.summary.is_whole, point.values("t"))
+        compact_away(sim, b"snapshot")
 
 
 def test_compaction_that_has_waited_too_long_goes_on_and_the_point_is_partial():
     with patch.object(cleaner, "UPLOAD_WAIT_SECONDS", 2), backed_up(config=COMPACTED) as sim:
         saved(sim)
         gate = hold_uploads(sim)
-        write(sim, b"at the cut", key=b"key")
+        write(sim, b"snapshot", key=b"key")
         sim.until(lambda: gate.waiting)
         write(sim, b"later", key=b"key")
 
-        compact_away(sim, b"at the cut")
+        compact_away(sim, b"snapshot")
         gate.release()
 
         assert (
@@ -596,7 +598,9 @@ def test_compaction_that_has_waited_too_long_goes_on_and_the_point_is_partial():
 @pytest.mark.parametrize(
     "segment_bytes, flaw", [("100", "records were deleted before their upload"), ("9999", "")]
 )
-def test_records_that_are_deleted_after_a_cut_are_saved_while_their_segment_is_there(segment_bytes, flaw):
+def test_records_that_are_deleted_after_a_snapshot_are_saved_while_their_segment_is_there(
+    segment_bytes, flaw
+):
     with backed_up(config={"internal.segment.bytes": segment_bytes}, replicas=[[0], [0]]) as sim:
         saved(sim)
         gate, sim.store.faults["down"] = hold_uploads(sim), 1
@@ -610,7 +614,7 @@ def test_records_that_are_deleted_after_a_cut_are_saved_while_their_segment_is_t
 
         point = next_point(sim)
 
-        assert flaw == point.logs["t", 1].row.lack
+        assert flaw == point.logs["t", 1].entry.lack
         assert ([b"kept"] if flaw else [b"deleted", b"kept"]) == point.values("t", 1)
         assert [b"kept"] == saved(sim).values("t", 1)
 
@@ -665,7 +669,7 @@ def test_an_offline_partition_makes_points_partial_and_the_last_whole_one_is_nev
         assert (whole.point.summary.number, True) == (status(sim).point, "no leader" in status(sim).problem)
 
 
-def test_transactions_go_on_when_the_controller_hangs_during_a_cut():
+def test_transactions_go_on_when_the_controller_hangs_during_an_offset_snapshot():
     with backed_up(3, {"broker.session.timeout.ms": "30000"}) as sim:
         Scene(sim).producer()
         controller = sim.controller()
@@ -677,7 +681,7 @@ def test_transactions_go_on_when_the_controller_hangs_during_a_cut():
 
         sim.until(held)
         controller.pause()
-        sim.run(leader.HOLD_SECONDS + 0.1)
+        sim.run(participant.HOLD_SECONDS + 0.1)
 
         assert [] == held()
 
@@ -703,7 +707,7 @@ def test_a_broker_with_another_bucket_or_none_is_named(url, why):
 def test_a_broker_for_which_the_url_names_another_place_is_named():
     with SimCluster(4, voters=3, options=OPTIONS) as sim:
         sim.start()
-        sim[3].node.services.backup.leader._bucket.objects = {}
+        sim[3].node.services.backup.participant._context.bucket.objects = {}
         sim.wait(sim.client.create_topic("t", replicas=[[3]]))
         write(sim, b"elsewhere")
         sim.run(3)
@@ -897,7 +901,7 @@ def test_a_sweep_that_a_later_one_has_overtaken_trusts_no_point_that_it_has_read
             backup = sim[0].state.backup
             later = SweepPoints(backup.url, backup.newest, backup.whole, backup.swept_ms)
             sim[0].node.cluster.propose_as_leader(later, lambda *_: overtaken.append(number))
-            return replace(read_point(bucket, number), rows=[])
+            return replace(read_point(bucket, number), entries=[])
 
         monkeypatch.setattr(sweep, "read_point", read_a_delayed_write)
         while not overtaken:
@@ -1035,13 +1039,13 @@ def test_a_lost_object_is_replaced_although_the_bucket_deletes_nothing():
     [
         (
             "B2a",
-            partial(test_a_transaction_that_commits_between_the_marks_of_its_partitions_is_not_torn, 2, 0.5),
+            partial(test_a_transaction_that_commits_during_an_offset_snapshot_is_not_torn, 2, 0.5),
         ),
         (
             "B2b",
-            partial(test_a_transaction_that_commits_between_the_marks_of_its_partitions_is_not_torn, 2, 1.5),
+            partial(test_a_transaction_that_commits_during_an_offset_snapshot_is_not_torn, 2, 1.5),
         ),
-        ("B3", test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_cut),
+        ("B3", test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_snapshot),
         ("B4", test_a_key_that_was_deleted_and_compacted_during_an_outage_does_not_come_back),
         ("B5", test_after_an_unclean_election_the_log_is_uploaded_anew_and_earlier_points_keep_theirs),
         ("B6a", test_a_second_cluster_neither_writes_nor_deletes_below_the_prefix),

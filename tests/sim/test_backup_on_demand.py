@@ -38,17 +38,19 @@ def test_each_request_gets_a_new_whole_point_also_if_nothing_has_changed(size):
             )
 
 
-def test_a_request_during_a_round_waits_for_the_next_one():
+def test_a_request_during_a_backup_waits_for_the_next_one():
     with backed_up() as sim:
         saved(sim)
         gate = sim[0].threads.pools["bucket-send"].work
         gate.hold()
-        write(sim, b"in the round")
+        write(sim, b"in the backup")
         sim.until(lambda: gate.waiting)
-        write(sim, b"after its cut")
+        write(sim, b"after its snapshot")
         sim.scheduler.after(1, gate.release)
 
-        assert [b"in the round", b"after its cut"] == Saved(sim.store.objects, ask(sim).point).values("t")
+        assert [b"in the backup", b"after its snapshot"] == Saved(sim.store.objects, ask(sim).point).values(
+            "t"
+        )
 
 
 def test_a_point_on_request_has_records_that_were_acknowledged_before_their_commit():

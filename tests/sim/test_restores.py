@@ -51,29 +51,29 @@ class SimTarget:
         )
 
 
-def three_rows(backup):
-    """Return rows with transactions behind a late start, with gaps, and without records; and their committed offsets."""
+def three_entries(backup):
+    """Return entries with transactions behind a late start, with gaps, and without records; and their committed offsets."""
     fates = [COMMIT if at % 3 else ABORT for at in range(6)]
     ended = [
         piece
         for at, fate in enumerate(fates)
         for piece in (in_transaction(102 + 2 * at, 1), marker_at(103 + 2 * at, 1, fate))
     ]
-    rows = [
-        backup.row(batch_at(100, 2), *ended, in_transaction(114, 1), start=101),
-        backup.row(*(batch_at(at) for at in range(7, 60, 5)), partition=1, start=5, end=70),
-        backup.row(partition=2, start=40, end=40),
+    entries = [
+        backup.entry(batch_at(100, 2), *ended, in_transaction(114, 1), start=101),
+        backup.entry(*(batch_at(at) for at in range(7, 60, 5)), partition=1, start=5, end=70),
+        backup.entry(partition=2, start=40, end=40),
     ]
-    return rows, [[101, 104, 106, 110, 112], [*range(7, 60, 5)], []]
+    return entries, [[101, 104, 106, 110, 112], [*range(7, 60, 5)], []]
 
 
-async def copied(target, backup, rows):
+async def copied(target, backup, entries):
     world = AtOnce()
     copying = Copying(
-        None, Source(backup.bucket, clock=world, threads=world), target, rows, lambda faults: None
+        None, Source(backup.bucket, clock=world, threads=world), target, entries, lambda faults: None
     )
     await copying.copy(await copying.plan(), lambda size: None)
-    return await copying.finish(lambda row: [])
+    return await copying.finish(lambda entry: [])
 
 
 def opened(sim):
@@ -109,12 +109,12 @@ def check_replicas_are_equal(sim):
 )
 def test_a_topic_is_restored_whole_on_all_replicas_though_its_leaders_crash(seed):
     random, backup = Random(seed), HandMade(bucket=MemoryBucket())
-    rows, expected = three_rows(backup)
+    entries, expected = three_entries(backup)
     with SimCluster(random.choice((3, 5)), seed=seed, voters=3, options=OPTIONS) as sim:
         sim.start()
         target, asked = SimTarget(sim), []
         target.before = asked.append
-        copy = sim.spawn(copied(target, backup, rows))
+        copy = sim.spawn(copied(target, backup, entries))
         for requests in sorted(random.sample(range(4, 33), 3)):
             sim.until(lambda requests=requests: copy.done() or len(asked) >= requests)
             sim.run(random.uniform(0, 0.01))
@@ -135,7 +135,7 @@ def test_a_topic_is_restored_whole_on_all_replicas_though_its_leaders_crash(seed
 def test_an_unfinished_topic_is_in_no_point_and_nothing_ends_its_transactions():
     backup = HandMade(bucket=MemoryBucket())
     first = in_transaction(0, 1) + batch_at(1)
-    whole = backup.row(first, marker_at(2, 1, COMMIT))
+    whole = backup.entry(first, marker_at(2, 1, COMMIT))
     options = OPTIONS | {"kbroker.bucket.url": URL, "kbroker.bucket.interval.ms": "1000"}
     with SimCluster(3, options=options) as sim:
         sim.start()
@@ -161,11 +161,11 @@ def test_an_unfinished_topic_is_in_no_point_and_nothing_ends_its_transactions():
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.long) for each in range(1, 30))])
 def test_all_replicas_lack_what_one_broker_could_not_read_also_after_a_crash(seed):
     random, backup = Random(seed), HandMade(bucket=MemoryBucket(), partitions=3)
-    rows, expected = three_rows(backup)
-    backup.point(*rows)
+    entries, expected = three_entries(backup)
+    backup.point(*entries)
     lost = {
-        rows[0].extents[2].name,
-        rows[1].extents[-1].name,
+        entries[0].extents[2].name,
+        entries[1].extents[-1].name,
     }  # the abort marker at 103, and the record at 57
     options = OPTIONS | {"kbroker.restore.url": URL, "kbroker.restore.partial.enable": "true"}
     with SimCluster(3, seed=seed, options=options) as sim:
@@ -205,7 +205,7 @@ def test_a_point_has_the_brokers_retention_the_largest_timestamps_and_no_private
         point = Saved(sim.store.objects).point
 
         assert "-1" == snapshot.decode(point.state).topic_defaults["retention.ms"]
-        assert [9, 3] == [each.max_timestamp for each in point.rows[0].extents]
+        assert [9, 3] == [each.max_timestamp for each in point.entries[0].extents]
         assert (True, False) == (b"SECRET" in sim[0].state.snapshot(), b"SECRET" in point.state)
 
 
@@ -219,7 +219,7 @@ def test_compaction_goes_on_in_a_restored_topic_and_its_backup_has_the_same_reco
     with SimCluster(3, options=options | {"log.initial.task.delay.ms": "500"}) as sim:
         sim.start()
         target = SimTarget(sim, **{"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"})
-        sim.wait(copied(target, backup, [backup.row(*versions, end=70)]))
+        sim.wait(copied(target, backup, [backup.entry(*versions, end=70)]))
         sim.run(5)
         assert len(versions) == len(sim.leader_of("t").records("t", 0))
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from kbroker import __version__
 from kbroker.bucket import layout
-from kbroker.bucket.layout import Extent, Point, Row, Summary
+from kbroker.bucket.layout import Extent, PartitionEntry, Point, Summary
 from kbroker.bucket.opening import open_bucket
 from kbroker.cluster import commands as c
 from kbroker.cluster import snapshot
@@ -67,11 +67,11 @@ class HandMade:
             at += len(piece)
         return extents
 
-    def row(self, *pieces, partition=0, topic_id=TOPIC_ID, **fields):
-        """Return a row with a chunk for each piece."""
+    def entry(self, *pieces, partition=0, topic_id=TOPIC_ID, **fields):
+        """Return an entry with a chunk for each piece."""
         extents = tuple(self.stored(each, kind="chunk")[0] for each in pieces)
         fields = {"end": extents[-1].end if extents else 0, "last_epoch": 0} | fields
-        return Row(topic_id, partition, extents=extents, **fields)
+        return PartitionEntry(topic_id, partition, extents=extents, **fields)
 
     def create(self, name, number, partitions=1, configs=NEVER_DELETED):
         """Add a topic, in place of one of its name. Return its id."""
@@ -80,7 +80,7 @@ class HandMade:
         self.scene.apply(c.CreateTopics([c.NewTopic(name, UUID(int=number), [(0,)] * partitions, configs)]))
         return UUID(int=number)
 
-    def point(self, *rows, flaw="", is_consistent=True):
+    def point(self, *entries, flaw="", is_consistent=True):
         """Write the next point, and return its name."""
         summary = Summary(
             number=self.number,
@@ -91,14 +91,14 @@ class HandMade:
             topics=1,
             partitions=len(self.scene.state.topics["t"].partitions) if "t" in self.scene.state.topics else 0,
             lacking=0,
-            data_bytes=sum(each.data_bytes for each in rows),
+            data_bytes=sum(each.data_bytes for each in entries),
             brokers=3,
             kbroker_version=__version__,
             is_consistent=is_consistent,
         )
         name = layout.point_name(self.number)
         state = snapshot.encode(replace(self.scene.state.saved(), topic_defaults=self.topic_defaults))
-        self.bucket.put(name, layout.encode_point(Point(summary, state, list(rows))))
+        self.bucket.put(name, layout.encode_point(Point(summary, state, list(entries))))
         self.number += 1
         return name
 

@@ -8,11 +8,11 @@ from functools import partial
 from itertools import zip_longest
 from typing import NamedTuple
 
-from kbroker.bucket.layout import Point, Row
+from kbroker.bucket.layout import PartitionEntry, Point
 from kbroker.bucket.restore import reads
 from kbroker.bucket.restore.reads import Fault, Part, Plan
 from kbroker.bucket.restore.source import Source
-from kbroker.bucket.restore.topics import SavedTopic, rows_of
+from kbroker.bucket.restore.topics import SavedTopic, entries_of
 from kbroker.bucket.store import ObjectDamaged
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.snapshot import Snapshot
@@ -66,10 +66,10 @@ class Coordinators:
         transaction, so it decides nothing.
         """
         wanted, states = set(producer_ids), dict[int, Transaction | None]()
-        rows = self._rows(TRANSACTIONS_TOPIC) if wanted else []
-        plan, by_shard = await self._plan(TRANSACTIONS_TOPIC, rows), dict[int, list[Part]]()
+        entries = self._entries(TRANSACTIONS_TOPIC) if wanted else []
+        plan, by_shard = await self._plan(TRANSACTIONS_TOPIC, entries), dict[int, list[Part]]()
         for part in (part for read in plan.reads for part in read.parts):
-            by_shard.setdefault(part.row.partition, []).append(part)
+            by_shard.setdefault(part.entry.partition, []).append(part)
         lost = [each.loss for each in plan.faults]
         for newest in zip_longest(*map(reversed, by_shard.values())):
             planned = [reads.read_of([part]) for part in newest if part is not None]
@@ -77,9 +77,9 @@ class Coordinators:
                 async for read, [view], faults in fetched:
                     self._on_faults(TRANSACTIONS_TOPIC, faults)
                     lost += (each.loss for each in faults)
-                    row = read.parts[0].row
-                    ends = (each.end for each in lost if each.partition == row.partition)
-                    sure_from = row.end if row.lack else max(ends, default=0)
+                    entry = read.parts[0].entry
+                    ends = (each.end for each in lost if each.partition == entry.partition)
+                    sure_from = entry.end if entry.lack else max(ends, default=0)
                     found = {
                         each.producer_id: each if at >= sure_from else None for at, each in _states_in(view)
                     }
@@ -90,15 +90,15 @@ class Coordinators:
         return {each.producer_id: each.partitions for each in decided if each.status is Status.PREPARE_COMMIT}
 
     async def _committed(self, topic: SavedTopic, groups: Collection[str]) -> dict[str, GroupOffsets]:
-        rows = group_rows(self._point, self._state, groups)
-        entries = []
-        for key, value, producer_id in await self._newest(GROUPS_TOPIC, rows, group_records.KEY_RULES):
-            entry = group_records.read_record(key, value) if key.startswith(_OFFSET_KEY) else None
-            if isinstance(entry, group_records.OffsetEntry) and entry.topic == topic.name:
-                entries.append((entry, producer_id))
-        decided = await self.decided_commits(each for _, each in entries if each != NO_PRODUCER)
+        entries = group_entries(self._point, self._state, groups)
+        commits = []
+        for key, value, producer_id in await self._newest(GROUPS_TOPIC, entries, group_records.KEY_RULES):
+            commit = group_records.read_record(key, value) if key.startswith(_OFFSET_KEY) else None
+            if isinstance(commit, group_records.OffsetEntry) and commit.topic == topic.name:
+                commits.append((commit, producer_id))
+        decided = await self.decided_commits(each for _, each in commits if each != NO_PRODUCER)
         found: dict[str, GroupOffsets] = {}
-        for (group, _, partition, offset), producer_id in entries:
+        for (group, _, partition, offset), producer_id in commits:
             counts = producer_id == NO_PRODUCER or producer_id in decided
             if counts and offset is not None and offset.topic_id in (ZERO_UUID, topic.id.bytes):
                 of = found.setdefault(group, GroupOffsets(False, {}, {}))
@@ -107,8 +107,8 @@ class Coordinators:
 
     async def _share_starts(self, topic: SavedTopic) -> dict[str, GroupOffsets]:
         found: dict[str, GroupOffsets] = {}
-        rows = self._rows(SHARE_STATE_TOPIC)
-        for key, value, _ in await self._newest(SHARE_STATE_TOPIC, rows, share_records.KEY_RULES):
+        entries = self._entries(SHARE_STATE_TOPIC)
+        for key, value, _ in await self._newest(SHARE_STATE_TOPIC, entries, share_records.KEY_RULES):
             (group, topic_id, partition), state = share_records.read_record(key, value)
             if topic_id == topic.id.bytes and state is not None and state.start >= 0:
                 offsets = found.setdefault(group, GroupOffsets(True, {}, {})).offsets
@@ -116,34 +116,35 @@ class Coordinators:
         return found
 
     async def _newest(
-        self, name: str, rows: list[Row], rules: KeyRules
+        self, name: str, entries: list[PartitionEntry], rules: KeyRules
     ) -> Iterator[tuple[bytes, bytes | None, int]]:
         """Return the records that compaction would leave of these logs, with the producers of open transactions."""
-        newest = {row.partition: NewestRecords(rules) for row in rows}
-        async with aclosing(self._source.fetched((await self._plan(name, rows)).reads)) as fetched:
+        newest = {entry.partition: NewestRecords(rules) for entry in entries}
+        async with aclosing(self._source.fetched((await self._plan(name, entries)).reads)) as fetched:
             async for read, views, faults in fetched:
                 self._on_faults(name, faults)
                 for part, view in zip(read.parts, views, strict=True):
-                    _take_all(bytes(view), newest[part.row.partition])
+                    _take_all(bytes(view), newest[part.entry.partition])
         return (record for each in newest.values() for record in each.drain())
 
-    async def _plan(self, name: str, rows: list[Row]) -> Plan:
-        wanted = [(row, row.start) for row in rows]
+    async def _plan(self, name: str, entries: list[PartitionEntry]) -> Plan:
+        wanted = [(entry, entry.start) for entry in entries]
         plan = await self._source.call(partial(reads.plan, wanted=wanted, indexes={}, exact=True))
         self._on_faults(name, plan.faults)
         return plan
 
-    def _rows(self, name: str) -> list[Row]:
-        return rows_of(self._point, self._state, name)
+    def _entries(self, name: str) -> list[PartitionEntry]:
+        return entries_of(self._point, self._state, name)
 
 
-def group_rows(point: Point, state: Snapshot, groups: Collection[str]) -> list[Row]:
-    """Return the rows with the offsets of these groups; without any, those of all groups."""
-    rows = rows_of(point, state, GROUPS_TOPIC)
-    if not (groups and rows):
-        return rows
+def group_entries(point: Point, state: Snapshot, groups: Collection[str]) -> list[PartitionEntry]:
+    """Return the entries with the offsets of these groups; without any, those of all groups."""
+    entries = entries_of(point, state, GROUPS_TOPIC)
+    if not (groups and entries):
+        return entries
     return [
-        rows[at] for at in sorted({spread(each) % (state.group_partitions or len(rows)) for each in groups})
+        entries[at]
+        for at in sorted({spread(each) % (state.group_partitions or len(entries)) for each in groups})
     ]
 
 

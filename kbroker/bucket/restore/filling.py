@@ -1,10 +1,10 @@
-"""`Filling`: the log of one replica becomes its row of a point, by the appends of a follower. Knows no bucket."""
+"""`Filling`: the log of one replica becomes its entry of a point, by the appends of a follower. Knows no bucket."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from kbroker.bucket.layout import Extent, Row
+from kbroker.bucket.layout import Extent, PartitionEntry
 from kbroker.bucket.restore import losses
 from kbroker.bucket.restore.reads import batches_of
 from kbroker.cluster.commands import Loss
@@ -17,24 +17,24 @@ from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX
 class Filling:
     """Goes on where an interrupted restore has left the log. A failed write raises KafkaError KAFKA_STORAGE_ERROR."""
 
-    def __init__(self, log: PartitionLog, row: Row) -> None:
+    def __init__(self, log: PartitionLog, entry: PartitionEntry) -> None:
         self.log = log
-        self.row = row
+        self.entry = entry
         self._losses: Sequence[Loss] = ()
         self._failure: BaseException | None = None
         self.is_start_saved = True
         log.observe(self)
 
     def begin(self) -> None:
-        """Empty the log at the row's start, unless it holds a part of the row. Append once `is_start_saved`.
+        """Empty the log at the entry's start, unless it holds a part of the entry. Append once `is_start_saved`.
 
         After a crash, records above an older start on the disk would look like a lost first segment.
         """
-        log, row = self.log, self.row
-        if log.size and not log.lost and log.start <= row.start and log.end <= row.end:
+        log, entry = self.log, self.entry
+        if log.size and not log.lost and log.start <= entry.start and log.end <= entry.end:
             return
-        if row.start or log.segments:
-            log.restart_at(row.start)
+        if entry.start or log.segments:
+            log.restart_at(entry.start)
         log.lost = False
         self.save_start()
 
@@ -49,7 +49,7 @@ class Filling:
             if (
                 region is not None and region.size > HEADER_BYTES
             ):  # more than the emptied batch of `reach_end`
-                self.log.restart_at(self.row.start)
+                self.log.restart_at(self.entry.start)
                 return self.save_start()
 
     def log_moved(self) -> None:
@@ -67,7 +67,7 @@ class Filling:
     def missing(self, extent: Extent, data: memoryview) -> Iterator[RecordBatch]:
         """Yield those batches of an extent that the log lacks."""
         batches = losses.without_lost(batches_of(extent, data), self._losses)
-        return (each for each in batches if self.log.end < each.next_offset <= self.row.end)
+        return (each for each in batches if self.log.end < each.next_offset <= self.entry.end)
 
     def append(self, batch: RecordBatch) -> None:
         """Append the next batch."""
@@ -82,27 +82,27 @@ class Filling:
         self.log.append_fetched(batch)
 
     def reach_end(self, time_ms: int, *, doubts_all: bool) -> None:
-        """Let the log reach the row's end, and abort the transactions whose markers may be lost.
+        """Let the log reach the entry's end, and abort the transactions whose markers may be lost.
 
         `doubts_all`: the coordinators' states may be outdated, and could commit a later transaction of a producer.
         """
-        row, log = self.row, self.log
-        epoch = max(row.last_epoch, 0)
-        if log.end < row.end:
-            self.append(emptied(max(log.end, row.end - GAP_IN_SEGMENT_MAX), row.end, epoch))
+        entry, log = self.entry, self.log
+        epoch = max(entry.last_epoch, 0)
+        if log.end < entry.end:
+            self.append(emptied(max(log.end, entry.end - GAP_IN_SEGMENT_MAX), entry.end, epoch))
         # These come first also with `doubts_all`: another replica may have aborted them before it knew of more.
         ended = [each for each in losses.open_producers(log) if losses.is_in_doubt(log, each, self._losses)]
-        if doubts_all or row.lack:
+        if doubts_all or entry.lack:
             ended += [each for each in losses.open_producers(log) if each not in ended]
         for producer_id in ended:
             self.append(losses.last_marker(log, producer_id, commit=False, epoch=epoch, time_ms=time_ms))
 
     def save_start(self) -> None:
-        """Hide the records below the row's start, once all are flushed. `is_start_saved` tells the end of it."""
+        """Hide the records below the entry's start, once all are flushed. `is_start_saved` tells the end of it."""
         self.check()
-        if self.row.start:
+        if self.entry.start:
             self.is_start_saved = False
-            self.log.delete_before(self.row.start, self._start_saved)
+            self.log.delete_before(self.entry.start, self._start_saved)
 
     def _start_saved(self, error: BaseException | None) -> None:
         self._failure = self._failure or error

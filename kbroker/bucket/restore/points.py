@@ -72,7 +72,7 @@ def state_of(point: Point) -> Snapshot:
         raise BucketRefused(
             f"point {summary.number} needs a later kbroker: use version {summary.kbroker_version}"
         )
-    counts = {topic_id: len(rows) for _, topic_id, rows in saved.topics}
+    counts = {topic_id: len(entries) for _, topic_id, entries in saved.topics}
     names = {name for name, _, _ in saved.topics}
     damaged = f"{layout.point_name(summary.number)} was not written by kbroker"
     try:
@@ -82,7 +82,7 @@ def state_of(point: Point) -> Snapshot:
         raise ObjectDamaged(f"{damaged} ({error.message})") from None
     if not (len(names) == len(counts) == len(saved.topics) and all(counts.values())):
         raise ObjectDamaged(f"{damaged} (a topic is there twice, or has no partition)")
-    if not all(row.partition >= 0 and 0 <= row.start <= row.end for row in point.rows):
+    if not all(entry.partition >= 0 and 0 <= entry.start <= entry.end for entry in point.entries):
         raise ObjectDamaged(f"{damaged} (a partition has wrong offsets)")
     return saved
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from kbroker.bucket import layout
-from kbroker.bucket.layout import Extent, Index, Row
+from kbroker.bucket.layout import Extent, Index, PartitionEntry
 from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
 from kbroker.cluster.commands import Loss
 from kbroker.errors import ProtocolError
@@ -17,9 +17,9 @@ DAMAGED_TRIES = 3  # the damage may have happened on the way
 
 
 class Part(NamedTuple):
-    """An extent, and the row that it belongs to."""
+    """An extent, and the entry that it belongs to."""
 
-    row: Row
+    entry: PartitionEntry
     extent: Extent
 
 
@@ -40,7 +40,7 @@ class Fault(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """The reads, in whose order each row's extents come by offset, and the offsets of lost indexes."""
+    """The reads, in whose order each entry's extents come by offset, and the offsets of lost indexes."""
 
     reads: list[Read]
     faults: list[Fault]
@@ -61,33 +61,33 @@ class Fetched(NamedTuple):
 
 def plan(
     bucket: Bucket,
-    wanted: Iterable[tuple[Row, int]],
+    wanted: Iterable[tuple[PartitionEntry, int]],
     indexes: dict[str, tuple[Extent, ...]] | None = None,
     *,
     exact: bool = False,
 ) -> Plan:
-    """Plan the reads of rows, each from an offset on. Blocks while it reads the rows' indexes.
+    """Plan the reads of entries, each from an offset on. Blocks while it reads the entries' indexes.
 
     Extents of one pack share a read where the order allows it; with `exact`, only if no other bytes lie between them.
     `indexes` keeps those for the next try: a large log has thousands, and any request may fail.
     """
     ranked, faults, known = [], [], {} if indexes is None else indexes
-    for row, offset in wanted:
-        if offset >= row.end:
+    for entry, offset in wanted:
+        if offset >= entry.end:
             continue
-        first, extents = max(offset, row.start), list[Extent]()
-        for index in (each for each in row.indexes if each.end > first):
+        first, extents = max(offset, entry.start), list[Extent]()
+        for index in (each for each in entry.indexes if each.end > first):
             try:
                 if index.name not in known:
                     known[index.name] = _read_index(bucket, index)
                 extents += known[index.name]
             except (ObjectMissing, ObjectDamaged) as error:
-                faults += faults_of(row, [(index.base, index.end)], error)
+                faults += faults_of(entry, [(index.base, index.end)], error)
         point = turn = 0
-        for extent in (each for each in (*extents, *row.extents) if each.end > first):
+        for extent in (each for each in (*extents, *entry.extents) if each.end > first):
             number = layout.data_number(extent.name) or 0
             point, turn = (number, 0) if number > point else (point, turn + 1)
-            ranked.append(((point, turn, extent.name, extent.at), Part(row, extent)))
+            ranked.append(((point, turn, extent.name, extent.at), Part(entry, extent)))
     ranked.sort(key=lambda each: each[0])
     return Plan([read_of(parts) for parts in _shared((part for _, part in ranked), exact=exact)], faults)
 
@@ -119,10 +119,10 @@ def read_of(parts: list[Part]) -> Read:
     )
 
 
-def faults_of(row: Row, ranges: Iterable[tuple[int, int]], error: BucketError) -> list[Fault]:
-    """Return a fault for each range of offsets that reaches into a row's log."""
-    within = ((max(base, row.start), min(end, row.end)) for base, end in ranges)
-    return [Fault(Loss(*row.key, base, end), str(error)) for base, end in within if base < end]
+def faults_of(entry: PartitionEntry, ranges: Iterable[tuple[int, int]], error: BucketError) -> list[Fault]:
+    """Return a fault for each range of offsets that reaches into an entry's log."""
+    within = ((max(base, entry.start), min(end, entry.end)) for base, end in ranges)
+    return [Fault(Loss(*entry.key, base, end), str(error)) for base, end in within if base < end]
 
 
 def fetch(bucket: Bucket, read: Read) -> list[memoryview]:

@@ -17,15 +17,15 @@ def salvage(bucket: Bucket, read: Read) -> Fetched:
     except ObjectMissing as error:
         data, missing = memoryview(b""), error.with_traceback(None)
     fetched = Fetched(read, [], [])
-    for row, extent in read.parts:
+    for entry, extent in read.parts:
         view = data[extent.at - read.at :][: extent.size]
         try:
             layout.check(extent, view)
         except ObjectDamaged as damage:
-            batches = _sound_batches(extent, view, row.last_epoch)
+            batches = _sound_batches(extent, view, entry.last_epoch)
             bases = [extent.base, *(each.next_offset for each in batches)]
             ends = [*(each.base_offset for each in batches), extent.end]
-            fetched.faults.extend(faults_of(row, zip(bases, ends, strict=True), missing or damage))
+            fetched.faults.extend(faults_of(entry, zip(bases, ends, strict=True), missing or damage))
             view = memoryview(b"".join(each.view for each in batches))
         fetched.views.append(view)
     return fetched

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from kbroker.bucket.layout import Point, Row, Summary
+from kbroker.bucket.layout import PartitionEntry, Point, Summary
 from kbroker.bucket.points import read_point
 from kbroker.bucket.restore import points, reads
-from kbroker.bucket.restore.coordinators import group_rows
+from kbroker.bucket.restore.coordinators import group_entries
 from kbroker.bucket.restore.points import Choice
 from kbroker.bucket.restore.salvage import salvage
-from kbroker.bucket.restore.topics import rows_of
+from kbroker.bucket.restore.topics import entries_of
 from kbroker.bucket.store import Bucket, BucketRefused, ObjectDamaged
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.protocol.records import split_batches
@@ -45,12 +45,13 @@ def read_chosen(
 
 
 class _Judge:
-    """Judges points by a topic's rows, and by the coordinators that its restore needs."""
+    """Judges points by a topic's entries, and by the coordinators that its restore needs."""
 
     def __init__(self, bucket: Bucket, wanted: Wanted) -> None:
         self._bucket = bucket
         self._wanted = wanted
-        self._passed: dict[int, Row] = {}  # by partition: the newest row with records in the flawed points
+        # By partition: the newest entry with records in the flawed points.
+        self._passed: dict[int, PartitionEntry] = {}
         self._has_met_transaction = False
 
     def flaw_of(self, summary: Summary) -> str:
@@ -62,23 +63,28 @@ class _Judge:
         except ObjectDamaged:
             return ""  # the caller reads the point next, and reports the damage
         if flaw := self._flaw_in(point):
-            self._passed = {row.partition: row for row in self._rows(point) if row.data_bytes} | self._passed
+            self._passed = {
+                entry.partition: entry for entry in self._entries(point) if entry.data_bytes
+            } | self._passed
         return flaw
 
     def has_passed_records_beyond(self, point: Point) -> bool:
         """Tell whether the flawed points have records of the topic that this earlier one lacks."""
-        taken = {row.partition: row for row in self._rows(point)}
-        return any(_has_more(row, taken.get(at) or Row(*row.key)) for at, row in self._passed.items())
+        taken = {entry.partition: entry for entry in self._entries(point)}
+        return any(
+            _has_more(entry, taken.get(at) or PartitionEntry(*entry.key))
+            for at, entry in self._passed.items()
+        )
 
     def _flaw_in(self, point: Point) -> str:
         (topic, groups), state = self._wanted, points.state_of(point)
-        rows, transactions = rows_of(point, state, topic), rows_of(point, state, TRANSACTIONS_TOPIC)
-        flaw = _lack(topic, rows)
+        entries, transactions = entries_of(point, state, topic), entries_of(point, state, TRANSACTIONS_TOPIC)
+        flaw = _lack(topic, entries)
         if groups is not None:
             flaw = (
                 flaw
-                or _lack(GROUPS_TOPIC, group_rows(point, state, groups))
-                or _lack(SHARE_STATE_TOPIC, rows_of(point, state, SHARE_STATE_TOPIC))
+                or _lack(GROUPS_TOPIC, group_entries(point, state, groups))
+                or _lack(SHARE_STATE_TOPIC, entries_of(point, state, SHARE_STATE_TOPIC))
             )
         if flaw or not transactions:
             return flaw
@@ -86,17 +92,17 @@ class _Judge:
             "" if point.summary.is_consistent else point.summary.flaw
         )
         # Groups may commit in transactions whatever their topic holds.
-        if torn and (groups is not None or self._may_have_transactions(rows)):
+        if torn and (groups is not None or self._may_have_transactions(entries)):
             return f"{torn}, so transactions may be torn"
         return ""
 
-    def _rows(self, point: Point) -> list[Row]:
-        return rows_of(point, points.state_of(point), self._wanted.topic)
+    def _entries(self, point: Point) -> list[PartitionEntry]:
+        return entries_of(point, points.state_of(point), self._wanted.topic)
 
-    def _may_have_transactions(self, rows: list[Row]) -> bool:
+    def _may_have_transactions(self, entries: list[PartitionEntry]) -> bool:
         """Read the topic up to its first transactional batch, the newest first. Older points get the same answer."""
         if not self._has_met_transaction:
-            plan = reads.plan(self._bucket, [(row, row.start) for row in rows], exact=True)
+            plan = reads.plan(self._bucket, [(entry, entry.start) for entry in entries], exact=True)
             views = (view for read in reversed(plan.reads) for view in salvage(self._bucket, read).views)
             self._has_met_transaction = any(
                 batch.is_transactional for view in views for batch in split_batches(view)
@@ -104,10 +110,12 @@ class _Judge:
         return self._has_met_transaction
 
 
-def _lack(topic: str, rows: list[Row]) -> str:
-    return next((f"{topic}-{row.partition} lacks records: {row.lack}" for row in rows if row.lack), "")
+def _lack(topic: str, entries: list[PartitionEntry]) -> str:
+    return next(
+        (f"{topic}-{entry.partition} lacks records: {entry.lack}" for entry in entries if entry.lack), ""
+    )
 
 
-def _has_more(newer: Row, older: Row) -> bool:
+def _has_more(newer: PartitionEntry, older: PartitionEntry) -> bool:
     """After an unclean election, a shorter log has new records too."""
     return newer.end > older.end or newer.last_epoch > older.last_epoch

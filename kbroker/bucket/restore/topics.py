@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import NamedTuple
 from uuid import UUID
 
-from kbroker.bucket.layout import Point, Row, Summary
+from kbroker.bucket.layout import PartitionEntry, Point, Summary
 from kbroker.bucket.points import read_point
 from kbroker.bucket.restore import points
 from kbroker.bucket.restore.source import AHEAD_REQUESTS_MAX, Source
@@ -23,13 +23,13 @@ class SavedTopic(NamedTuple):
     name: str
     id: UUID
     replication_factor: int
-    rows: list[Row]  # of all its partitions
+    entries: list[PartitionEntry]  # of all its partitions
     leader_epoch: int  # the highest
 
     @property
     def data_bytes(self) -> int:
         """The bytes of all its batches."""
-        return sum(row.data_bytes for row in self.rows)
+        return sum(entry.data_bytes for entry in self.entries)
 
 
 class Held(NamedTuple):
@@ -58,22 +58,22 @@ def topic_in(point: Point, state: Snapshot, name: str) -> SavedTopic | None:
     """Return the topic of this name in a point."""
     for each, topic_id, partitions in state.topics:
         if each == name:
-            rows = {row.partition: row for row in point.rows if row.topic_id == topic_id}
+            entries = {entry.partition: entry for entry in point.entries if entry.topic_id == topic_id}
             moved = (target for id, index, (_, target) in state.reassignments if (id, index) == (topic_id, 0))
             return SavedTopic(
                 name,
                 topic_id,
                 len(next(moved, partitions[0][3])),
-                [rows.get(index) or Row(topic_id, index) for index in range(len(partitions))],
+                [entries.get(index) or PartitionEntry(topic_id, index) for index in range(len(partitions))],
                 max(epoch for _, epoch, *_ in partitions),
             )
     return None
 
 
-def rows_of(point: Point, state: Snapshot, name: str) -> list[Row]:
-    """Return the rows of a topic in a point; none if it lacks the topic."""
+def entries_of(point: Point, state: Snapshot, name: str) -> list[PartitionEntry]:
+    """Return the entries of a topic in a point; none if it lacks the topic."""
     topic = topic_in(point, state, name)
-    return [] if topic is None else topic.rows
+    return [] if topic is None else topic.entries
 
 
 def held_in(bucket: Bucket, name: str, number: int) -> Held | ObjectDamaged | None:

@@ -9,7 +9,7 @@ from contextlib import aclosing
 from functools import partial
 from typing import Any
 
-from kbroker.bucket.layout import Row
+from kbroker.bucket.layout import PartitionEntry
 from kbroker.bucket.restore import reads
 from kbroker.bucket.restore.reads import Fault, Plan
 from kbroker.bucket.restore.source import Source
@@ -31,13 +31,13 @@ class Copying:
         cluster: Cluster,
         source: Source,
         target: TopicWriter,
-        rows: list[Row],
+        entries: list[PartitionEntry],
         on_faults: Callable[[list[Fault]], None],
     ) -> None:
         self._cluster = cluster
         self._source = source
         self._target = target
-        self._rows = rows
+        self._entries = entries
         self._on_faults = on_faults
         self._answers: dict[int, RestoreRecordsResponse] = {}  # the last one of each partition
         self._sending: deque[tuple[int, asyncio.Task[None]]] = deque()  # with the bytes of each
@@ -51,8 +51,8 @@ class Copying:
 
     async def plan(self) -> Plan:
         """Ask the leaders how far they are, and return the reads for the rest."""
-        await self._ask_all(lambda row: {})
-        wanted = [(row, self._answers[row.partition].end_offset) for row in self._rows]
+        await self._ask_all(lambda entry: {})
+        wanted = [(entry, self._answers[entry.partition].end_offset) for entry in self._entries]
         return await self._source.call(partial(reads.plan, wanted=wanted, indexes={}, exact=True))
 
     async def copy(self, plan: Plan, on_progress: Callable[[int], None]) -> None:
@@ -61,13 +61,13 @@ class Copying:
         try:
             self._on_faults(plan.faults)
             for fault in plan.faults:
-                await self._send_soon(self._rows[fault.loss.partition], None, [fault], 0)
+                await self._send_soon(self._entries[fault.loss.partition], None, [fault], 0)
             async with aclosing(self._source.fetched(plan.reads)) as fetched:
                 async for read, views, faults in fetched:
                     self._on_faults(faults)
-                    for (row, extent), view in zip(read.parts, views, strict=True):
-                        own = [each for each in faults if each.loss.partition == row.partition]
-                        await self._send_soon(row, view, own, extent.size)
+                    for (entry, extent), view in zip(read.parts, views, strict=True):
+                        own = [each for each in faults if each.loss.partition == entry.partition]
+                        await self._send_soon(entry, view, own, extent.size)
             while self._sending:
                 await self._until_oldest_ends()
         finally:
@@ -75,18 +75,25 @@ class Copying:
                 task.cancel()
             await asyncio.gather(*(task for _, task in self._sending), return_exceptions=True)
 
-    async def finish(self, committed_in: Callable[[Row], Collection[int]]) -> list[RestoreRecordsResponse]:
+    async def finish(
+        self, committed_in: Callable[[PartitionEntry], Collection[int]]
+    ) -> list[RestoreRecordsResponse]:
         """End all logs. `committed_in` returns the producers whose open transactions are committed."""
-        await self._ask_all(lambda row: {"is_last": True, "committed_producer_ids": list(committed_in(row))})
-        return [self._answers[row.partition] for row in self._rows]
+        await self._ask_all(
+            lambda entry: {"is_last": True, "committed_producer_ids": list(committed_in(entry))}
+        )
+        return [self._answers[entry.partition] for entry in self._entries]
 
-    async def _ask_all(self, fields_of: Callable[[Row], dict[str, Any]]) -> None:
-        for at in range(0, len(self._rows), SENDING_REQUESTS_MAX):
+    async def _ask_all(self, fields_of: Callable[[PartitionEntry], dict[str, Any]]) -> None:
+        for at in range(0, len(self._entries), SENDING_REQUESTS_MAX):
             await all_of(
-                self._ask(row, **fields_of(row)) for row in self._rows[at : at + SENDING_REQUESTS_MAX]
+                self._ask(entry, **fields_of(entry))
+                for entry in self._entries[at : at + SENDING_REQUESTS_MAX]
             )
 
-    async def _send_soon(self, row: Row, view: memoryview | None, faults: list[Fault], size: int) -> None:
+    async def _send_soon(
+        self, entry: PartitionEntry, view: memoryview | None, faults: list[Fault], size: int
+    ) -> None:
         sending = self._sending
         while sending and (
             len(sending) >= SENDING_REQUESTS_MAX
@@ -94,9 +101,9 @@ class Copying:
         ):
             await self._until_oldest_ends()
         lost = [LostOffsets(base=each.loss.base, end=each.loss.end) for each in faults]
-        before = self._last.get(row.partition)
-        task = self._last[row.partition] = asyncio.create_task(
-            self._send_after(before, row, view, lost, size)
+        before = self._last.get(entry.partition)
+        task = self._last[entry.partition] = asyncio.create_task(
+            self._send_after(before, entry, view, lost, size)
         )
         sending.append((size, task))
 
@@ -107,23 +114,23 @@ class Copying:
     async def _send_after(
         self,
         before: asyncio.Task[None] | None,
-        row: Row,
+        entry: PartitionEntry,
         view: memoryview | None,
         lost: list[LostOffsets],
         size: int,
     ) -> None:
         if before is not None:
             await before
-        await self._ask(row, records=view, lost=lost)
+        await self._ask(entry, records=view, lost=lost)
         self._on_progress(size)
 
-    async def _ask(self, row: Row, **fields: Any) -> None:
-        before = self._answers.get(row.partition)
-        self._answers[row.partition] = await self._target.send(
+    async def _ask(self, entry: PartitionEntry, **fields: Any) -> None:
+        before = self._answers.get(entry.partition)
+        self._answers[entry.partition] = await self._target.send(
             self._cluster,
-            row.partition,
-            start_offset=row.start,
-            end_offset=row.end,
+            entry.partition,
+            start_offset=entry.start,
+            end_offset=entry.end,
             reached_offset=0 if before is None else before.end_offset,
             **fields,
         )

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from kbroker.bucket.layout import Row
+from kbroker.bucket.layout import PartitionEntry
 from kbroker.bucket.restore.coordinators import Coordinators, GroupOffsets
 from kbroker.bucket.restore.losses import offsets_text
 from kbroker.bucket.restore.points import time_text
@@ -98,13 +98,13 @@ class _Restore:
         goes_on = there is not None and targets.is_unfinished(there)
         notice(
             f"{'going on with' if goes_on else 'restoring'} {topic.name} ({uuid_text(topic.id)}) from {origin}: "
-            f"{len(topic.rows):,} partition{'s' * (len(topic.rows) > 1)}, {size_text(topic.data_bytes)}"
+            f"{len(topic.entries):,} partition{'s' * (len(topic.entries) > 1)}, {size_text(topic.data_bytes)}"
         )
         if not origin.point.summary.is_whole and (
             wish.allow_partial or goes_on
         ):  # else it is whole for this topic
             notice(f"the point is partial, so transactions may be torn: {origin.point.summary.flaw}")
-        if any(row.is_left_out for row in topic.rows):
+        if any(entry.is_left_out for entry in topic.entries):
             notice("the backup has none of its records: the topic had remote.log.copy.disable=true")
         for number, partitions in origin.lost_partitions().items():
             notice(
@@ -163,10 +163,12 @@ class _Restore:
             raise Failure(
                 printable(f"{obstacle}, or leave out --offsets, or name only other groups with --group")
             )
-        name, rows = self._wish.target, self._origin.topic.rows
+        name, entries = self._wish.target, self._origin.topic.entries
         # Only a partial point has a group beyond a log's end.
         offsets = {
-            (name, at): min(offset, rows[at].end) for at, offset in saved.offsets.items() if at < len(rows)
+            (name, at): min(offset, entries[at].end)
+            for at, offset in saved.offsets.items()
+            if at < len(entries)
         }
         if saved.is_share_group:
             await share_offsets.set_start_offsets(self._cluster, group, offsets)
@@ -177,7 +179,7 @@ class _Restore:
     async def _fill(self, target: TopicWriter, configs: Mapping[str, str]) -> list[RestoreRecordsResponse]:
         topic = self._origin.topic
         copying = Copying(
-            self._cluster, self._source, target, topic.rows, partial(self._check_faults, topic.name)
+            self._cluster, self._source, target, topic.entries, partial(self._check_faults, topic.name)
         )
         plan = await copying.plan()
         _warn_of_retention(plan, configs)
@@ -185,10 +187,10 @@ class _Restore:
             await copying.copy(plan, _Meter(progress, plan.data_bytes).add)
         decided = await self._coordinators.decided_commits(copying.open_producer_ids)
 
-        def committed_in(row: Row) -> list[int]:
-            """A row that lacks its end may lack the marker of an earlier transaction."""
-            partition = TopicPartition(topic.name, row.partition)
-            return [] if row.lack else [each for each, named in decided.items() if partition in named]
+        def committed_in(entry: PartitionEntry) -> list[int]:
+            """An entry that lacks its end may lack the marker of an earlier transaction."""
+            partition = TopicPartition(topic.name, entry.partition)
+            return [] if entry.lack else [each for each, named in decided.items() if partition in named]
 
         return await copying.finish(committed_in)
 
@@ -202,14 +204,16 @@ class _Restore:
     ) -> dict[str, Any]:
         topic, summary = self._origin.topic, self._origin.point.summary
         missing: list[dict[str, Any]] = []
-        for row, answer in zip(topic.rows, answers, strict=True):
+        for entry, answer in zip(topic.entries, answers, strict=True):
             for gap in answer.gaps:
                 aborted = [gap.aborted_base, gap.aborted_end - 1] if gap.aborted_end else None
                 missing.append(
-                    {"partition": row.partition, "first": gap.base, "last": gap.end - 1, "aborted": aborted}
+                    {"partition": entry.partition, "first": gap.base, "last": gap.end - 1, "aborted": aborted}
                 )
-            if row.lack:
-                missing.append({"partition": row.partition, "first": row.end, "last": None, "aborted": None})
+            if entry.lack:
+                missing.append(
+                    {"partition": entry.partition, "first": entry.end, "last": None, "aborted": None}
+                )
         return {
             "topic": target.name,
             "changed": True,
@@ -219,8 +223,8 @@ class _Restore:
             "time": time_text(summary.time_ms),
             "bytes": topic.data_bytes,
             "partitions": [
-                {"partition": row.partition, "start": row.start, "end": answer.end_offset}
-                for row, answer in zip(topic.rows, answers, strict=True)
+                {"partition": entry.partition, "start": entry.start, "end": answer.end_offset}
+                for entry, answer in zip(topic.entries, answers, strict=True)
             ],
             "groups": restored_groups,
             "missing": missing,

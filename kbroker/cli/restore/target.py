@@ -55,16 +55,18 @@ async def find(cluster: Cluster, name: str) -> TopicWriter | None:
 
 async def is_restored(cluster: Cluster, source: Source, there: TopicWriter | None, origin: Origin) -> bool:
     """Tell whether an open topic is the result of an earlier run: it reaches the point's ends, and has its last records."""
-    rows = origin.topic.rows
-    if there is None or there.mark or there.id == origin.topic.id or there.partitions < len(rows):
+    entries = origin.topic.entries
+    if there is None or there.mark or there.id == origin.topic.id or there.partitions < len(entries):
         return False
-    if not all(end >= row.end for end, row in zip(await _ends(cluster, there), rows, strict=False)):
+    if not all(end >= entry.end for end, entry in zip(await _ends(cluster, there), entries, strict=False)):
         return False
-    for row in (each for each in rows if each.extents):
-        _, [view], _ = await source.call(partial(salvage, read=reads.read_of([Part(row, row.extents[-1])])))
+    for entry in (each for each in entries if each.extents):
+        _, [view], _ = await source.call(
+            partial(salvage, read=reads.read_of([Part(entry, entry.extents[-1])]))
+        )
         for batch in reversed(split_batches(view)):
             if batch.count and not batch.is_control:
-                return await _has_batch(cluster, there, row.partition, batch)
+                return await _has_batch(cluster, there, entry.partition, batch)
     return False
 
 
@@ -184,7 +186,7 @@ async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
             RESTORE_SOURCE: origin.mark
         }
         created = await admin.create_topic(
-            cluster, wish.target, partitions=len(topic.rows), replicas=count, configs=configs
+            cluster, wish.target, partitions=len(topic.entries), replicas=count, configs=configs
         )
         return created.topic_id
 
@@ -201,7 +203,7 @@ async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
         notice(f"the replication factor falls from {topic.replication_factor} to the number of brokers")
         topic_id = await with_replicas(len(cluster.brokers))
     await cluster.retry(is_known, also=_JUST_CREATED)
-    return TopicWriter(wish.target, UUID(bytes=topic_id), len(topic.rows), origin.mark)
+    return TopicWriter(wish.target, UUID(bytes=topic_id), len(topic.entries), origin.mark)
 
 
 def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) -> Failure:
@@ -210,8 +212,8 @@ def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) ->
     beside = f"    {wish.command(topic.id, restored_name(name))}"
     if there.id == topic.id:
         return Failure("\n".join([*lines, "  Restore the backup under another name:", beside]))
-    if len(ends) == len(topic.rows) and all(
-        end >= row.end for end, row in zip(ends, topic.rows, strict=True)
+    if len(ends) == len(topic.entries) and all(
+        end >= entry.end for end, entry in zip(ends, topic.entries, strict=True)
     ):
         lines.append("  If an earlier run has restored it, nothing is left to do.")
     living = ("--topic", name, "--id", uuid_text(there.id), "--as", f"{name}-new")

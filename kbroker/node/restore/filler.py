@@ -7,7 +7,7 @@ from contextlib import aclosing
 from functools import partial
 from uuid import UUID
 
-from kbroker.bucket.layout import Extent, Key, Point, Row
+from kbroker.bucket.layout import Extent, Key, PartitionEntry, Point
 from kbroker.bucket.points import read_point
 from kbroker.bucket.restore import losses, points, reads
 from kbroker.bucket.restore.filling import Filling
@@ -52,7 +52,7 @@ class Filler:
         return {each.log.tp: each.log.topic_id for each in self._fillings.values()}
 
     async def fill(self) -> None:
-        """Make each log its row without the noted losses, durably. Call it again when further ones are noted."""
+        """Make each log its entry without the noted losses, durably. Call it again when further ones are noted."""
         restore, directory, is_first = self._state.restored, self._directory, self._point is None
         assert restore is not None
         if is_first:
@@ -61,7 +61,7 @@ class Filler:
             filling.leave_out(self._state.losses_of(*key))
             filling.drop_lost()
         await self._until_starts_saved()
-        wanted = [(each.row, each.log.end) for each in self._fillings.values()]
+        wanted = [(each.entry, each.log.end) for each in self._fillings.values()]
         plan = await self._source.call(partial(reads.plan, wanted=wanted, indexes={}))
         if plan.data_bytes > (free := directory.disk.free_bytes(directory.path)):
             raise StartError(
@@ -93,10 +93,12 @@ class Filler:
                         "groups may have older offsets or none: check them before their consumers start"
                     )
                 logger.error("records not restored", **fields)
-        for row in self._point.rows if self._point is not None else ():
-            if row.lack and self._is_replica(row):
-                partition = str(self._partition_of(row.key))
-                logger.error("records not restored", partition=partition, offsets=f"{row.end}-", why=row.lack)
+        for entry in self._point.entries if self._point is not None else ():
+            if entry.lack and self._is_replica(entry):
+                partition = str(self._partition_of(entry.key))
+                logger.error(
+                    "records not restored", partition=partition, offsets=f"{entry.end}-", why=entry.lack
+                )
 
     async def _open_logs(self, restore: c.Restore) -> None:
         state, directory, settings = self._state, self._directory, self._services.settings
@@ -105,23 +107,23 @@ class Filler:
             raise ObjectDamaged(f"point {restore.point} was replaced by that of another cluster")
         settings.apply_dynamic("", state.config(ResourceType.BROKER, ""))  # the defaults of topics
 
-        def open_log(row: Row) -> Work[None]:
-            if row.end and self._is_replica(row):
-                tp = self._partition_of(row.key)
+        def open_log(entry: PartitionEntry) -> Work[None]:
+            if entry.end and self._is_replica(entry):
+                tp = self._partition_of(entry.key)
                 config = settings.topic_config(state.topic_config(tp.topic))
-                expected = directory.expected(tp, row.topic_id, config, replaceable=True)
-                log = yield from directory.opening(tp, row.topic_id, config, expected=expected)
-                self._fillings[row.key] = Filling(log, row)
-                self._fillings[row.key].begin()
+                expected = directory.expected(tp, entry.topic_id, config, replaceable=True)
+                log = yield from directory.opening(tp, entry.topic_id, config, expected=expected)
+                self._fillings[entry.key] = Filling(log, entry)
+                self._fillings[entry.key].begin()
 
-        await startup.open_each(directory, map(open_log, point.rows), len(point.rows))
+        await startup.open_each(directory, map(open_log, point.entries), len(point.entries))
 
-    def _is_replica(self, row: Row) -> bool:
-        topic = self._state.topics_by_id.get(row.topic_id)
+    def _is_replica(self, entry: PartitionEntry) -> bool:
+        topic = self._state.topics_by_id.get(entry.topic_id)
         return (
             topic is not None
-            and row.partition < len(topic.partitions)
-            and self._services.node_id in topic.partitions[row.partition].replicas
+            and entry.partition < len(topic.partitions)
+            and self._services.node_id in topic.partitions[entry.partition].replicas
         )
 
     def _partition_of(self, key: Key) -> TopicPartition:
@@ -133,8 +135,8 @@ class Filler:
         async with aclosing(self._source.fetched(plan.reads)) as fetched:
             async for read, views, faults in fetched:
                 await self._note(faults)
-                for (row, extent), view in zip(read.parts, views, strict=True):
-                    await waiting.finished(self._append(row, extent, view), self._directory.queue)
+                for (entry, extent), view in zip(read.parts, views, strict=True):
+                    await waiting.finished(self._append(entry, extent, view), self._directory.queue)
                     done += extent.size
                 await waiting.pause(self._clock, 0)
                 if self._clock.monotonic() >= line_at:
@@ -142,9 +144,9 @@ class Filler:
                     logger.info("restoring", mib=done >> 20, of=total >> 20)
                     self._directory.checkpoint()  # a start after a crash reads less
 
-    def _append(self, row: Row, extent: Extent, view: memoryview) -> Steps[None]:
-        filling = self._fillings[row.key]
-        filling.leave_out(self._state.losses_of(*row.key))
+    def _append(self, entry: PartitionEntry, extent: Extent, view: memoryview) -> Steps[None]:
+        filling = self._fillings[entry.key]
+        filling.leave_out(self._state.losses_of(*entry.key))
         for batch in filling.missing(extent, view):
             while filling.log.is_congested(batch.size) or self._directory.admission.is_full:
                 self._directory.turn.run()  # hands the appended batches to a thread
@@ -184,8 +186,8 @@ class Filler:
     def _lacks_states_of_transactions(self) -> bool:
         topic = self._state.topics.get(TRANSACTIONS_TOPIC)
         assert self._point is not None
-        rows = (row for row in self._point.rows if topic is not None and row.topic_id == topic.id)
-        return any(row.lack or self._state.losses_of(*row.key) for row in rows)
+        entries = (entry for entry in self._point.entries if topic is not None and entry.topic_id == topic.id)
+        return any(entry.lack or self._state.losses_of(*entry.key) for entry in entries)
 
     async def _make_durable(self, time_ms: int) -> None:
         directory, fillings = self._directory, self._fillings.values()
@@ -193,7 +195,7 @@ class Filler:
 
         def reach_ends() -> Work[None]:
             for each in fillings:
-                each.leave_out(self._state.losses_of(*each.row.key))
+                each.leave_out(self._state.losses_of(*each.entry.key))
                 each.reach_end(time_ms, doubts_all=doubts_all)
                 yield 50
 
@@ -202,7 +204,7 @@ class Filler:
         directory.health.check_writable()
         for each in fillings:
             each.check()
-            if each.log.flushed < each.row.end:
+            if each.log.flushed < each.entry.end:
                 raise StartError(
                     f"{each.log.tp} was not written to its end: the next start goes on with the restore"
                 )

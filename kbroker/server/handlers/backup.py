@@ -59,11 +59,11 @@ def handle_create_restore_point(
         slot.fill(made if error is None else _refusal(error))
 
     try:
-        asked = backup.create_point(request.timeout_ms * 0.001, done)
+        job = backup.create_point(request.timeout_ms * 0.001, done)
     except KafkaError as error:
         return _refusal(error)
-    slot = Slot(asked.cancel)
-    asked.start()
+    slot = Slot(job.cancel)
+    job.start()
     return slot
 
 

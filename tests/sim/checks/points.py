@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from kbroker.bucket import layout
-from kbroker.bucket.layout import Point, Row
+from kbroker.bucket.layout import PartitionEntry, Point
 from kbroker.bucket.restore.reads import batches_of
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.state import ClusterState
@@ -23,13 +23,16 @@ Place = tuple[str, int]
 
 
 class SavedLog(NamedTuple):
-    row: Row
+    entry: PartitionEntry
     batches: list[RecordBatch]
 
     def records(self) -> list[Record]:
         """Return all records from the start on: aborted ones and markers too."""
         return [
-            each for batch in self.batches for each in decode_records(batch) if each.offset >= self.row.start
+            each
+            for batch in self.batches
+            for each in decode_records(batch)
+            if each.offset >= self.entry.start
         ]
 
 
@@ -46,7 +49,9 @@ def point_in(objects: Mapping[str, bytes], number: int | None = None) -> Point:
 def reach_of(objects: Mapping[str, bytes], point: Point) -> set[str]:
     """Return the names of all objects that a restore of a point reads."""
     parts = (
-        each for row in point.rows for each in (*row.indexes, *layout.extents_of(row, objects.__getitem__))
+        each
+        for entry in point.entries
+        for each in (*entry.indexes, *layout.extents_of(entry, objects.__getitem__))
     )
     return {layout.point_name(point.summary.number), *(each.name for each in parts)}
 
@@ -64,11 +69,11 @@ class Saved:
     def __init__(self, objects: Mapping[str, bytes], number: int | None = None) -> None:
         self.point = point_in(objects, number)
         self.state = ClusterState.restore(self.point.state)
-        rows = {row.key: row for row in self.point.rows}
+        entries = {entry.key: entry for entry in self.point.entries}
         self.logs: dict[Place, SavedLog] = {}
         for topic, index, _ in self.state.partitions():
-            row = rows.get((topic.id, index), Row(topic.id, index))
-            self.logs[topic.name, index] = SavedLog(row, list(_batches(objects, row)))
+            entry = entries.get((topic.id, index), PartitionEntry(topic.id, index))
+            self.logs[topic.name, index] = SavedLog(entry, list(_batches(objects, entry)))
         states = dict(filter(None, (read_state(*each) for each in self._keyed(TRANSACTIONS_TOPIC, set()))))
         self.has_open_transactions = any(each and each.status in OPEN for each in states.values())
         self._committing = {
@@ -95,14 +100,14 @@ class Saved:
 
 
 def check_log(log: SavedLog, history: History, who: str, *, is_pruned: bool) -> None:
-    """Check that a row is the log as it was when it ended there. Its coordinator deletes from a log that `is_pruned`."""
-    row, records = log.row, log.records()
-    history.check_read(who, records, row.start, row.end)
+    """Check that an entry is the log as it was when it ended there. Its coordinator deletes from a log that `is_pruned`."""
+    entry, records = log.entry, log.records()
+    history.check_read(who, records, entry.start, entry.end)
     history.require(
-        is_pruned or row.start <= history.deleted_before, "record lost", f"{who} starts at {row.start}"
+        is_pruned or entry.start <= history.deleted_before, "record lost", f"{who} starts at {entry.start}"
     )
     if history.compacted:
-        plain = [each for each in history.records[: row.end] if not history.is_transactional(each.offset)]
+        plain = [each for each in history.records[: entry.end] if not history.is_transactional(each.offset)]
         expected = _values(plain)
         found = _values([each for each in records if not history.is_transactional(each.offset)])
         history.require(expected == found, "a key has the wrong value", f"{who} has {found}, not {expected}")
@@ -117,9 +122,12 @@ def check_holds(objects: Mapping[str, bytes], number: int, ends: list[tuple[Plac
     """Check that a point is whole, and reaches the `committed_ends` of some moment."""
     point = point_in(objects, number)
     require(point.summary.is_whole, f"a partial point was called whole: {number}")
-    topics, rows = ClusterState.restore(point.state).topics, {row.key: row.end for row in point.rows}
+    topics, entries = (
+        ClusterState.restore(point.state).topics,
+        {entry.key: entry.end for entry in point.entries},
+    )
     for (topic, partition), history, end in ends:
-        found = rows.get((topics[topic].id, partition), 0) if topic in topics else 0
+        found = entries.get((topics[topic].id, partition), 0) if topic in topics else 0
         history.require(
             found >= end, "record lost", f"the promised point {number} ends at {found}, not {end}"
         )
@@ -130,16 +138,16 @@ def _values(records: list[Record]) -> dict[bytes | None, bytes]:
     return {key: value for key, value in last.items() if value is not None}
 
 
-def _batches(objects: Mapping[str, bytes], row: Row) -> Iterator[RecordBatch]:
+def _batches(objects: Mapping[str, bytes], entry: PartitionEntry) -> Iterator[RecordBatch]:
     end = 0
-    for extent in layout.extents_of(row, objects.__getitem__):
+    for extent in layout.extents_of(entry, objects.__getitem__):
         require(extent.name in objects, f"a point lacks an object: {extent.name}")
         data = objects[extent.name][extent.at : extent.at + extent.size]
         layout.check(extent, data)
         for batch in batches_of(extent, memoryview(data)):
             require(batch.crc_ok and end <= batch.base_offset, f"a wrong batch was uploaded: in {extent}")
             end = batch.next_offset
-            require(end <= row.end, f"a batch lies beyond its row's end: in {extent}")
+            require(end <= entry.end, f"a batch lies beyond its entry's end: in {extent}")
             yield batch
 
 
@@ -153,4 +161,4 @@ def _committed(log: SavedLog, committing: set[int]) -> list[Record]:
             ended = undecided.pop(batch.producer_id, [])
             found += [] if marker.kind == ABORT else ended
     found += [each for id in committing for each in undecided[id]]
-    return sorted((each for each in found if each.offset >= log.row.start), key=lambda each: each.offset)
+    return sorted((each for each in found if each.offset >= log.entry.start), key=lambda each: each.offset)

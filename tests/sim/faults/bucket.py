@@ -72,7 +72,7 @@ async def miss_tombstone(strike: Strike) -> bool:
 
     try:
         await client.produce(*TABLE, b"to be deleted", key=key)
-        # A row is read from the log again if it is twice as large, or if it has only small extents.
+        # An entry is read from the log again if it is twice as large, or if it has only small extents.
         for number in range(12):
             end = await client.produce(*TABLE, bytes(200), key=b"lasting %d" % number)
     except KafkaError:
@@ -95,7 +95,7 @@ def _saved_end(sim: SimCluster) -> int:
     if not (point_numbers(sim.store.objects) and sim.newest and TABLE[0] in sim.newest.state.topics):
         return 0
     key = sim.newest.state.topics[TABLE[0]].id, TABLE[1]
-    return next((row.end for row in point_in(sim.store.objects).rows if row.key == key), 0)
+    return next((entry.end for entry in point_in(sim.store.objects).entries if entry.key == key), 0)
 
 
 async def stop_of_all(strike: Strike) -> bool:

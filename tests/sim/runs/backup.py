@@ -8,8 +8,8 @@ from functools import partial
 from random import Random
 from unittest.mock import patch
 
-from kbroker.bucket import layout, leader, rows, sender
-from kbroker.bucket.methods import TakeMarks
+from kbroker.bucket import layout, participant, planner, sender
+from kbroker.bucket.methods import CollectOffsets
 from kbroker.cluster.commands import AlterConfigs, ConfigChange
 from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.config import ResourceType
@@ -72,12 +72,16 @@ def small_objects(random: Random) -> ExitStack:
     """Shrink the sizes, so that a few records make chunks, merges and indexes."""
     stack, rewritten = ExitStack(), random.choice((0, 0, 1 << 20))
     for module, name, value in (
-        (rows, "CHUNK_BYTES_MAX", 600),
-        (rows, "CHUNK_BYTES_MIN", random.choice((150, 500))),
-        (rows, "PACKED_MAX", 2),
-        (rows, "INDEX_EXTENTS", 2),
-        (rows, "REWRITE_BYTES_MAX", rewritten),
-        (rows, "COMPACTED_REWRITE_BYTES_MAX", rewritten),  # a log that is tidied often hides a wrong row
+        (planner, "CHUNK_BYTES_MAX", 600),
+        (planner, "CHUNK_BYTES_MIN", random.choice((150, 500))),
+        (planner, "PACKED_MAX", 2),
+        (planner, "INDEX_EXTENTS", 2),
+        (planner, "REWRITE_BYTES_MAX", rewritten),
+        (
+            planner,
+            "COMPACTED_REWRITE_BYTES_MAX",
+            rewritten,
+        ),  # a log that is repacked often hides a wrong entry
         (sender, "PACK_BYTES_MAX", 800),
         (cleaner, "UPLOAD_WAIT_SECONDS", random.choice((0.1, 5))),
     ):
@@ -85,29 +89,29 @@ def small_objects(random: Random) -> ExitStack:
     return stack
 
 
-def late_marks(delay: Callable[[int, TakeMarks], float]) -> AbstractContextManager[object]:
-    """Let leaders take their marks `delay(broker, request)` seconds late."""
-    take_marks = leader.Leader._take_marks
+def late_offsets(delay: Callable[[int, CollectOffsets], float]) -> AbstractContextManager[object]:
+    """Let leaders read their offsets `delay(broker, request)` seconds late."""
+    collect = participant.BackupParticipant._collect_offsets
 
-    def take_late(own: leader.Leader, request: TakeMarks, answer: object) -> None:
-        if not (seconds := delay(own._settings.node_id, request)):
-            return take_marks(own, request, answer)
-        own._clock.call_at(own._clock.monotonic() + seconds, partial(take_marks, own, request, answer))
+    def collect_late(own: participant.BackupParticipant, request: CollectOffsets, answer: object) -> None:
+        if not (seconds := delay(own._context.settings.node_id, request)):
+            return collect(own, request, answer)
+        own._clock.call_at(own._clock.monotonic() + seconds, partial(collect, own, request, answer))
 
-    return patch.object(leader.Leader, "_take_marks", take_late)
+    return patch.object(participant.BackupParticipant, "_collect_offsets", collect_late)
 
 
-def some_late_marks(stage: Stage, random: Random) -> AbstractContextManager[object]:
-    """In half of the runs, delay some marks: transactions then end between them."""
+def some_late_offsets(stage: Stage, random: Random) -> AbstractContextManager[object]:
+    """In half of the runs, delay some leaders' offsets: transactions then end during a snapshot."""
     share = random.choice((0, 0.4))
 
-    def delay(broker: int, request: TakeMarks) -> float:
+    def delay(broker: int, request: CollectOffsets) -> float:
         if random.random() >= share:
             return 0
         stage.stir(0.05)
-        return random.uniform(0, leader.HOLD_SECONDS / 2)
+        return random.uniform(0, participant.HOLD_SECONDS / 2)
 
-    return late_marks(delay)
+    return late_offsets(delay)
 
 
 class Following(PartitionWorkload):
@@ -214,7 +218,7 @@ class BackupCheck:
         behind = [
             tp
             for tp, log in Saved(objects).logs.items()
-            if tp in histories and log.row.end < histories[tp].end
+            if tp in histories and log.entry.end < histories[tp].end
         ]
         behind = [tp for tp in behind if not histories[tp].forfeited]
         return f"the last point is behind in {behind}" if behind else None
@@ -230,9 +234,9 @@ class BackupCheck:
         if (operation, name) == ("list", layout.POINTS):
             ends = {tp: each.end for tp, each in self._stage.replicas.histories.items()}
             self._ends[broker] = [*self._ends.get(broker, [])[-1:], ends]
-        elif operation == "create":  # the round of a first point lists again after its cut
-            before_cut = self._ends[broker][-1 if point_numbers(self._store.objects) else 0]
-            self._ends_of_points.setdefault((broker, name), before_cut)
+        elif operation == "create":  # the first backup lists again after its snapshot
+            before_snapshot = self._ends[broker][-1 if point_numbers(self._store.objects) else 0]
+            self._ends_of_points.setdefault((broker, name), before_snapshot)
         elif operation == "delete":
             progress = self._stage.states.state.backup
             for number, reach in self._reaches.items():
@@ -254,18 +258,18 @@ class BackupCheck:
         counts["whole points" if summary.is_whole else "partial points"] += 1
         for tp, log in saved.logs.items():
             history = self._stage.replicas.histories.get(tp)
-            if history is not None and not log.row.lack:
+            if history is not None and not log.entry.lack:
                 check_log(log, history, f"point {number}", is_pruned=tp[0] == SHARE_STATE_TOPIC)
                 end = self._ends_of_points[broker, name].get(tp, 0)
                 history.require(
-                    log.row.end >= end, "record lost", f"point {number} ends at {log.row.end}, not {end}"
+                    log.entry.end >= end, "record lost", f"point {number} ends at {log.entry.end}, not {end}"
                 )
         if summary.is_whole and {LEDGER, ACCOUNTS} <= saved.logs.keys():
-            self._check_cut(saved)
+            self._check_consistency(saved)
 
-    def _check_cut(self, saved: Saved) -> None:
+    def _check_consistency(self, saved: Saved) -> None:
         offsets, point = saved.offsets(), f"point {saved.point.summary.number}"
-        followed, end = offsets.get((FOLLOWING, "events", 0), 0), saved.logs["events", 0].row.end
+        followed, end = offsets.get((FOLLOWING, "events", 0), 0), saved.logs["events", 0].entry.end
         require(followed <= end, f"a group is ahead of its log: at {followed} of {end} in {point}")
         self._stage.counts["points with open transactions"] += saved.has_open_transactions
         for workload in self._transactions:

@@ -74,7 +74,9 @@ async def _read_all(sim: SimCluster, saved: Saved) -> None:
             found, expected = _last_values(found), _last_values(expected)
         require(found == expected, f"restore differs: {topic}-{index} has {found}, not {expected}")
         end = await client.produce(topic, index, b"after the restore", key=b"new")
-        require(start == log.row.start and end >= log.row.end, f"offsets moved: {topic} has {start} to {end}")
+        require(
+            start == log.entry.start and end >= log.entry.end, f"offsets moved: {topic} has {start} to {end}"
+        )
     for (group, topic, index), offset in saved.offsets().items():
         found = await (
             stable_offset(client, group, topic) if index == 0 else client.committed(group, topic, index)

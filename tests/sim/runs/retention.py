@@ -182,8 +182,8 @@ class Run:
                 self.segment_percent = max(
                     [self.segment_percent, *(100 * each.size / DISK_BYTES for each in log.segments)]
                 )
-            if broker.serving and (backup := broker.node.services.backup) and backup._term:
-                self.saved |= Counter(dict(backup._term.saved_ends))
+            if broker.serving and (backup := broker.node.services.backup) and backup._scheduler:
+                self.saved |= Counter(dict(backup._scheduler.points.saved_ends))
         for topic, index, view in self.states.state.partitions():
             self.holders[topic.name, index] |= dict.fromkeys(view.replicas, now)
             if view.reassignment is not None:

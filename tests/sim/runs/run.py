@@ -184,7 +184,7 @@ def run_seed(
         try:
             if with_backup:
                 check = backup.BackupCheck(stage)
-                with backup.some_late_marks(stage, random):
+                with backup.some_late_offsets(stage, random):
                     _play(stage, check.workloads(), kinds, fault_seconds, stays=stays)
                 to_restore = check.finish()
             else:

@@ -1,7 +1,7 @@
 """The rules of the backup, which the broker's code names by number. Three models show that each is needed.
 
-`backup_cut.py`: a restore has each transaction whole or not at all, and no group ahead of its log.
-`backup_log.py`: a row that lacks nothing is the log at the cut, whatever compaction and unclean elections do.
+`backup_offsets.py`: a restore has each transaction whole or not at all, and no group ahead of its log.
+`backup_log.py`: an entry that lacks nothing is the log at the snapshot, whatever compaction and unclean elections do.
 `backup_points.py`: no kept point loses an object, whatever former controllers and a twin cluster do.
 B1 needs bytes and B9 needs clocks, so only the simulation has them.
 """
@@ -13,19 +13,19 @@ from typing import TypeVar
 
 S = TypeVar("S")
 
-CUT_RULES = {
-    "B2a": "The watermarks of __transaction_state are marked first, and may not advance until all others are marked.",
+SNAPSHOT_RULES = {
+    "B2a": "The watermarks of __transaction_state are read first, and may not advance until all others are read.",
     "B2b": "If they are released early, the point is partial.",
-    "B2c": "Offsets of groups are marked before share states, and both before the records.",
-    "B2d": "A new leader marks nothing until its watermark has reached that of the earlier leaders.",
+    "B2c": "The watermarks of group offsets are read before those of share states, and both before all others.",
+    "B2d": "A new leader reports no watermark until its own has reached that of the earlier leaders.",
     "B2e": (
-        "A mark counts only if its leader epoch is still current once a Raft write made after the marking has "
+        "A watermark counts only if its leader epoch is still current once a Raft write made after its reading has "
         "committed."
     ),
 }
 LOG_RULES = {
     "B3": (
-        "Compaction of a log pauses from the time of its mark until its upload ends. Otherwise a value at "
+        "Compaction of a log pauses from the reading of its watermark until its upload ends. Otherwise a value at "
         "offset 90 could be dropped for one at 110, which a backup up to 100 lacks. If compaction cannot "
         "wait, the point is partial."
     ),
@@ -61,7 +61,7 @@ POINT_RULES = {
 }
 RULES = {
     "B1": "Objects hold only committed batches, whose CRCs, offsets and leader epochs were checked.",
-    **CUT_RULES,
+    **SNAPSHOT_RULES,
     **LOG_RULES,
     **POINT_RULES,
     "B9": (

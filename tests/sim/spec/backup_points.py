@@ -1,4 +1,4 @@
-"""The executable specification of rounds and sweeps in one bucket. Imports nothing of the broker.
+"""The executable specification of backups and sweeps in one bucket. Imports nothing of the broker.
 
 Controllers pause between any two requests, for any time, and go on after they were replaced. A write may be stored
 long after its writer gave up, and a deletion may be refused.

@@ -4,30 +4,32 @@ from collections import Counter
 
 import pytest
 
-from tests.sim.spec import backup_cut, backup_log
-from tests.sim.spec.backup import CUT_RULES, LOG_RULES, POINT_RULES
+from tests.sim.spec import backup_log, backup_offsets
+from tests.sim.spec.backup import LOG_RULES, POINT_RULES, SNAPSHOT_RULES
 from tests.sim.spec.backup_points import Walk
 from tests.sim.spec.promise import Broken
 
 
 @pytest.mark.parametrize("version", [1, 2])
-def test_every_whole_cut_has_whole_transactions_and_no_group_ahead_of_its_log(version):
-    assert {frozenset(), frozenset({"first"}), frozenset({"first", "copy"})} == backup_cut.explore(version)
+def test_every_whole_snapshot_has_whole_transactions_and_no_group_ahead_of_its_log(version):
+    assert {frozenset(), frozenset({"first"}), frozenset({"first", "copy"})} == backup_offsets.explore(
+        version
+    )
 
 
 @pytest.mark.parametrize("version", [1, pytest.param(2, marks=pytest.mark.long)])
-@pytest.mark.parametrize("rule", CUT_RULES)
-def test_without_a_rule_of_the_cut_some_order_does_harm(rule, version):
+@pytest.mark.parametrize("rule", SNAPSHOT_RULES)
+def test_without_a_rule_of_the_snapshot_some_order_does_harm(rule, version):
     with pytest.raises(Broken):
-        backup_cut.explore(version, without=[rule])
+        backup_offsets.explore(version, without=[rule])
 
 
-def test_every_row_is_the_log_at_its_cut_and_some_are_compacted():
-    assert any(len(state.row.records) < state.row.end for state in backup_log.explore())
+def test_every_entry_is_the_log_at_its_snapshot_and_some_are_compacted():
+    assert any(len(state.entry.records) < state.entry.end for state in backup_log.explore())
 
 
 @pytest.mark.parametrize("rule", LOG_RULES)
-def test_without_a_rule_of_the_rows_some_order_does_harm(rule):
+def test_without_a_rule_of_the_entries_some_order_does_harm(rule):
     with pytest.raises(Broken):
         backup_log.explore(without=[rule])
 

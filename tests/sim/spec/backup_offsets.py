@@ -1,6 +1,6 @@
-"""The executable specification of a consistent cut. Imports nothing of the broker. Every order of all steps is tried.
+"""The executable specification of an offset snapshot. Imports nothing of the broker. Tries every order of steps.
 
-Five partitions may lie on five brokers, so each is marked at its own moment: two of `__transaction_state`, one of
+Five partitions may lie on five brokers, so each is read at its own moment: two of `__transaction_state`, one of
 offsets, and A and B. A producer commits a transaction on A and B, and begins another. A copier with the other
 coordinator reads the first from A, and commits its output and its offset. A plain consumer commits what it has read.
 A step is a record that becomes committed. A's leader may be replaced.
@@ -54,17 +54,17 @@ NEEDS = _entries()
 
 class State(NamedTuple):
     committed: frozenset[Entry] = frozenset()
-    marked: frozenset[int] = frozenset()
-    cut: frozenset[Entry] = frozenset()
+    read: frozenset[int] = frozenset()
+    snapshot: frozenset[Entry] = frozenset()
     held: frozenset[int] = frozenset()
     former: frozenset[Entry] | None = (
         None  # A at its former leader, and below the first watermark of the next
     )
-    is_spoiled: bool = False  # the controller will learn that the cut is not whole
+    is_spoiled: bool = False  # the controller will learn that the snapshot is not consistent
 
 
 def explore(version: int, without: Container[str] = ()) -> set[frozenset[str]]:
-    """Return the sets of transactions that whole cuts restore, at this transaction.version. Raises Broken."""
+    """Return the sets of transactions that whole points restore, at this transaction.version. Raises Broken."""
     outcomes: set[frozenset[str]] = set()
     reachable(State(), partial(_steps, version, without, outcomes))
     return outcomes
@@ -75,8 +75,8 @@ def _steps(
 ) -> Iterator[State]:
     if state.is_spoiled:
         return
-    if len(state.marked) == 5:
-        outcomes.add(_restore(state.cut, version))
+    if len(state.read) == 5:
+        outcomes.add(_restore(state.snapshot, version))
         return
     for entry, needs in NEEDS.items():
         is_replaced = entry[1] == COMPLETE and (T0, ONGOING, SECOND) in state.committed
@@ -84,22 +84,22 @@ def _steps(
             yield state._replace(committed=state.committed | {entry})
     for partition in state.held:
         yield state._replace(held=state.held - {partition}, is_spoiled="B2b" not in without)
-    if state.former is None and A not in state.marked:
+    if state.former is None and A not in state.read:
         yield state._replace(former=_of(A, state.committed))
-    yield from _marks(state, without)
+    yield from _reads(state, without)
 
 
-def _marks(state: State, without: Container[str]) -> Iterator[State]:
+def _reads(state: State, without: Container[str]) -> Iterator[State]:
     stages = [{T0, T1}, {OFFSETS, A, B}] if "B2c" in without else [{T0, T1}, {OFFSETS}, {A, B}]
-    for partition in next(left for each in stages if (left := each - state.marked)):
+    for partition in next(left for each in stages if (left := each - state.read)):
         held = state.held | {partition} if partition in (T0, T1) and "B2a" not in without else state.held
-        marked = state._replace(marked=state.marked | {partition}, held=held)
+        read = state._replace(read=state.read | {partition}, held=held)
         if partition != A:
-            yield marked._replace(cut=state.cut | _of(partition, state.committed))
+            yield read._replace(snapshot=state.snapshot | _of(partition, state.committed))
             continue
-        yield marked._replace(cut=state.cut | _of(A, state.committed), former=None)
+        yield read._replace(snapshot=state.snapshot | _of(A, state.committed), former=None)
         if state.former is not None:
-            stale = marked._replace(cut=state.cut | state.former, former=None)
+            stale = read._replace(snapshot=state.snapshot | state.former, former=None)
             yield stale._replace(is_spoiled="B2e" not in without)  # by the former leader
             if "B2d" in without:  # by the new one, too early
                 yield stale
@@ -109,22 +109,27 @@ def _of(partition: int, entries: frozenset[Entry]) -> frozenset[Entry]:
     return frozenset(each for each in entries if each[0] == partition)
 
 
-def _restore(cut: frozenset[Entry], version: int) -> frozenset[str]:
+def _restore(snapshot: frozenset[Entry], version: int) -> frozenset[str]:
     """Send the markers of prepared transactions again, abort all others, and check what readers see."""
-    seen = {(each, name) for name in WRITES for each in WRITES[name] if _is_visible(cut, each, name, version)}
+    seen = {
+        (each, name) for name in WRITES for each in WRITES[name] if _is_visible(snapshot, each, name, version)
+    }
     whole = frozenset(name for name in WRITES if all((each, name) in seen for each in WRITES[name]))
     require(all(name != SECOND for _, name in seen), "an undecided transaction is committed")
     require(all(name in whole for _, name in seen), "a transaction is torn")
     require(COPY not in whole or FIRST in whole, "a copy is there without its input")
-    require((OFFSETS, OFFSET, "plain") not in cut or (A, DATA, FIRST) in cut, "a group is ahead of its log")
+    require(
+        (OFFSETS, OFFSET, "plain") not in snapshot or (A, DATA, FIRST) in snapshot,
+        "a group is ahead of its log",
+    )
     return whole
 
 
-def _is_visible(cut: frozenset[Entry], partition: int, name: str, version: int) -> bool:
-    if (partition, DATA, name) not in cut:
+def _is_visible(snapshot: frozenset[Entry], partition: int, name: str, version: int) -> bool:
+    if (partition, DATA, name) not in snapshot:
         return False
     # At version 1 both transactions of a producer have one epoch, so the marker of the first can end the second.
     decided = FIRST if name == SECOND and version == 1 else name
-    has_moved_on = decided == FIRST and {(T0, COMPLETE, FIRST), (T0, ONGOING, SECOND)} & cut
-    is_sent_again = (COORDINATOR[name], PREPARED, decided) in cut and not has_moved_on
-    return is_sent_again or (partition, MARKER, name) in cut
+    has_moved_on = decided == FIRST and {(T0, COMPLETE, FIRST), (T0, ONGOING, SECOND)} & snapshot
+    is_sent_again = (COORDINATOR[name], PREPARED, decided) in snapshot and not has_moved_on
+    return is_sent_again or (partition, MARKER, name) in snapshot

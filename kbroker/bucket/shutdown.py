@@ -1,7 +1,23 @@
-"""`Stops`: the controller's answers to stopping brokers, and the last point that it makes for them (rule B9).
+"""`ShutdownCoordinator`: tells stopping brokers when they may leave, and requests a last backup for them (rule B9).
 
-A broker leaves at once if the others can make whole points without it. Else it stays, as a voter and a leader, until a
-point holds all that it has acknowledged. It serves clients during most of that time: only the last round goes without.
+A cluster that is stopped and then loses its disks should lose no acknowledged record. But a rolling restart should not
+wait for the bucket. So a broker leaves at once if the others can make whole points without it. Otherwise it *stays*, as
+a voter and a leader, until a point holds all that it has acknowledged. The controller decides, so that two brokers
+cannot each count on the other.
+
+Each broker reports its `Phase` again and again, and gets its next `Step` in response. The first that must stay starts
+the job `_make_last_point`:
+
+1. Wait for other brokers to stop too (WAIT). Clients are still served, and a first backup uploads the backlog.
+2. Tell the staying brokers to disconnect their clients (DROP_CLIENTS), and wait until they report QUIET.
+3. Request the last backup. If another broker has begun to stay since, begin again at 1.
+4. Give each quiet broker the outcome, and let it go (LEAVE).
+
+Invariants
+----------
+- A broker is given a last point only if it was quiet before that backup was requested.
+- No broker leaves before all that have an outcome have heard it, since it may end the majority. The controller is last.
+- Stage 3 has no time limit here. Each broker gives up by itself after `kbroker.bucket.stop.timeout.ms`.
 """
 
 from __future__ import annotations
@@ -11,25 +27,23 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from kbroker.bucket.context import EXPECTED, BackupContext
 from kbroker.bucket.methods import Advice, Phase, Report, Step
+from kbroker.bucket.scheduler import BackupScheduler
 from kbroker.bucket.store import BucketError, BucketUnavailable
-from kbroker.bucket.term import Term
 from kbroker.cluster import features
-from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import ClusterState
-from kbroker.config import Settings
-from kbroker.cooperative import Job, Steps, sleep
+from kbroker.cooperative import Job, JobGroup, Steps, sleep
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.seams import Clock
 
 # A broker that has not reported for so long is not counted on.
 SILENCE_SECONDS = 2.0
-# The last round waits so long for further brokers to stop, but at most for half of `kbroker.bucket.stop.timeout.ms`:
+# The last backup waits so long for further brokers to stop, but at most for half of `kbroker.bucket.stop.timeout.ms`:
 # if only partitions go offline, which may be a rolling restart; if the majority ends; if one has announced its stop.
 OFFLINE_SECONDS, MAJORITY_SECONDS, DRAINING_SECONDS = 2.0, 5.0, 10.0
 # Longest wait for stopping brokers to drop their clients, or to hand their partitions over.
 QUIET_SECONDS = 6.0
-# The last round is made so often in all while its point is partial: leaders may just have changed.
+# The last backup is made so often in all while its point is partial: leaders may just have changed.
 TRIES_MAX = 3
 RETRY_SECONDS = 0.5
 POLL_SECONDS = 0.02
@@ -56,25 +70,23 @@ class _Member:
     phase: Phase = Phase.SERVING
     heard_at: float = 0.0
     stopping_since: float | None = None
-    farewell: Advice | None = None
-    is_informed: bool = False  # of its farewell
+    outcome: Advice | None = None
+    is_informed: bool = False  # of its outcome
     may_leave: bool = False
 
 
-class Stops:
-    """Lasts as long as its `Term`."""
+class ShutdownCoordinator:
+    """Lasts as long as its scheduler."""
 
-    def __init__(self, term: Term, *, settings: Settings, cluster: ReplicatedLog, clock: Clock) -> None:
-        self._term = term
-        self._settings = settings
-        self._cluster = cluster
-        self._clock = clock
+    def __init__(self, context: BackupContext, scheduler: BackupScheduler) -> None:
+        self._settings, self._cluster, self._clock = context.settings, context.cluster, context.clock
+        self._scheduler = scheduler
+        self._jobs = JobGroup(context.queue)
         self._members: dict[int, _Member] = {}
         self._needed: tuple[object, set[int]] = None, set()  # with what it was computed from
         self._last_point: Job[None] | None = None
-        self._first_round: Job[None] | None = None
         self._drops_clients = False
-        self._problem = ""  # of the latest round
+        self._problem = ""  # of the latest backup
 
     def advise(self, report: Report) -> Advice:
         """Take a broker's report, and return its next step."""
@@ -89,22 +101,18 @@ class Stops:
             return Advice("", Step.WAIT)
         if member.stopping_since is None:
             member.stopping_since = member.heard_at
-        if member.farewell is None and report.broker not in self._needed_brokers():
-            member.farewell = Advice("")
-        if member.farewell is not None:
-            return self._take_leave(report.broker, member, member.farewell)
+        if member.outcome is None and report.broker not in self._needed_brokers():
+            member.outcome = Advice("")
+        if member.outcome is not None:
+            return self._dismiss(report.broker, member, member.outcome)
         if self._last_point is None or self._last_point.ended:
-            self._last_point = Job(self._make_last_point(), self._term.queue)
-            self._last_point.start()
-        return Advice(
-            self._problem or self._term.progress, Step.DROP_CLIENTS if self._drops_clients else Step.WAIT
-        )
+            self._last_point = self._jobs.start(self._make_last_point())
+        step = Step.DROP_CLIENTS if self._drops_clients else Step.WAIT
+        return Advice(self._problem or self._scheduler.progress, step)
 
-    def end(self) -> None:
-        """Ask for no further round."""
-        for job in (self._last_point, self._first_round):
-            if job is not None:
-                job.cancel()
+    def close(self) -> None:
+        """Request no further backup."""
+        self._jobs.cancel()
 
     # -- the brokers
 
@@ -126,7 +134,7 @@ class Stops:
         return {
             id: each
             for id, each in self._heard().items()
-            if each.phase >= Phase.STOPPING and each.farewell is None
+            if each.phase >= Phase.STOPPING and each.outcome is None
         }
 
     def _remaining(self) -> set[int]:
@@ -144,13 +152,13 @@ class Stops:
             self._needed = given, needed_brokers(self._cluster.state, self._voters(), remaining)
         return self._needed[1]
 
-    def _take_leave(self, broker: int, member: _Member, farewell: Advice) -> Advice:
+    def _dismiss(self, broker: int, member: _Member, outcome: Advice) -> Advice:
         """Let all hear of the last point before the first ends the majority, and let the controller leave last."""
-        others = [each for id, each in self._heard().items() if id != broker and each.farewell is not None]
+        others = [each for id, each in self._heard().items() if id != broker and each.outcome is not None]
         is_controller = broker == self._settings.node_id
         member.is_informed = True
         member.may_leave = all(each.may_leave if is_controller else each.is_informed for each in others)
-        return farewell if member.may_leave else replace(farewell, step=Step.WAIT)
+        return outcome if member.may_leave else replace(outcome, step=Step.WAIT)
 
     # -- the last point
 
@@ -163,17 +171,16 @@ class Stops:
             self._drops_clients = True
             yield from self._await_quiet()
             quiet = {id: each for id, each in self._staying().items() if each.phase is Phase.QUIET}
-            yield from self._save(TRIES_MAX)
+            yield from self._back_up(TRIES_MAX)
             self._drops_clients = False
         for member in quiet.values():
-            member.farewell = Advice(self._problem, Step.LEAVE, self._term.status.whole_point)
+            member.outcome = Advice(self._problem, Step.LEAVE, self._scheduler.status.whole_point)
         self._problem = ""
 
     def _await_other_stops(self) -> Steps[None]:
         """Upload the backlog while clients are served, and give the other brokers time to stop too."""
         if not self._are_all_stopping():
-            first = self._first_round = Job(self._save(1), self._term.queue)
-            first.start()
+            first = self._jobs.start(self._back_up(1))
             while (
                 self._staying() and not self._are_all_stopping() and not (first.ended and self._has_waited())
             ):
@@ -201,22 +208,22 @@ class Stops:
         ):
             yield sleep(self._clock, POLL_SECONDS)
 
-    def _save(self, tries: int) -> Steps[None]:
-        """Have a point made, and note its problem. A bucket that is down is asked for as long as a broker waits."""
+    def _back_up(self, tries: int) -> Steps[None]:
+        """Request a backup, and note its problem. A bucket that is down is asked for as long as a broker waits."""
         while self._staying():
             try:
-                self._problem = yield self._term.next_round
+                self._problem = yield self._scheduler.request
                 tries -= 1
-            except (BucketError, KafkaError) as error:
+            except EXPECTED as error:
                 self._problem = str(error)
-                if not _may_pass(error):
+                if not _is_retriable(error):
                     return
             if not self._problem or not tries:
                 return
             yield sleep(self._clock, RETRY_SECONDS)
 
 
-def _may_pass(error: BucketError | KafkaError) -> bool:
+def _is_retriable(error: BucketError | KafkaError) -> bool:
     if isinstance(error, KafkaError):
         return error.code != ErrorCode.UNSUPPORTED_VERSION
     return isinstance(error, BucketUnavailable)

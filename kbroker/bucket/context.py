@@ -1,0 +1,51 @@
+"""`BackupContext`: the services of a broker that the parts of its backup share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from kbroker.bucket.store import Bucket, BucketError
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.config import Settings
+from kbroker.cooperative import Queue, Resume, Wait
+from kbroker.coordination.calls import Calls, Method
+from kbroker.errors import KafkaError
+from kbroker.model import BrokerId
+from kbroker.seams import Clock, Random, Threads
+
+# The errors with which a backup or a sweep may fail. Any other is a bug.
+EXPECTED = (BucketError, KafkaError)
+
+
+@dataclass(frozen=True, slots=True)
+class BackupContext:
+    """Built once for each broker. Has no state of its own."""
+
+    bucket: Bucket
+    settings: Settings
+    cluster: ReplicatedLog
+    calls: Calls
+    clock: Clock
+    threads: Threads  # for the controller's requests to the bucket
+    queue: Queue
+    random: Random
+
+    def call_all(self, method: Method[Any, Any], requests: Mapping[BrokerId, Any]) -> Wait:
+        """Return a wait for calls to several brokers. Its result has the response of each broker, or None."""
+        responses: dict[BrokerId, Any] = {}
+
+        def received(resume: Resume, broker: BrokerId, response: Any) -> None:
+            responses[broker] = response
+            if len(responses) == len(requests):
+                resume(responses, None)
+
+        def begin(resume: Resume) -> None:
+            if not requests:
+                resume(responses, None)
+            for broker, request in requests.items():
+                self.calls.call(broker, method, request, partial(received, resume, broker))
+
+        return begin

@@ -1,0 +1,167 @@
+"""`OffsetCollector`: asks all leaders for their offsets, in the order that makes them one consistent `OffsetSnapshot`.
+
+The logs grow while they are asked, so a careless order would tear transactions, or leave a group ahead of its log.
+The controller asks all brokers for one stage after the other (rules B2):
+
+1. `__transaction_state`, whose high watermarks are then held: no transaction begins, grows or is decided.
+2. The offsets of groups, and then the share states, so that both precede the records that they refer to.
+3. All other partitions. Then the hold is released.
+4. A Raft barrier shows which of the brokers still lead. The offsets of the others do not count.
+
+A check for changes asks for all partitions at once, and holds nothing. Knows no bucket.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from kbroker.bucket.context import BackupContext
+from kbroker.bucket.layout import Key
+from kbroker.bucket.methods import (
+    COLLECT_OFFSETS,
+    RELEASE,
+    CollectOffsets,
+    OffsetRange,
+    Release,
+    Stage,
+    refusal_of,
+)
+from kbroker.cluster import restored_state
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.cluster.snapshot import encode as encode_state
+from kbroker.cluster.state import ClusterState, Topic
+from kbroker.config import Settings
+from kbroker.config.topic_state import state_of
+from kbroker.cooperative import Steps, sleep
+from kbroker.model import NO_BROKER, BrokerId
+
+# A snapshot that a change of leaders or a slow broker has spoiled is taken again, so many times in all.
+TRIES_MAX = 3
+RETRY_SECONDS = 0.25
+
+STAGES = {TRANSACTIONS_TOPIC: Stage.TRANSACTIONS, GROUPS_TOPIC: Stage.GROUPS, SHARE_STATE_TOPIC: Stage.SHARES}
+
+
+def is_left_out(topic: Topic, state: ClusterState, settings: Settings) -> bool:
+    """Tell whether a topic has opted out of the backup."""
+    return (
+        topic.name not in STAGES
+        and settings.topic_config(state.topic_config(topic.name)).remote_log_copy_disable
+    )
+
+
+@dataclass(slots=True)
+class OffsetSnapshot:
+    """The offsets of all partitions of the cluster's state, or why those of a partition are missing."""
+
+    id: bytes
+    time_ms: int
+    began: float
+    brokers: list[BrokerId]  # those that were asked
+    refusals: dict[BrokerId, str]
+    ranges: dict[Key, tuple[BrokerId, OffsetRange]] = field(default_factory=dict)  # with their leaders
+    missing: dict[Key, str] = field(default_factory=dict)
+    flaw: str = ""  # why the offsets may be inconsistent
+    state: bytes = b""  # the cluster's, after the last stage
+    names: dict[Key, str] = field(default_factory=dict)  # of the partitions' topics
+
+    @property
+    def problem(self) -> str:
+        """The first partition whose offsets are missing, with the reason; empty if there is none."""
+        key = next(iter(self.missing), None)
+        return "" if key is None else f"{self.names[key]}-{key[1]} cannot be saved: {self.missing[key]}"
+
+
+class OffsetCollector:
+    """Takes offset snapshots for the controller."""
+
+    def __init__(self, context: BackupContext) -> None:
+        self._context, self._state, self._clock = context, context.cluster.state, context.clock
+        self._encoded_state = -1, b""  # with the index of the cluster's log
+
+    def check(self) -> Steps[OffsetSnapshot]:
+        """Return the offsets in any order, without holding anything up."""
+        snapshot = self._new_snapshot({})
+        yield from self._collect(snapshot, Stage.CHECK)
+        yield from self._validate(snapshot)
+        return snapshot
+
+    def snapshot(self, check: OffsetSnapshot) -> Steps[OffsetSnapshot]:
+        """Return a snapshot, a consistent one if possible. Transactions do not wait for brokers that failed the check."""
+        for tries in range(1, TRIES_MAX + 1):
+            snapshot = yield from self._try(check)
+            if tries == TRIES_MAX or (not snapshot.flaw and snapshot.missing.keys() <= check.missing.keys()):
+                break
+            yield sleep(self._clock, RETRY_SECONDS * tries)
+            check = yield from self.check()
+        return snapshot
+
+    def _try(self, check: OffsetSnapshot) -> Steps[OffsetSnapshot]:
+        snapshot = self._new_snapshot(check.refusals)
+        before = {topic.id: topic.name for topic in self._state.topics.values()}
+        for stage in (Stage.TRANSACTIONS, Stage.GROUPS, Stage.SHARES, Stage.RECORDS):
+            yield from self._collect(snapshot, stage)
+        requests = dict.fromkeys(snapshot.brokers, Release(snapshot.id))
+        responses = yield self._context.call_all(RELEASE, requests)
+        holders = {
+            broker
+            for broker, offsets in snapshot.ranges.values()
+            if before.get(offsets.topic_id) == TRANSACTIONS_TOPIC
+        }
+        for broker in sorted(holders):
+            if refusal := refusal_of(responses[broker]):
+                snapshot.flaw = f"broker {broker} {refusal}"
+        yield self._context.cluster.barrier  # rule B2e: a replaced leader may have named an old watermark
+        now = self._state.topics_by_id
+        if before.keys() - now.keys() or any(now[id].name in STAGES for id in now.keys() - before.keys()):
+            snapshot.flaw = "a topic was deleted, or an internal one created, during the cut"
+        yield from self._validate(snapshot)
+        return snapshot
+
+    def _new_snapshot(self, refusals: dict[BrokerId, str]) -> OffsetSnapshot:
+        id = self._context.random.getrandbits(128).to_bytes(16, "big")
+        brokers = [BrokerId(each) for each in self._state.unfenced if each not in refusals]
+        return OffsetSnapshot(id, self._clock.wall_ms(), self._clock.monotonic(), brokers, dict(refusals))
+
+    def _collect(self, snapshot: OffsetSnapshot, stage: Stage) -> Steps[None]:
+        asked = [each for each in snapshot.brokers if each not in snapshot.refusals]
+        request = CollectOffsets(self._context.bucket.url, snapshot.id, stage)
+        responses = yield self._context.call_all(COLLECT_OFFSETS, dict.fromkeys(asked, request))
+        for broker in asked:
+            if refusal := refusal_of(responses[broker]):
+                snapshot.refusals[broker] = refusal
+                continue
+            for offsets in responses[broker].ranges:
+                other = snapshot.ranges.get(offsets.key)
+                if other is None or other[1].leader_epoch < offsets.leader_epoch:
+                    snapshot.ranges[offsets.key] = broker, offsets
+
+    def _validate(self, snapshot: OffsetSnapshot) -> Steps[None]:
+        """Keep the offsets of the leaders in the present state, and note why the other partitions have none."""
+        state, ranges = self._state, snapshot.ranges
+        snapshot.ranges, snapshot.state = {}, self._state_bytes()
+        views = [
+            (topic, [(each.leader, each.leader_epoch) for each in topic.partitions])
+            for topic in state.topics.values()
+            if state_of(state.topic_config(topic.name)).is_backed_up
+        ]
+        left_out = {topic.id for topic, _ in views if is_left_out(topic, state, self._context.settings)}
+        for topic, leaders in views:
+            for index, (leader, epoch) in enumerate(leaders):
+                key = topic.id, index
+                snapshot.names[key], found = topic.name, ranges.get(key)
+                if found and (found[1].leader_epoch, found[1].is_left_out) == (epoch, topic.id in left_out):
+                    snapshot.ranges[key] = found
+                elif leader == NO_BROKER:
+                    snapshot.missing[key] = "it has no leader"
+                else:
+                    why = snapshot.refusals.get(leader, "cannot tell what is committed")
+                    snapshot.missing[key] = f"broker {leader} {why}"
+                yield 1
+
+    def _state_bytes(self) -> bytes:
+        index = self._context.cluster.status.index
+        if index != self._encoded_state[0]:
+            saved = restored_state.for_point(self._state.saved(), self._context.settings)
+            self._encoded_state = index, encode_state(saved)
+        return self._encoded_state[1]

@@ -1,0 +1,60 @@
+"""The backup of `kbroker backup now`: a new whole restore point with all that was acknowledged before the request.
+
+Records of `acks=1` are acknowledged before they are committed, and a point holds only committed ones. So the controller
+first waits until every broker has committed its logs, and then forces a backup. Each of the two stages is retried until
+it succeeds, the bucket refuses, the controller changes, or the client's time is over.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from kbroker.bucket.context import BackupContext
+from kbroker.bucket.methods import AWAIT_COMMITS, AwaitCommits, Committed, refusal_of
+from kbroker.bucket.scheduler import BackupScheduler
+from kbroker.bucket.store import BucketError, BucketUnavailable
+from kbroker.cluster import features
+from kbroker.cooperative import TIMED_OUT, Resume, Steps, sleep, with_timeout
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import BrokerId
+
+# The pause before a retry. It doubles, because each failed backup may store a partial point.
+BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.25, 8.0
+
+
+def back_up_now(context: BackupContext, scheduler: BackupScheduler, seconds: float) -> Steps[None]:
+    """Return once the point is stored, or raise KafkaError. A backup that is running after `seconds` goes on."""
+    features.check_level(features.POINTS_ON_DEMAND, context.cluster.state.brokers.values())
+    clock, backoff_seconds = context.clock, BACKOFF_SECONDS_MIN
+    deadline = clock.monotonic() + seconds
+    for stage in (partial(_await_commits, context), partial(scheduler.request, is_forced=True)):
+        problem = ""  # of the last try
+        while True:
+            try:
+                outcome = yield with_timeout(clock, deadline - clock.monotonic(), stage)
+            except (BucketUnavailable, KafkaError) as error:
+                outcome = str(error)
+            except BucketError as error:
+                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from error
+            if outcome is TIMED_OUT:
+                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, problem or scheduler.progress)
+            if not (problem := outcome):
+                break
+            if scheduler.is_closed:
+                raise KafkaError(ErrorCode.NOT_CONTROLLER)
+            seconds_left = deadline - clock.monotonic()
+            yield sleep(clock, min(backoff_seconds, seconds_left))
+            if seconds_left <= backoff_seconds:
+                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, problem)
+            backoff_seconds = min(2 * backoff_seconds, BACKOFF_SECONDS_MAX)
+
+
+def _await_commits(context: BackupContext, resume: Resume) -> None:
+    """Wait until all brokers have committed their logs. The result names one that has not, or is empty."""
+    brokers = [BrokerId(each) for each in context.cluster.state.unfenced]
+
+    def received(responses: dict[BrokerId, Committed | None], error: BaseException | None) -> None:
+        refusals = ((each, refusal_of(responses[each])) for each in brokers)
+        resume(next((f"broker {broker} {why}" for broker, why in refusals if why), ""), error)
+
+    context.call_all(AWAIT_COMMITS, dict.fromkeys(brokers, AwaitCommits()))(received)

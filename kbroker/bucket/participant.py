@@ -1,0 +1,281 @@
+"""`BackupParticipant`: a broker's part in the controller's backups, for the partitions that it leads.
+
+A check for changes is one call, and leaves no state. A backup is a *session* of several, which all carry the id of its
+offset snapshot:
+
+1. `CollectOffsets` for `__transaction_state` opens the session, and *holds* the high watermarks of that topic.
+2. Three more `CollectOffsets` read the offsets of the other partitions. Each log is *pinned* when its offsets are read,
+   so that compaction waits for its upload.
+3. `Release` ends the hold. If that takes more than HOLD_SECONDS, the hold ends by itself, and `Release` is refused.
+4. `Upload` starts the upload. The controller repeats the call until the response has the new entries.
+
+Invariants
+----------
+- There is at most one session. It ends when the next one opens, when the broker stops, and when the controller has not
+  called for SESSION_TIMEOUT_SECONDS. So a controller that dies leaves no hold and no pin behind.
+- Every call is answered within RESPONSE_SECONDS, however long the bucket takes.
+- The previous entries come with each `Upload`, so any broker can go on where another has stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kbroker.bucket.context import BackupContext
+from kbroker.bucket.methods import (
+    AWAIT_COMMITS,
+    COLLECT_OFFSETS,
+    RELEASE,
+    UPLOAD,
+    AwaitCommits,
+    Collected,
+    CollectOffsets,
+    Committed,
+    OffsetRange,
+    Release,
+    Released,
+    Stage,
+    Upload,
+    Uploaded,
+)
+from kbroker.bucket.offset_snapshot import STAGES, is_left_out
+from kbroker.bucket.pins import PinnedLogs
+from kbroker.bucket.sender import Requests, Sender
+from kbroker.bucket.unsaved import UnsavedRecords
+from kbroker.bucket.uploader import PartitionUploader, Unfinished
+from kbroker.cluster.names import TRANSACTIONS_TOPIC
+from kbroker.cluster.state import Topic
+from kbroker.cooperative import Job, JobGroup, Steps, sleep
+from kbroker.errors import KafkaError
+from kbroker.replication.partition import Partition
+from kbroker.replication.replicas import Replicas
+from kbroker.seams import Threads
+
+# Transactions wait at most so long for an offset snapshot. It usually takes five round trips.
+HOLD_SECONDS = 1.0
+# An upload or a commit that takes longer is answered "not done yet", and the controller asks again.
+RESPONSE_SECONDS = 3.0
+COMMIT_POLL_SECONDS = 0.02
+SESSION_TIMEOUT_SECONDS = 30.0
+
+_NO_SESSION = "has given the cut up"
+
+
+class _Session:
+    """The hold, the pins and the upload of one backup."""
+
+    def __init__(self, snapshot_id: bytes, context: BackupContext) -> None:
+        self.snapshot_id = snapshot_id
+        self.called_at = context.clock.monotonic()
+        self.jobs = JobGroup(context.queue)
+        self.pins = PinnedLogs(context.clock)
+        self.held: list[Partition] | None = []  # None once the hold has ended
+        self.sender: Sender | None = None  # once the upload has begun
+        self.result: Uploaded | None = None  # once it has ended
+        self.responder: Job[None] | None = None  # of the last `Upload`; answers when it is woken
+
+    def end_hold(self) -> None:
+        held, self.held = self.held, None
+        for partition in held or ():
+            partition.hold(held=False)
+
+    def end_upload(self, result: Uploaded) -> None:
+        self.pins.keep_only(set())
+        self.result = result
+        if self.responder is not None:
+            self.responder.wake()
+
+
+class BackupParticipant:
+    """Serves the controller's calls between `start` and `stop`, and refuses them before and after."""
+
+    def __init__(self, context: BackupContext, partitions: Replicas, threads: Threads) -> None:
+        self._context, self._state, self._clock = context, context.cluster.state, context.clock
+        self._partitions = partitions
+        self._readers = threads.pool("bucket-read", 1, low_priority=True)
+        self._requests = Requests(context.bucket, threads)
+        self._unfinished: Unfinished = {}
+        self._unsaved = UnsavedRecords(context, partitions)
+        self._is_serving = False  # before that a log that is not open may have records
+        self._session: _Session | None = None
+        self.checked_at = 0.0  # when a controller last asked for offsets
+        context.calls.serve(COLLECT_OFFSETS, self._collect_offsets)
+        context.calls.serve(RELEASE, self._release)
+        context.calls.serve(UPLOAD, self._upload)
+        context.calls.serve(AWAIT_COMMITS, lambda *call: context.queue.add(self._await_commits(*call)))
+
+    def start(self) -> None:
+        """Take part in backups. The logs are recovered."""
+        self._is_serving, self.checked_at = True, self._clock.monotonic()
+
+    def stop(self) -> None:
+        """End the session, and open no other."""
+        self._is_serving = False
+        self._end_session()
+
+    def compactable_end(self, partition: Partition) -> int:
+        """Return the offset below which compaction may begin to work."""
+        return self._unsaved.compactable_end(partition)
+
+    def when_free(self, partition: Partition, seconds: float, go_on: Callable[[], None]) -> None:
+        """Call `go_on` once compaction may change a partition's log, or after `seconds`."""
+
+        def compacts() -> None:
+            self._unfinished.pop((partition.topic_id, partition.tp.partition), None)
+            go_on()
+
+        if self._session is None:
+            return compacts()
+        self._session.pins.when_free(partition, seconds, compacts)
+
+    # -- sessions
+
+    def _open_session(self, snapshot_id: bytes) -> None:
+        self._end_session()
+        self._unsaved.note_snapshot()
+        self._session = session = _Session(snapshot_id, self._context)
+        session.jobs.start(self._expire(session))
+
+    def _expire(self, session: _Session) -> Steps[None]:
+        """End the hold, and later the session, if the controller does not."""
+        yield sleep(self._clock, HOLD_SECONDS)
+        session.end_hold()
+        called_at = None
+        while called_at != session.called_at:
+            called_at = session.called_at
+            yield sleep(self._clock, called_at + SESSION_TIMEOUT_SECONDS - self._clock.monotonic())
+        self._end_session()
+
+    def _end_session(self) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            session.end_hold()
+            session.jobs.cancel()
+            session.end_upload(Uploaded(_NO_SESSION))
+
+    def _renew_session(self, snapshot_id: bytes) -> _Session | None:
+        """Return the session of a call, unless it has ended."""
+        if self._session is None or self._session.snapshot_id != snapshot_id:
+            return None
+        self._session.called_at = self._clock.monotonic()
+        return self._session
+
+    # -- commits
+
+    def _await_commits(self, request: AwaitCommits, respond: Callable[[Committed], None]) -> Steps[None]:
+        deadline = self._clock.monotonic() + RESPONSE_SECONDS
+        ends = {each: each.log.end for each in self._partitions if each.is_leader}
+        # A failed write takes records out of a log again.
+        while ends := {
+            each: end
+            for each, end in ends.items()
+            if each.is_leader and each.high_watermark < min(end, each.log.end)
+        }:
+            if self._clock.monotonic() >= deadline:
+                tp, hint = next(iter(ends)).tp, "`kbroker cluster status` shows its replicas"
+                return respond(Committed(f"cannot commit the last records of {tp}: {hint}"))
+            yield sleep(self._clock, COMMIT_POLL_SECONDS)
+        respond(Committed(""))
+
+    # -- offsets
+
+    def _collect_offsets(self, request: CollectOffsets, respond: Callable[[Collected], None]) -> None:
+        if not self._is_serving:
+            return respond(Collected("is starting or stopping"))
+        if request.url != self._context.bucket.url:
+            return respond(Collected(f"has another kbroker.bucket.url, {self._context.bucket.url}"))
+        self.checked_at = self._clock.monotonic()
+        if request.stage is Stage.TRANSACTIONS:
+            self._open_session(request.snapshot_id)
+        session = self._renew_session(request.snapshot_id)
+        if session is None and request.stage is not Stage.CHECK:
+            return respond(Collected(_NO_SESSION))
+        ranges: list[OffsetRange] = []
+        Job(
+            self._read_stage(request.stage, session, ranges),
+            self._context.queue.scheduler.transactions,  # which are held meanwhile
+            lambda error: respond(Collected(f"has failed: {error!r}" if error else "", ranges)),
+        ).start()
+
+    def _read_stage(self, stage: Stage, session: _Session | None, ranges: list[OffsetRange]) -> Steps[None]:
+        settings = self._context.settings
+        node_id = settings.node_id
+        for topic in list(self._state.topics.values()):
+            if stage not in (Stage.CHECK, STAGES.get(topic.name, Stage.RECORDS)):
+                continue
+            left_out = is_left_out(topic, self._state, settings)
+            for index, view in enumerate(topic.partitions):
+                yield 1
+                if not self._is_serving or (session is not None and session is not self._session):
+                    return
+                if view.leader == node_id and (found := self._read(topic, index, session, left_out)):
+                    ranges.append(found)
+
+    def _read(self, topic: Topic, index: int, session: _Session | None, left_out: bool) -> OffsetRange | None:
+        """Return a partition's offsets, or None if its leader cannot tell what is committed (rule B2d)."""
+        partitions, epoch = self._partitions, topic.partitions[index].leader_epoch
+        is_held = session is not None and topic.name == TRANSACTIONS_TOPIC
+        if (
+            self._state.topics.get(topic.name) is not topic
+            or (topic.name, index) in partitions.failed_to_open
+        ):
+            return None
+        if not is_held and partitions.if_open(topic.name, index) is None:
+            return OffsetRange(topic.id, index, epoch, 0, 0, left_out)
+        try:
+            partition = partitions.hosted(topic.name, index)
+        except KafkaError:
+            return None
+        leads = partition.is_leader and partition.leader_epoch == epoch
+        if not (leads and partition.is_watermark_current and partition.config.state.is_backed_up):
+            return None
+        offsets = OffsetRange(topic.id, index, epoch, partition.log.start, partition.high_watermark, left_out)
+        if session is not None:
+            session.pins.add(partition, offsets)
+            if is_held and session.held is not None:
+                session.held.append(partition)
+                partition.hold(held=True)
+        return offsets
+
+    def _release(self, request: Release, respond: Callable[[Released], None]) -> None:
+        session = self._renew_session(request.snapshot_id)
+        if session is None:
+            return respond(Released(_NO_SESSION))
+        if session.held is None:
+            return respond(Released(f"could not hold transactions for more than {HOLD_SECONDS:g} s"))
+        session.end_hold()
+        respond(Released(""))
+
+    # -- uploads
+
+    def _upload(self, request: Upload, respond: Callable[[Uploaded], None]) -> None:
+        session = self._renew_session(request.snapshot_id)
+        if session is None or (session.sender is None and request.entries is None):
+            return respond(Uploaded(_NO_SESSION))
+        if session.responder is not None:
+            session.responder.wake()
+        if session.sender is None:
+            session.sender = Sender(self._requests, request.number, self._context.random, self._context.queue)
+            session.jobs.start(self._upload_entries(session, session.sender, request))
+        # Not one of the session's jobs: it also answers when the session ends.
+        session.responder = Job(self._respond(session, session.sender, respond), self._context.queue)
+        session.responder.start()
+
+    def _respond(self, session: _Session, sender: Sender, respond: Callable[[Uploaded], None]) -> Steps[None]:
+        if session.result is None:
+            yield sleep(self._clock, RESPONSE_SECONDS)
+        respond(session.result or Uploaded("", stored_bytes=sender.stored_bytes))
+
+    def _upload_entries(self, session: _Session, sender: Sender, request: Upload) -> Steps[None]:
+        before, pins = request.entries or [], session.pins
+        uploader = PartitionUploader(
+            pins, sender, self._unfinished, repacks=request.repacks, clock=self._clock, threads=self._readers
+        )
+        try:
+            pins.keep_only({entry.key for entry in before})
+            entries = yield from uploader.run(before)
+        except Exception as error:  # noqa: BLE001 - a door: the controller gets the error, and the point is partial
+            if not isinstance(error, OSError):
+                self._context.queue.report(error)
+            return session.end_upload(Uploaded(f"has failed to upload: {error!r}"))
+        session.end_upload(Uploaded("", entries, sender.sample_name, sender.stored_bytes))

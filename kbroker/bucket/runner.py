@@ -1,0 +1,194 @@
+"""`BackupRunner`: the controller's steps of one backup. `BackupScheduler` decides when they are taken.
+
+1. Find the newest point in the bucket, and commit the next one's token to the Raft log (rules B6).
+2. Take an offset snapshot.
+3. Send each leader the previous entries of its changed partitions. All leaders upload at once, and return new entries.
+   A leader that fails leaves its entries incomplete, and so the point partial.
+4. Store the point, and commit that it is the newest. It comes last, so it never names an unfinished object.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from msgspec.structs import replace
+
+from kbroker import __version__
+from kbroker.bucket import planner
+from kbroker.bucket.context import BackupContext
+from kbroker.bucket.layout import Key, PartitionEntry, Point, Summary
+from kbroker.bucket.methods import UPLOAD, Upload, Uploaded
+from kbroker.bucket.offset_snapshot import OffsetCollector, OffsetSnapshot
+from kbroker.bucket.points import OwnPoints
+from kbroker.bucket.running_time import RunningTime
+from kbroker.bucket.store import BucketError, ObjectMissing
+from kbroker.cluster.commands import BeginPoint
+from kbroker.cooperative import Steps, fan_out, in_thread, sleep
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import BrokerId
+
+# Calls in a row that a broker may leave unanswered during its upload, and the pause after each.
+UNANSWERED_MAX = 3
+RETRY_SECONDS = 0.5
+# An upload that has stored nothing for so long is given up. The point is partial then.
+STALL_SECONDS = 300.0
+# The texts of a summary are truncated to so many bytes: it has a fixed room.
+FLAW_BYTES_MAX = 600
+CLUSTER_ID_BYTES_MAX = 200
+
+
+class BackupRunner:
+    """Makes one point at a time. The methods raise BucketError and KafkaError."""
+
+    def __init__(
+        self, context: BackupContext, points: OwnPoints, collector: OffsetCollector, running_time: RunningTime
+    ) -> None:
+        self._context, self._cluster, self._clock = context, context.cluster, context.clock
+        self._node_id = context.settings.node_id
+        self._points = points
+        self._collector = collector
+        self._running_time = running_time
+        # The entries of a backup whose point was not stored, with its command: their objects need no second upload.
+        self._unfinished: tuple[BeginPoint | None, list[PartitionEntry]] = None, []
+        self.stored_bytes: dict[BrokerId, int] = {}  # in the present backup, by the brokers that still upload
+        self._broken: set[Key] = set()
+        self._seen: dict[BrokerId, int] = {}  # brokers whose objects this broker has found, with their epochs
+
+    def upload_anew(self, keys: set[Key]) -> None:
+        """Let the next point build on no object of these partitions."""
+        self._broken |= keys
+
+    def has_changed(self, check: OffsetSnapshot) -> bool:
+        """Tell whether a new point would differ from the newest one."""
+        point = self._points.newest
+        if point is None or point.summary.number != self._cluster.state.backup.newest:
+            return True
+        if self._broken or point.state != check.state or (point.summary.flaw and not check.missing):
+            return True
+        before = {entry.key: entry for entry in point.entries}
+        return not all(
+            planner.is_current(before.get(key) or PartitionEntry(*key), offsets)
+            for key, (_, offsets) in check.ranges.items()
+        )
+
+    def run(self, check: OffsetSnapshot, *, repacks: bool, is_forced: bool) -> Steps[OffsetSnapshot]:
+        """Make a point, and return its offsets. One equal to the newest is stored only if whole and `is_forced`."""
+        yield from self._points.catch_up()
+        begun = yield from self._points.begin()
+        snapshot = yield from self._collector.snapshot(check)
+        broken, newest = set(self._broken), self._points.newest
+        earlier = newest.entries if newest is not None else []
+        if self._unfinished[0] == begun:
+            earlier = self._unfinished[1]
+        before = {entry.key: entry for entry in earlier if entry.key not in broken}
+        after, work = _assign_uploads(snapshot, before, repacks=repacks)
+        uploads = (
+            self._upload(broker, Upload(snapshot.id, begun.number, repacks, work[broker]), after)
+            for broker in snapshot.brokers
+        )
+        yield fan_out(uploads, max(len(snapshot.brokers), 1), self._context.queue)
+        if self._cluster.leader != self._node_id:
+            raise KafkaError(ErrorCode.NOT_CONTROLLER, "this broker is no longer the controller")
+        entries = (after.get(key, PartitionEntry(*key)) for key in snapshot.names)
+        point = self._point(begun, snapshot, [each for each in entries if each != PartitionEntry(*each.key)])
+        self._unfinished, self._broken = (begun, point.entries), self._broken - broken
+        if newest is None or _content(newest) != _content(point) or (is_forced and point.summary.is_whole):
+            yield from self._points.create(point)
+        self._unfinished = None, []
+        return snapshot
+
+    def _upload(self, broker: BrokerId, request: Upload, after: dict[Key, PartitionEntry]) -> Steps[None]:
+        """Have a broker upload its entries, and put the outcome into `after`. Without entries it only ends its session."""
+        before = request.entries or []
+        if not before:
+            return self._context.calls.call(broker, UPLOAD, request, lambda response: None)
+        response = yield from self._await_entries(broker, request)
+        self.stored_bytes.pop(broker, None)
+        refusal = response.refusal or (yield from self._check_same_bucket(broker, response.sample_name))
+        lacking = [replace(entry, lack=f"broker {broker} {refusal}") for entry in before] if refusal else None
+        after |= {entry.key: entry for entry in lacking or response.entries or ()}
+
+    def _await_entries(self, broker: BrokerId, request: Upload) -> Steps[Uploaded]:
+        unanswered, self.stored_bytes[broker], moved_at = 0, 0, self._clock.monotonic()
+        while unanswered < UNANSWERED_MAX and self._cluster.leader == self._node_id:
+            response: Uploaded | None = (yield self._context.call_all(UPLOAD, {broker: request}))[broker]
+            if response is None:
+                unanswered += 1
+                yield sleep(self._clock, RETRY_SECONDS)
+            elif response.refusal or response.entries is not None:
+                return response
+            else:
+                unanswered, request = 0, replace(request, entries=None)
+                if response.stored_bytes != self.stored_bytes[broker]:
+                    self.stored_bytes[broker], moved_at = response.stored_bytes, self._clock.monotonic()
+                elif self._clock.monotonic() > moved_at + STALL_SECONDS:
+                    return Uploaded(
+                        f"has stored nothing for {STALL_SECONDS:.0f} s: its bucket or its disk hangs"
+                    )
+        return Uploaded("does not answer")
+
+    def _check_same_bucket(self, broker: BrokerId, name: str) -> Steps[str]:
+        """Return a refusal unless a broker's object is found here: one URL may name another folder or server there."""
+        known = self._cluster.state.brokers.get(broker)
+        if not name or broker == self._node_id or known is None or self._seen.get(broker) == known.epoch:
+            return ""
+        try:
+            yield in_thread(self._context.threads, self._context.bucket.get, name, 0, 1)
+        except ObjectMissing:
+            return f"writes to another place than broker {self._node_id}: all brokers must share {self._context.bucket.url}"
+        except BucketError as error:
+            return f"has uploaded an object that cannot be read: {error}"
+        self._seen[broker] = known.epoch
+        return ""
+
+    def _point(self, begun: BeginPoint, snapshot: OffsetSnapshot, found: list[PartitionEntry]) -> Point:
+        lacking = [entry for entry in found if entry.lack]
+        flaw = snapshot.flaw
+        if lacking:
+            first = lacking[0]
+            others = f" and {len(lacking) - 1} more lack" if lacking[1:] else " lacks"
+            flaw = f"{snapshot.names[first.key]}-{first.partition}{others} records: {first.lack}"
+        summary = Summary(
+            begun.number,
+            begun.token,
+            _shortened(self._cluster.state.cluster_id, CLUSTER_ID_BYTES_MAX),
+            snapshot.time_ms,
+            _shortened(flaw, FLAW_BYTES_MAX),
+            topics=len(set(snapshot.names.values())),
+            partitions=len(snapshot.names),
+            lacking=len(lacking),
+            data_bytes=sum(entry.data_bytes for entry in found),
+            brokers=len(self._cluster.state.brokers),
+            kbroker_version=__version__,
+            running_ms=self._running_time.of_snapshot(snapshot),
+            is_consistent=not snapshot.flaw,
+        )
+        return Point(summary, snapshot.state, found)
+
+
+def _assign_uploads(
+    snapshot: OffsetSnapshot, before: dict[Key, PartitionEntry], *, repacks: bool
+) -> tuple[dict[Key, PartitionEntry], dict[BrokerId, list[PartitionEntry]]]:
+    """Return the entries that are complete without an upload, and the others by their leader."""
+    after = {
+        key: replace(before.get(key) or PartitionEntry(*key), lack=why)
+        for key, why in snapshot.missing.items()
+    }
+    work: dict[BrokerId, list[PartitionEntry]] = defaultdict(list)
+    for key, (broker, offsets) in snapshot.ranges.items():
+        entry = before.get(key)
+        if (empty := planner.without_records(offsets)) is not None:
+            after[key] = empty
+        elif entry is not None and planner.is_current(entry, offsets) and not repacks:
+            after[key] = entry
+        else:
+            work[broker].append(PartitionEntry(*key) if entry is None or entry.is_left_out else entry)
+    return after, work
+
+
+def _content(point: Point) -> tuple[bytes, list[PartitionEntry], str]:
+    return point.state, point.entries, point.summary.flaw
+
+
+def _shortened(text: str, bytes_max: int) -> str:
+    return text.encode()[:bytes_max].decode(errors="ignore")

@@ -1,0 +1,72 @@
+"""`ShutdownReporter`: tells the controller how far this broker is with its stop, and keeps the controller's advice.
+
+`shutdown.py` describes the exchange, and `node/last_point.py` acts on the advice.
+
+A broker of a cluster reports all the time, so that its connection is open when the stop comes: the deletion of a
+Kubernetes namespace may remove the brokers' names from DNS before it ends their pods.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from kbroker.bucket.context import BackupContext
+from kbroker.bucket.methods import REPORT, Advice, Phase, Report, Step
+from kbroker.cluster import features
+from kbroker.cooperative import Job, JobGroup
+from kbroker.model import BrokerId
+from kbroker.observe.health import Health
+
+# The time between two reports, before the stop and during it.
+SERVING_SECONDS, STOPPING_SECONDS = 0.5, 0.02
+
+
+class ShutdownReporter:
+    """Reports from the first `enter` until `stop`."""
+
+    def __init__(self, context: BackupContext, health: Health) -> None:
+        self._context = context
+        self._health = health
+        self._jobs = JobGroup(context.queue)
+        self._reporting: Job[None] | None = None
+        self._in_flight: set[BrokerId] = set()  # the controllers that have not answered a report yet
+        self.advice = Advice("no controller answers", Step.WAIT)
+
+    @property
+    def may_leave(self) -> bool:
+        """Whether the backup needs this broker no longer."""
+        return self.advice.step is Step.LEAVE
+
+    def enter(self, phase: Phase) -> None:
+        """Report a new phase, at once and then repeatedly."""
+        if self._reporting is not None:
+            self._reporting.cancel()
+        seconds = SERVING_SECONDS if phase is Phase.SERVING else STOPPING_SECONDS
+        self._reporting = self._jobs.every(seconds, partial(self._report, phase))
+        self._report(phase)
+
+    def stop(self) -> None:
+        """Send no further report."""
+        self._jobs.cancel()
+
+    def _report(self, phase: Phase) -> None:
+        brokers, leader = self._context.cluster.state.brokers, self._context.cluster.leader
+        own, controller = brokers.get(self._context.settings.node_id), brokers.get(leader)
+        if own is None or controller is None or leader in self._in_flight:
+            return
+        phase = max(phase, Phase.DRAINING) if self._health.is_draining else phase
+        advised = partial(self._advised, leader, phase)
+        if controller.feature_level < features.POINTS_ON_DEMAND:
+            return advised(Advice("the controller runs an earlier version"))
+        self._in_flight.add(leader)
+        self._context.calls.call(leader, REPORT, Report(own.id, own.epoch, phase), advised)
+
+    def _advised(self, controller: BrokerId, phase: Phase, advice: Advice | None) -> None:
+        self._in_flight.discard(controller)
+        if advice is not None and phase >= Phase.STOPPING and not self.may_leave:
+            # After the last point the controller may be gone, and no other need make one.
+            self.advice = (
+                replace(self.advice, step=Step.LEAVE) if self.advice.point and not advice.point else advice
+            )
