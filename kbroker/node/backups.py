@@ -57,8 +57,6 @@ def new_backup(
     from kbroker.bucket.backup import Backup
     from kbroker.bucket.context import BackupContext
 
-    pool = threads.pool(
-        "bucket-points", 2, low_priority=True
-    )  # a thread for the backup, and one for the sweep
+    pool = threads.pool("bucket-points", 2, low_priority=True)  # for a backup and a sweep
     context = BackupContext(bucket, settings, cluster, calls, clock, pool, partitions.directory.queue, random)
     return Backup(context, partitions, health, threads)

@@ -13,9 +13,10 @@ from kbroker.bucket.methods import Stage
 from kbroker.bucket.points import read_point
 from kbroker.cluster import features
 from kbroker.cluster.commands import ElectUncleanly, SweepPoints
-from kbroker.protocol.messages.own import DescribeBackupRequest
+from kbroker.protocol.messages.own import CreateRestorePointRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication import cleaner
+from tests.sim.backups import OPTIONS, RARELY, SWEEPING, backed_up, next_point, saved, status, swept, write
 from tests.sim.checks.points import Saved, garbage_in, point_in, point_numbers
 from tests.sim.cluster import SimCluster
 from tests.sim.defects import planted
@@ -25,65 +26,6 @@ from tests.sim.runs.restore import check_restore
 from tests.sim.runs.run import COMPACTED, run_seed
 from tests.sim.transactional import Scene
 from tests.sim.world.bucket import REQUEST_SECONDS, URL
-
-OPTIONS = {
-    "kbroker.bucket.url": URL,
-    "kbroker.bucket.interval.ms": "1000",
-    "broker.session.timeout.ms": "2000",
-    "transaction.state.log.num.partitions": "2",
-    "log.initial.task.delay.ms": "500",
-    "log.cleaner.backoff.ms": "300",
-    "log.retention.check.interval.ms": "500",
-    "log.segment.delete.delay.ms": "100",
-}
-SWEEPING = {"kbroker.bucket.sweep.interval.ms": "3000", "kbroker.bucket.keep.ms": "0"}
-
-
-@contextmanager
-def backed_up(size=1, options=None, **topic):
-    """Yield a cluster with the topic "t", whose first replica is on the last broker."""
-    with SimCluster(size, voters=0 if size == 1 else size, options=OPTIONS | (options or {})) as sim:
-        sim.start()
-        sim.wait(sim.client.create_topic("t", **{"replicas": [list(range(size))[::-1]]} | topic))
-        yield sim
-        assert not [line.text for line in sim.log.lines if "Traceback" in line.text]
-
-
-def write(sim, *values, topic="t", partition=0, key=None):
-    for value in values:
-        sim.wait(sim.client.produce(topic, partition, value, key=key))
-
-
-def status(sim):
-    return sim.wait(sim.client.ask(sim.controller(), DescribeBackupRequest()))
-
-
-def saved(sim, objects=None):
-    """Wait until a whole point has all changes so far, and return it."""
-    since = sim.now
-
-    def is_saved():
-        controller = sim.controller_now()
-        found = controller and controller.node.services.backup.status
-        return found and found.is_controller and found.whole_point and found.unsaved_seconds < sim.now - since
-
-    sim.until(is_saved, what="a whole point")
-    return Saved(sim.store.objects if objects is None else objects)
-
-
-def next_point(sim):
-    sim.store.on_stored.append(lambda broker, name: stored.append(layout.point_number(name)))
-    stored = []
-    sim.until(lambda: any(stored), what="a point")
-    return Saved(sim.store.objects)
-
-
-def swept(sim):
-    """Wait for two sweeps: the first may only replace the objects that the second deletes."""
-    for _ in range(2):
-        before = sim.newest.state.backup.swept_ms
-        sim.until(lambda before=before: sim.newest.state.backup.swept_ms > max(before, 0))
-    sim.run(1)
 
 
 def is_in_bucket(sim, value):
@@ -684,6 +626,27 @@ def test_transactions_go_on_when_the_controller_hangs_during_an_offset_snapshot(
         sim.run(participant.HOLD_SECONDS + 0.1)
 
         assert [] == held()
+
+
+def test_an_upload_whose_controller_is_gone_stops_delaying_compaction():
+    with backed_up(3, RARELY, replicas=[[0], [1], [2]]) as sim:
+        controller = sim.controller()
+        leader = sim.others(controller)[0]
+        gate = leader.threads.pools["bucket-read"].work
+        gate.hold()
+        write(sim, b"one", partition=leader.id)
+        sim.spawn(sim.client.ask(controller, CreateRestorePointRequest(timeout_ms=1000)))
+        sim.until(lambda: gate.waiting)
+        partition, freed = leader.node.partitions.hosted("t", leader.id), []
+        leader.node.services.backup.participant.when_free(partition, 1000, lambda: freed.append(sim.now))
+        sim.run(2 * participant.SESSION_TIMEOUT_SECONDS)
+        assert [] == freed
+
+        for broker in sim.others(leader):
+            broker.kill()
+        sim.run(participant.SESSION_TIMEOUT_SECONDS + 1)
+
+        assert 1 == len(freed)
 
 
 @pytest.mark.parametrize(

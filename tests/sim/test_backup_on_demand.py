@@ -7,17 +7,9 @@ import pytest
 from kbroker.cluster import features
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import CreateRestorePointRequest
+from tests.sim.backups import OPTIONS, RARELY, ask, backed_up, saved, write
 from tests.sim.checks.points import Saved, point_numbers
 from tests.sim.cluster import SimCluster
-from tests.sim.test_backup import OPTIONS, backed_up, saved, write
-
-# No point is made but the first, and those that are asked for.
-RARELY = {"kbroker.bucket.interval.ms": "3600000"}
-
-
-def ask(sim, broker=None, seconds=8):
-    request = CreateRestorePointRequest(timeout_ms=seconds * 1000)
-    return sim.wait(sim.client.ask(broker or sim.controller(), request))
 
 
 @pytest.mark.parametrize("size", [1, 3])
@@ -83,6 +75,23 @@ def test_a_request_ends_in_time_while_the_bucket_hangs():
         sim.store.request_seconds = 1e6
 
         assert "a round is under way: the controller waits for the bucket" in ask(sim).error_message
+
+
+def test_a_client_that_disconnects_causes_no_further_backup():
+    with backed_up(1, RARELY) as sim:
+        ask(sim)
+        sim.store.faults["down"] = 1
+        client = sim.new_client("impatient")
+        asking = sim.spawn(client.ask(sim[0], CreateRestorePointRequest(timeout_ms=60_000)))
+        sim.run(1)
+
+        asking.cancel()
+        client.disconnect()
+        sim.run(0.2)
+        sim.store.requests.clear()
+        sim.run(20)
+
+        assert [] == sim.store.requests
 
 
 def test_an_offline_partition_is_named_and_makes_one_partial_point():

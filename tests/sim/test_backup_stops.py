@@ -9,11 +9,10 @@ import pytest
 
 from kbroker.cluster import features
 from kbroker.errors import KafkaError
+from tests.sim.backups import OPTIONS, RARELY, SWEEPING, ask, backed_up, saved, write
 from tests.sim.checks.points import Saved, point_in, point_numbers
 from tests.sim.cluster import SimCluster
 from tests.sim.defects import planted
-from tests.sim.test_backup import OPTIONS, backed_up, saved, write
-from tests.sim.test_backup_on_demand import RARELY, ask
 
 WITHOUT = "stop without a whole last restore point"
 EVERYWHERE = [[0, 1, 2], [1, 2, 0], [2, 0, 1]]
@@ -86,6 +85,82 @@ def test_three_brokers_that_stop_together_save_every_acknowledged_record(
 
         assert set() < set(acknowledged) <= in_newest_whole_point(sim)
         assert not [line for broker in sim.brokers for line in broker.lines(WITHOUT)]
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_stop_during_a_backup_gets_another_with_the_records_that_came_since(size):
+    with backed_up(size) as sim:
+        saved(sim)
+        gate = sim.leader_of("t").threads.pools["bucket-send"].work
+        gate.hold()
+        write(sim, b"in the backup")
+        sim.until(lambda: gate.waiting)
+        write(sim, b"after its snapshot")
+        sim.scheduler.after(4, gate.release)
+
+        sim.stop()
+
+        assert {b"in the backup", b"after its snapshot"} == in_newest_whole_point(sim)
+
+
+def test_a_broker_that_begins_to_stop_during_the_last_backup_of_another_gets_a_later_one():
+    with backed_up(3, RARELY, replicas=[[0], [1], [2]]) as sim:
+        ask(sim)
+        acknowledged, (first, late) = keep_writing(sim, 3), sim.others(sim.controller())
+        first.stop()
+        sim.until(lambda: not len(first.node.connections))
+        gate = sim.controller().threads.pools["bucket-send"].work
+        gate.hold()
+        sim.until(lambda: gate.waiting)
+
+        late.stop()
+        sim.scheduler.after(0.5, gate.release)
+        sim.until(lambda: not (first.running or late.running))
+
+        theirs = {each for each in acknowledged if int(each[-1:]) in (first.id, late.id)}
+        assert set() < theirs <= in_newest_whole_point(sim)
+        assert not first.lines(WITHOUT) + late.lines(WITHOUT)
+
+
+def test_the_next_controller_makes_the_last_point_if_the_first_is_replaced_during_it():
+    with backed_up(3, RARELY, replicas=[[0], [1], [2]]) as sim:
+        ask(sim)
+        acknowledged, former = keep_writing(sim, 3), sim.controller()
+        gate = former.threads.pools["bucket-points"].work
+        gate.hold()
+        for broker in sim.brokers:
+            broker.stop()
+        sim.until(lambda: gate.waiting)
+
+        former.process.inside(lambda: former.node.cluster.hand_over(lambda: None))
+        sim.until(lambda: not any(each.running for each in sim.brokers))
+
+        assert set() < set(acknowledged) <= in_newest_whole_point(sim)
+        assert not [line for broker in sim.brokers for line in broker.lines(WITHOUT)]
+
+
+def test_a_stop_does_not_wait_for_the_backoff_of_failed_backups():
+    with backed_up(1, {"kbroker.bucket.interval.ms": "60000"}) as sim:
+        sim.store.faults["down"] = 1
+        write(sim, b"last")
+        sim.run(90)
+        sim.store.faults.clear()
+
+        assert seconds_of_stop(sim) < 1
+        assert {b"last"} == in_newest_whole_point(sim)
+
+
+def test_the_last_backup_does_not_repack_although_a_sweep_is_due():
+    with backed_up(1, RARELY | SWEEPING) as sim:
+        ask(sim)
+        write(sim, b"last")
+        sim.run(5)
+        sim.store.requests.clear()
+
+        sim.stop()
+
+        assert ["pack"] == [name[-4:] for _, operation, name in sim.store.requests if operation == "put"]
+        assert {b"last"} == in_newest_whole_point(sim)
 
 
 def test_without_the_wait_for_quiet_brokers_acknowledged_records_are_lost():

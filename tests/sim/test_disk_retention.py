@@ -12,9 +12,9 @@ from kbroker.protocol.records import build_batch, record
 from kbroker.retention import deletions, feedback, survey
 from kbroker.retention.deletions import may_lose_records
 from kbroker.storage.segments.segment import Segment
+from tests.sim.backups import saved
 from tests.sim.cluster import SimCluster
 from tests.sim.runs.retention import run_seed
-from tests.sim.test_backup import saved
 from tests.sim.test_replication import create, replica, set_for_brokers, until_in_sync, view, write
 from tests.sim.world.bucket import URL
 

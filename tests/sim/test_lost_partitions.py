@@ -7,8 +7,8 @@ import pytest
 from kbroker.cluster import features
 from kbroker.cluster.state import ClusterState
 from kbroker.protocol.messages.own import AcceptLossRequest, DescribeLostPartitionsRequest
+from tests.sim.backups import SWEEPING, backed_up, saved, swept, write
 from tests.sim.checks.points import Saved
-from tests.sim.test_backup import SWEEPING, backed_up, saved, swept, write
 
 EVENT = "only replicas are lost"
 
