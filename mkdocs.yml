@@ -43,6 +43,7 @@ nav:
       - An upgrade failed: failed-upgrade.md
   - How-to:
       - Run a job queue: job-queue.md
+      - Keep topics and ACLs in git: apply.md
       - Test:
           - Brokers in your tests: testing.md
           - Faults on command: faults.md

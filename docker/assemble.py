@@ -152,6 +152,7 @@ def add_packages(image: Image, packages: Path) -> None:
         "crc32c/*.so",
         "msgspec/*.so",
         "xxhash/*.so",
+        "yaml/*.so",
         "cryptography/**/*.so",
         "_cffi*.so",
         "grpc_tools/*.so",

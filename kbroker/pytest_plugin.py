@@ -12,7 +12,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 import pytest
@@ -24,6 +24,7 @@ REPORTED_LOG_CHARS = 8000
 _BROKERS_ATTRIBUTE = "kbroker_cluster_brokers"
 _OWN_ATTRIBUTE = "kbroker_own_brokers"
 _EARLY_ATTRIBUTE = "kbroker_early_broker"
+_EARLY_REGISTRY_ATTRIBUTE = "kbroker_early_registry"
 CHAOS_MARKER = "kafka_chaos"
 PORT_MAX = 65535
 
@@ -32,9 +33,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare the options. They begin with kbroker: a project may have its own --kafka-port."""
     port = "port of kafka_broker on 127.0.0.1; 0, the default, is any free one"
     variables = "environment variable that gets the address of kafka_broker before conftest.py is imported"
+    registry_variables = "environment variable that gets the URL of kafka_schema_registry, likewise"
+    file = "file of `kbroker apply` whose topics, configs and schemas every fixture has"
     group = parser.getgroup("kbroker")
     group.addoption("--kbroker-port", metavar="PORT", help=port)
     group.addoption("--kbroker-env", metavar="NAME", action="append", help=variables)
+    group.addoption("--kbroker-registry-env", metavar="NAME", action="append", help=registry_variables)
+    group.addoption("--kbroker-apply", metavar="FILE", help=file)
+    parser.addini("kbroker_registry_env", registry_variables, type="args")
+    parser.addini("kbroker_apply", file)
     parser.addini("kbroker_port", port)
     parser.addini("kbroker_env", variables, type="args")
 
@@ -46,12 +53,11 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 def _start_early(config: pytest.Config, options: Any) -> None:
-    names = [*config.getini("kbroker_env"), *(options.kbroker_env or ())]
-    if not names or hasattr(config, _EARLY_ATTRIBUTE):
+    names, registry_names = (
+        _variables(config, options, each) for each in ("kbroker_env", "kbroker_registry_env")
+    )
+    if not (names or registry_names) or hasattr(config, _EARLY_ATTRIBUTE):
         return
-    for name in names:
-        if not re.fullmatch(r"[^\s=,\0]+", name):
-            raise pytest.UsageError(f"kbroker_env: {name!r} is not a variable name; separate names by spaces")
     undo = ExitStack()
     config.add_cleanup(undo.close)
     broker = _start_broker(config, options)
@@ -60,10 +66,77 @@ def _start_early(config: pytest.Config, options: Any) -> None:
     environment = undo.enter_context(pytest.MonkeyPatch.context())
     for name in names:
         environment.setenv(name, broker.bootstrap_servers)
+    if registry_names:
+        registry = undo.enter_context(_running_registry(config, options, broker))
+        setattr(config, _EARLY_REGISTRY_ATTRIBUTE, registry)
+        for name in registry_names:
+            environment.setenv(name, registry.url)
+
+
+def _variables(config: pytest.Config, options: Any, option: str) -> list[str]:
+    names = [*config.getini(option), *(getattr(options, option) or ())]
+    for name in names:
+        if not re.fullmatch(r"[^\s=,\0]+", name):
+            raise pytest.UsageError(f"{option}: {name!r} is not a variable name; separate names by spaces")
+    return names
+
+
+def _apply(config: pytest.Config, options: Any, broker: Any, registry: Any = None) -> None:
+    """Apply the project's file, if it names one. A path in pytest's own file begins at that file's folder."""
+    if options.kbroker_apply:
+        path = config.invocation_params.dir / options.kbroker_apply
+    elif named := config.getini("kbroker_apply"):
+        path = (config.inipath.parent if config.inipath else config.rootpath) / named
+    else:
+        return
+    try:
+        broker.apply(path, schema_registry=registry)
+    except ValueError as error:
+        raise pytest.UsageError(f"kbroker_apply: {error}") from None
+
+
+@contextmanager
+def _failing_plainly() -> Iterator[None]:
+    """Let a wrong option fail a fixture with one line."""
+    try:
+        yield
+    except pytest.UsageError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
+@contextmanager
+def _running_registry(config: pytest.Config, options: Any, broker: Any) -> Iterator[Any]:
+    """Run the registry of the whole run."""
+    from kbroker.testing import SchemaRegistry, StartError
+
+    # Another Kafka may have a registry of its own, and keeps its topics after the run.
+    is_external = bool(os.environ.get(BOOTSTRAP_VARIABLE))
+    topic = f"_schemas-test-{os.urandom(8).hex()}" if is_external else "_schemas"  # noqa: TID251
+    try:
+        registry = SchemaRegistry(broker, topic=topic).start()
+    except StartError as error:
+        raise pytest.UsageError(str(error)) from None
+    try:
+        _apply(config, options, broker, registry)
+        yield registry
+    finally:
+        registry.stop()
+        if is_external and topic in broker.topics():
+            broker.delete_topic(topic)
 
 
 def _start_broker(config: pytest.Config, options: Any) -> Any:
-    """Start the broker of the whole run."""
+    """Start the broker of the whole run, with the project's file."""
+    broker = _start_empty_broker(config, options)
+    try:
+        _apply(config, options, broker)
+    except BaseException:
+        broker.stop()
+        raise
+    return broker
+
+
+def _start_empty_broker(config: pytest.Config, options: Any) -> Any:
     _ignore_profiles(config)
     if bootstrap := os.environ.get(BOOTSTRAP_VARIABLE):
         from kbroker.testing import ExternalBroker
@@ -190,10 +263,8 @@ def kafka_broker(pytestconfig: pytest.Config) -> Iterator[Any]:
     if hasattr(pytestconfig, _EARLY_ATTRIBUTE):
         yield getattr(pytestconfig, _EARLY_ATTRIBUTE)
         return
-    try:
+    with _failing_plainly():
         broker = _start_broker(pytestconfig, pytestconfig.option)
-    except pytest.UsageError as error:
-        raise pytest.fail.Exception(str(error), pytrace=False) from None
     try:
         yield broker
     finally:
@@ -207,21 +278,13 @@ def kbroker(kafka_broker: Any) -> Any:
 
 
 @pytest.fixture(scope="session")
-def kafka_schema_registry(kafka_broker: Any) -> Iterator[Any]:
+def kafka_schema_registry(kafka_broker: Any, pytestconfig: pytest.Config) -> Iterator[Any]:
     """A schema registry on `kafka_broker` for the whole run: `.url`, `.reset()`. Needs the extra `registry`."""
-    from kbroker.testing import SchemaRegistry, StartError
-
-    # Another Kafka may have a registry of its own, and keeps its topics after the run.
-    is_external = bool(os.environ.get(BOOTSTRAP_VARIABLE))
-    topic = f"_schemas-test-{os.urandom(8).hex()}" if is_external else "_schemas"  # noqa: TID251
-    try:
-        registry = SchemaRegistry(kafka_broker, topic=topic).start()
-    except StartError as error:
-        raise pytest.fail.Exception(str(error), pytrace=False) from None
-    yield registry
-    registry.stop()
-    if is_external and topic in kafka_broker.topics():
-        kafka_broker.delete_topic(topic)
+    if hasattr(pytestconfig, _EARLY_REGISTRY_ATTRIBUTE):
+        yield getattr(pytestconfig, _EARLY_REGISTRY_ATTRIBUTE)
+        return
+    with _failing_plainly(), _running_registry(pytestconfig, pytestconfig.option, kafka_broker) as registry:
+        yield registry
 
 
 @pytest.fixture
@@ -248,7 +311,7 @@ def kafka_broker_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..
 
         def start(config: dict[str, Any] | None = None, **options: Any) -> Any:
             broker = brokers.enter_context(Broker(config, **options))
-            _OwnBrokers.of(request).add_broker(broker)
+            _set_up(request, broker)
             return broker
 
         yield start
@@ -264,7 +327,7 @@ def kafka_faults(request: pytest.FixtureRequest) -> Iterator[Any]:
     _ignore_profiles(request.config)
     broker = FaultyBroker().start()
     try:
-        _OwnBrokers.of(request).add_broker(broker)
+        _set_up(request, broker)
         yield broker
     finally:
         broker.stop()  # the end of a `with` block would fail the teardown for a fault that hit nothing
@@ -280,8 +343,15 @@ def kafka_cluster(request: pytest.FixtureRequest) -> Iterator[Any]:
     _ignore_profiles(request.config)
     with Cluster(3) as cluster:
         setattr(request.node, _BROKERS_ATTRIBUTE, cluster.brokers)
-        _OwnBrokers.of(request).add_broker(cluster)
+        _set_up(request, cluster)
         yield cluster
+
+
+def _set_up(request: pytest.FixtureRequest, broker: Any) -> None:
+    """Give a broker or a cluster of one test the project's file, and the test's topic."""
+    with _failing_plainly():
+        _apply(request.config, request.config.option, broker)
+    _OwnBrokers.of(request).add_broker(broker)
 
 
 class _OwnBrokers:

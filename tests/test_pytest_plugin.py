@@ -243,6 +243,30 @@ def test_options_that_cannot_work_are_refused_with_the_cure(tmp_path, options, s
     assert words in run(tmp_path, TESTS, *options, status=status)
 
 
+FILE_TESTS = """
+import sys
+from urllib.request import urlopen
+
+def test_each_broker_has_the_topic(kafka_broker, kafka_faults, kafka_broker_factory):
+    assert [["orders"]] * 3 == [each.topics() for each in (kafka_broker, kafka_faults, kafka_broker_factory())]
+    assert not {"yaml", "kbroker.provisioning"} & sys.modules.keys()
+
+def test_the_registry_has_the_schema(kafka_schema_registry):
+    with urlopen(f"{kafka_schema_registry.url}/subjects") as response:
+        assert b'["orders-value"]' == response.read()
+"""
+
+
+def test_every_fixture_has_what_the_projects_file_declares(tmp_path):
+    file = tmp_path / "kafka.yaml"
+    file.write_text("topics: [{name: orders}]\nschemas: [{subject: orders-value, schema: '[]'}]")
+    assert "2 passed" in run(tmp_path, FILE_TESTS, f"--kbroker-apply={file}")
+
+    file.write_text("topic:")
+    out = run(tmp_path, FILE_TESTS, f"--kbroker-apply={file}", status=1)
+    assert "line 1: 'topic' is no section: did you mean topics?" in out
+
+
 def test_every_example_of_the_manual_passes(tmp_path):
     blocks = re.findall(r"^```(python|toml)\n(.*?)^```$", (ROOT / "docs/testing.md").read_text(), re.S | re.M)
     examples = [text for kind, text in blocks if kind == "python"]

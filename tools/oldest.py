@@ -44,6 +44,7 @@ TESTS = {
     "opentelemetry-sdk": "tracing",
     "prometheus-client": "observe/test_exposition.py admin/test_metrics.py",
     "protobuf": "schemas/test_protobuf.py schemas/test_protobuf_data.py",
+    "pyyaml": "provisioning/test_file.py",
     "referencing": "schemas/test_json_schema.py",
     "rich": "cli/test_output.py cli/test_table_layout.py",
     "starlette": "console/test_access.py console/test_pages.py",

@@ -71,12 +71,13 @@ VERBS = {
         "quota",
         "Set, list and remove client quotas of users, client ids and IP addresses.",
     ),
-    "export": Verb(
-        "kbroker.cli.moving.commands", "export", "Write a cluster's topics, ACLs and quotas to a file."
+    "apply": Verb(
+        "kbroker.cli.apply",
+        "apply",
+        "Make a cluster match a file of topics, users, ACLs, quotas and schemas.",
     ),
-    "import": Verb(
-        "kbroker.cli.moving.commands", "import_", "Apply a file of `kbroker export` to a cluster."
-    ),
+    "export": Verb("kbroker.cli.moving", "export", "Write a cluster's topics, ACLs and quotas to a file."),
+    "import": Verb("kbroker.cli.moving", "import_", "Apply a file of `kbroker export` to a cluster."),
     "mirror": Verb(
         "kbroker.cli.mirror.commands",
         "mirror",

@@ -6,7 +6,6 @@ import functools
 import re
 import shlex
 from collections.abc import Callable, Sequence
-from ipaddress import ip_interface
 from typing import Any
 
 import click
@@ -20,7 +19,7 @@ from kbroker.cli.output import (
     prints,
 )
 from kbroker.config.addresses import plain_host
-from kbroker.security.acl_hosts import names_network, network_of, why_invalid
+from kbroker.security.acl_hosts import as_stored, network_of
 from kbroker.security.acls import (
     ANY,
     CLUSTER_NAME,
@@ -78,28 +77,10 @@ def _operations(ctx: click.Context, param: click.Parameter, given: tuple[str, ..
 
 
 def _host(host: str) -> str:
-    """Return a host as Apache Kafka needs it. Refuse one that would match nobody, or more clients than it seems to."""
-    if host == WILDCARD:
-        return host
     try:
-        found = ip_interface(host)
-    except ValueError:
-        raise click.UsageError(
-            f"--host {host!r}: give an IP address, a network such as 192.0.2.0/24, or '*'; names do not work"
-        ) from None
-    if not names_network(host):
-        return host if found.version == 4 else _as_java_writes(int(found))
-    if why := why_invalid(str(found.network)):
-        raise click.UsageError(why)
-    if int(found) != int(found.network.network_address):
-        raise click.UsageError(
-            f"--host {host!r}: write {found.network} for that whole network, or {found.ip} for one address"
-        )
-    return str(found.network)
-
-
-def _as_java_writes(ipv6: int) -> str:
-    return ":".join(f"{ipv6 >> at & 0xFFFF:x}" for at in range(112, -1, -16))
+        return as_stored(host)
+    except ValueError as error:
+        raise click.UsageError(f"--host {error}") from None
 
 
 def _meaning(host: str) -> object:

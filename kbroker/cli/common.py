@@ -88,6 +88,10 @@ class Session:
                         f"broker {node} is not at its advertised address: correct its advertised.listeners"
                     )
 
+    def also_names(self, target: str) -> None:
+        """Have questions and results name a further subject, beside the cluster."""
+        self.target = f"{self.target} and {target}"
+
     @property
     def will_ask(self) -> bool:
         """Whether `confirm` asks: only on a terminal, and not after --yes."""
@@ -97,7 +101,7 @@ class Session:
         """Ask before a change, if `will_ask`. Any answer but yes ends the subcommand. Needs `yes_option`."""
         self.reach.changes.require_writable()
         if self.will_ask:
-            overridden = self.reach.overridden if self.target == self.reach.target else ""
+            overridden = self.reach.overridden if self.target.startswith(self.reach.target) else ""
             ask(f"{self.target} (-b overrides {overridden})" if overridden else self.target, question)
 
     def document(self, value: Any) -> None:

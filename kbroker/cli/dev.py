@@ -60,6 +60,13 @@ _SET_HERE = {
     help="Set a config on all brokers. Repeatable.",
 )
 @click.option(
+    "--apply",
+    "file",
+    type=GivenPath(dir_okay=False),
+    metavar="FILE",
+    help="Create the topics, configs and schemas of this file, as `kbroker apply --dev` does.",
+)
+@click.option(
     "--console-port",
     type=click.IntRange(0, 65_535),
     help=f"Port of the web console, which starts when it is opened [default: {DEFAULT_PORT}, or any free one].",
@@ -77,6 +84,7 @@ def dev(
     port: int,
     data_dir: Path | None,
     assignments: tuple[str, ...],
+    file: str | None,
     console_port: int | None,
     no_console: bool,
     registry_port: int | None,
@@ -88,8 +96,11 @@ def dev(
     Examples:
       kbroker dev
       kbroker dev --brokers 1 --data-dir ./data
+      kbroker dev --apply kafka.yaml
     """
     given = _options_of(assignments)
+    if file is not None:
+        _check_file(file)
     if data_dir is not None:
         _check_voters(data_dir, brokers)
     with ExitStack() as stack:
@@ -117,17 +128,37 @@ def dev(
 
         def announce() -> None:
             click.echo(f"kbroker {__version__} serving on {servers}, {data}")
-            for line in lines:
+            for line in offered.lines:
                 click.echo(line, err=True)  # scripts read the one line of stdout
 
-        supervisor = _Supervisor(commands, selector, announce)
+        def on_serving() -> None:
+            if file is None:
+                return announce()
+            applying = Applying(file, servers, offered.registry_url, selector, announce, supervisor.fail)
+            stack.callback(applying.stop)
+            return None
+
+        supervisor = _Supervisor(commands, selector, on_serving)
         stack.callback(supervisor.kill)
         supervisor.start_due()
-        from kbroker.cli.dev_services import offer  # while the brokers start
+        from kbroker.cli.dev_services import Applying, offer  # while the brokers start
 
-        lines = offer(servers, selector, stack, ports={name: at for name, at, is_off in wanted if not is_off})
+        offered = offer(
+            servers, selector, stack, ports={name: at for name, at, is_off in wanted if not is_off}
+        )
         if not supervisor.run():
             raise SystemExit(1)
+
+
+def _check_file(path: str) -> None:
+    """Refuse a malformed file before any broker starts."""
+    from kbroker.cli.apply import failing_as
+    from kbroker.provisioning.files import File
+
+    with failing_as("nothing was applied from", path):
+        if os.path.exists(path) and not os.path.isfile(path):
+            raise click.UsageError("--apply reads its file twice: name a regular file, not a pipe")
+        File.at(path)
 
 
 def _options_of(assignments: Sequence[str]) -> dict[str, str]:
@@ -198,6 +229,12 @@ class _Supervisor:
         """Start the brokers whose time has come."""
         for node_id in [each for each, due in self._due.items() if due <= time.monotonic()]:
             self._start(node_id)
+
+    def fail(self, why: str) -> None:
+        """End the cluster as a failure, unless it is ending anyway."""
+        if not self._stopping:
+            click.echo(why, err=True)
+            self._failed = True
 
     def kill(self) -> None:
         """End the brokers that still run."""

@@ -1,4 +1,8 @@
-"""The console and the schema registry of `kbroker dev`: listening sockets, whose first connection starts one process."""
+"""The processes of `kbroker dev` beside its brokers.
+
+The console and the schema registry are listening sockets, whose first connection starts one process for both.
+`kbroker apply` is a process too, because the loop that starts the registry must go on while it runs.
+"""
 
 from __future__ import annotations
 
@@ -6,13 +10,15 @@ import os
 import selectors
 import socket
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from typing import NamedTuple
 
 import click
 
 from kbroker.children.spawning import child_command
-from kbroker.cli.registry_option import LOGIN_VARIABLE
+from kbroker.cli.output import printable
+from kbroker.cli.registry_option import FLAG, LOGIN_VARIABLE, VARIABLE
 from kbroker.client.errors import ClientError
 from kbroker.console.site import LOOPBACK, TOKEN_VARIABLE, Site, chosen_token, listen
 from kbroker.schemas import MissingLibrary, require_libraries
@@ -22,15 +28,22 @@ from kbroker.web import listening
 BACKLOG_MAX = 128
 
 
+class Offered(NamedTuple):
+    """The services that listen."""
+
+    lines: list[str]  # with their addresses, or with why there is none
+    registry_url: str | None
+
+
 def offer(
     servers: str,
     selector: selectors.BaseSelector,
     stack: ExitStack,
     *,
     ports: Mapping[str, int | None],
-) -> list[str]:
-    """Listen on the `ports` of "console" and "registry". Return lines with their addresses, or with why there is none."""
-    lines, console, registry, variables = [], None, None, {}
+) -> Offered:
+    """Listen on the `ports` of "console" and "registry"."""
+    lines, console, registry, url, variables = [], None, None, None, {}
     if "console" in ports:
         site = None
         try:
@@ -44,7 +57,8 @@ def offer(
         try:
             require_libraries()
             registry = stack.enter_context(listening.listen(LOOPBACK, ports["registry"] or 0, "the registry"))
-            lines.append(f"schema registry at http://localhost:{registry.getsockname()[1]}")
+            url = f"http://localhost:{registry.getsockname()[1]}"
+            lines.append(f"schema registry at {url}")
         except MissingLibrary as error:
             lines.append(f"no schema registry: {error}")
         except ClientError as error:
@@ -57,7 +71,7 @@ def offer(
             arguments += ["--registry-fd", str(registry.fileno())]
             variables[LOGIN_VARIABLE] = ""  # that of another registry
         stack.callback(_OnDemand(arguments, listeners, variables, selector).stop)
-    return lines
+    return Offered(lines, url)
 
 
 def refuse_waiting(listener: socket.socket) -> None:
@@ -66,6 +80,55 @@ def refuse_waiting(listener: socket.socket) -> None:
     with suppress(OSError):
         for _ in range(BACKLOG_MAX):
             listener.accept()[0].close()
+
+
+class Applying:
+    """One run of `kbroker apply --dev` against the new cluster. Its output goes to stderr."""
+
+    def __init__(
+        self,
+        file: str,
+        servers: str,
+        registry_url: str | None,
+        selector: selectors.BaseSelector,
+        on_success: Callable[[], None],
+        on_failure: Callable[[str], None],
+    ) -> None:
+        self._file, self._selector = file, selector
+        self._on_success, self._on_failure = on_success, on_failure
+        registry = [f"{FLAG}={registry_url}"] if registry_url else []
+        self._process = subprocess.Popen(
+            child_command(["apply", "--dev", "--yes", "-b", servers, *registry, "--", file]),
+            bufsize=0,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            # The user's variables name another cluster and another registry.
+            env={
+                **os.environ,
+                **dict.fromkeys((VARIABLE, LOGIN_VARIABLE, "KBROKER_BOOTSTRAP", "KBROKER_PROFILE"), ""),
+            },
+            process_group=0,
+        )
+        assert self._process.stdout is not None
+        selector.register(self._process.stdout, selectors.EVENT_READ, self._watch)
+
+    def stop(self) -> None:
+        """End the process, if it still runs."""
+        with self._process:
+            self._process.kill()
+
+    def _watch(self) -> None:
+        assert self._process.stdout is not None
+        if line := self._process.stdout.readline():
+            click.echo(b"apply: " + line, err=True, nl=False)
+            return
+        self._selector.unregister(self._process.stdout)
+        if self._process.wait():
+            fix = "correct it, or start without --apply and run `kbroker apply --dev` with further flags"
+            self._on_failure(printable(f"{self._file} is not applied: {fix}"))
+        else:
+            self._on_success()
 
 
 class _OnDemand:

@@ -21,6 +21,7 @@ from typing import Any, NamedTuple, TypeVar
 import click
 
 from kbroker.sizes import duration_text, size_text
+from kbroker.spelling import did_you_mean as did_you_mean
 
 F = TypeVar("F", bound=Callable[..., Any])
 Row = Mapping[str, Any]
@@ -139,19 +140,6 @@ def _escape(match: re.Match[str]) -> str:
 def json_text(text: str) -> str:
     """JSON with escapes for what JSON itself would let through to a terminal."""
     return _UNPRINTABLE_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
-
-
-def did_you_mean(word: str, names: Iterable[str], *, otherwise: str | None = None) -> str:
-    """The end of a sentence about a name that is not there: the one that is nearest, else all of them, if that helps."""
-    import difflib
-
-    by_lower = {
-        name.lower(): name for name in names
-    }  # whatever the case: Windows' users write NUM.PARTITIONS
-    near = difflib.get_close_matches(word.lower(), list(by_lower), n=1)
-    if near:
-        return f": did you mean {by_lower[near[0]]}?"
-    return f": choose among {otherwise}" if otherwise else ""
 
 
 def text_of(value: Any) -> str:

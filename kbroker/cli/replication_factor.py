@@ -9,8 +9,7 @@ import click
 from kbroker.cli.common import Failure
 from kbroker.client import admin, replicas
 from kbroker.client.cluster import Cluster
-from kbroker.client.log_dirs import disk_use
-from kbroker.client.survey import rooms
+from kbroker.client.replication_factor import begin_moves
 
 POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.1, 2.0
 DEFAULT_CONFIG = 5  # a config's source: nobody has set it
@@ -18,23 +17,12 @@ DEFAULT_CONFIG = 5  # a config's source: nobody has set it
 
 async def change_replication_factor(cluster: Cluster, name: str | None, factor: int, *, wait: bool) -> int:
     """Give a topic, or all but the internal ones (None), `factor` replicas. Return how many partitions still move."""
-    moving = await replicas.moves(cluster)
     told = await cluster.metadata(None if name is None else [name])
     topics = [each for each in told.topics if name is not None or not each.is_internal]
     for topic in topics:
         if any(len(each.replica_nodes) > factor for each in topic.partitions):
             await _check_min_insync(cluster, topic.name or "", factor)
-    racks = {each.node_id: each.rack for each in told.brokers}
-    disks = await disk_use(cluster, or_nothing=True)
-    cordoned = [node for node, disk in disks.items() if disk.cordoned]
-    sizes: dict[admin.Place, int] = {}  # of each partition's largest replica
-    for disk in disks.values():
-        for place, size in disk.sizes.items():
-            sizes[place] = max(size, sizes.get(place, 0))
-    if targets := replicas.plan(
-        topics, racks, factor, moving, cordoned, rooms=await rooms(cluster), sizes=sizes
-    ):
-        await replicas.reassign(cluster, targets)
+    await begin_moves(cluster, told, topics, factor)
     names, shown, pause = {each.name for each in topics}, 0, POLL_SECONDS_MIN
     while (left := sum(each in names for each, _ in await replicas.moves(cluster))) and wait:
         if left != shown and pause == POLL_SECONDS_MAX:

@@ -452,7 +452,7 @@ async def _new_schema(
     registry: Registry, subject: str, *, file: str, schema_type: str | None, references: tuple[str, ...]
 ) -> NewSchema:
     from kbroker.cli.client_settings import read_file
-    from kbroker.cli.schema_files import schema_in
+    from kbroker.client.schemas.files import schema_in
     from kbroker.client.schemas.registry import NewSchema
 
     name, path = ("stdin", "/dev/stdin") if file == "-" else (file, file)

@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 ITERATIONS = click.IntRange(4096, 16384)
-PASSWORD_BYTES_MAX = 4096
 
 USERS = Table(
     "One row for each user and mechanism.",
@@ -51,6 +50,8 @@ password_option = click.option(
 
 
 def _new_password(session: Session, name: str, file: BinaryIO | None) -> str:
+    from kbroker.client.sasl import PASSWORD_BYTES_MAX
+
     session.reach.changes.require_writable()
     if file is not None or not sys.stdin.isatty():
         with awaiting_input():
@@ -60,21 +61,13 @@ def _new_password(session: Session, name: str, file: BinaryIO | None) -> str:
 
 
 def _password_in(data: bytes) -> str:
-    from kbroker.config.text import decode_text
+    from kbroker.client.users import new_password_in
 
-    if len(data) > PASSWORD_BYTES_MAX:
-        raise Failure(f"the password is longer than {PASSWORD_BYTES_MAX} bytes: is it the right file?")
     try:
-        password = decode_text(data).rstrip("\r\n")
+        return new_password_in(data)
     except ValueError as error:
-        raise Failure(f"the password is {error}") from None
-    if not password:
-        raise Failure("the password is empty: give it on stdin, or by --password-file FILE")
-    if not password.isprintable() or password != password.strip():
-        raise Failure(
-            "the password has several lines, an invisible character or a space at one end: remove that"
-        )
-    return password
+        fix = "" if ":" in str(error) else ": give it on stdin, or by --password-file FILE"
+        raise Failure(f"{error}{fix}") from None
 
 
 @click.group()

@@ -160,7 +160,7 @@ async def alter_configs(
     validate_only: bool = False,
 ) -> None:
     """Set some configs of a topic or a broker, and take others back to their defaults."""
-    resource = _altered(kind, name, [*setting.items(), *((key, None) for key in deleting)])
+    resource = altered(kind, name, [*setting.items(), *((key, None) for key in deleting)])
     connection = await cluster.broker(int(name)) if kind == BROKER and name else await cluster.controller()
     answer = await connection.ask(
         IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only)
@@ -170,15 +170,16 @@ async def alter_configs(
 
 async def alter_topics(cluster: Cluster, changes: Mapping[str, Mapping[str, str | None]]) -> None:
     """Change configs of several topics in one request, and raise the first error. The value None deletes a config."""
-    resources = [_altered(TOPIC, name, values.items()) for name, values in changes.items()]
+    resources = [altered(TOPIC, name, values.items()) for name, values in changes.items()]
     answer = await (await cluster.controller()).ask(IncrementalAlterConfigsRequest(resources=resources))
     for result in answer.responses:
         raise_error(result)
 
 
-def _altered(
+def altered(
     kind: int, name: str, values: Iterable[tuple[str, str | None]]
 ) -> IncrementalAlterConfigsResource:
+    """Return a request's part for one topic, broker or group. The value None deletes a config."""
     ops = [
         IncrementalAlterableConfig(name=key, config_operation=DELETE if value is None else SET, value=value)
         for key, value in values

@@ -6,6 +6,8 @@ import secrets
 
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import raise_error
+from kbroker.client.sasl import PASSWORD_BYTES_MAX
+from kbroker.config.text import decode_text
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
@@ -15,6 +17,25 @@ from kbroker.protocol.messages.security import (
     UserName,
 )
 from kbroker.security.sasl.scram import BY_CODE, BY_NAME, salt_of
+
+ITERATIONS_MIN = 4096  # also the default, as in Kafka
+
+
+def new_password_in(data: bytes) -> str:
+    """Return the password in a file's or a variable's bytes. ValueError for one that is most likely a mistake."""
+    if len(data) > PASSWORD_BYTES_MAX:
+        raise ValueError(f"the password is longer than {PASSWORD_BYTES_MAX} bytes: is it the right file?")
+    try:
+        password = decode_text(data).rstrip("\r\n")
+    except ValueError as error:
+        raise ValueError(f"the password is {error}") from None
+    if not password:
+        raise ValueError("the password is empty")
+    if not password.isprintable() or password != password.strip():
+        raise ValueError(
+            "the password has several lines, an invisible character or a space at one end: remove that"
+        )
+    return password
 
 
 async def describe_users(cluster: Cluster, name: str | None = None) -> dict[str, dict[str, int]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from ipaddress import IPv6Address
+from ipaddress import IPv6Address, ip_interface
 from typing import NamedTuple
 
 IPV4_BITS, IPV6_BITS = 32, 128
@@ -54,6 +54,28 @@ def why_invalid(host: str) -> str | None:
             "and IPv4 addresses without ::ffff:"
         )
     return None
+
+
+def as_stored(host: str) -> str:
+    """Return a typed host as Apache Kafka needs it. ValueError if it would match nobody, or more than it seems to."""
+    if host == "*":
+        return host
+    try:
+        found = ip_interface(host)
+    except ValueError:
+        raise ValueError(
+            f"{host!r}: give an IP address, a network such as 192.0.2.0/24, or '*'; names do not work"
+        ) from None
+    if not names_network(host):
+        as_java_writes = ":".join(f"{int(found) >> at & 0xFFFF:x}" for at in range(112, -1, -16))
+        return host if found.version == 4 else as_java_writes
+    if why := why_invalid(str(found.network)):
+        raise ValueError(f"{host!r}: {why}")
+    if int(found) != int(found.network.network_address):
+        raise ValueError(
+            f"{host!r}: write {found.network} for that whole network, or {found.ip} for one address"
+        )
+    return str(found.network)
 
 
 @lru_cache(maxsize=1024)  # each decision asks for its client's address

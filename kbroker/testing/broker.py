@@ -259,6 +259,12 @@ class Broker(Contents):
         self.provided_topics.create_if_expected(self, topic)
         return self._serving().lag(group, topic, partition)
 
+    def _apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
+        self._serving().apply(path, registry_url, environment)
+
+    def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
+        self._serving().configure_group(group, config)
+
     def reset(self) -> None:
         """Delete every topic, the internal ones too, and with them all groups and transactions."""
         from kbroker.testing.registry import expect_reset

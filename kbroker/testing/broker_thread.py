@@ -249,6 +249,16 @@ class BrokerThread:
         """Return a group's lag in a topic, or in one partition."""
         return self._client()._lag(group, topic, partition)
 
+    def apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
+        """Apply a file of `kbroker apply`."""
+        from kbroker.testing.applying import apply_file
+
+        apply_file(self.address()[0], path, registry_url, environment, self._client().ask)
+
+    def configure_group(self, group: str, config: dict[str, str | None]) -> None:
+        """Set or unset configs of a group."""
+        self._client()._configure_group(group, config)
+
     def _client(self) -> InsideClient:
         from kbroker.testing.inside_client import InsideClient
 

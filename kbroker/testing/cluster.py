@@ -17,7 +17,9 @@ from typing import Any, Self
 
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, start_command, voter_count
 from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.config.options import ConfigSource, ResourceType
 from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from kbroker.protocol.wire import Message
 from kbroker.testing import external, leaders
@@ -333,6 +335,38 @@ class Cluster(Contents):
         self.coordinator_of(group)
         with self._client_for(topic, partition) as client:
             return client._lag(group, topic, partition)
+
+    def _apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
+        from kbroker.testing.applying import apply_file
+
+        created = apply_file(self[self.controller()].bootstrap_servers, path, registry_url, environment)
+        self._wait_for(
+            created, "know the file's topics", lambda view: all(each.partitions for each in view.topics)
+        )
+
+    def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
+        controller = self[self.controller()]
+        with ExternalBroker(controller.bootstrap_servers) as client:
+            client._configure_group(group, config)
+        asked = DescribeConfigsResource(
+            resource_type=ResourceType.GROUP, resource_name=group, configuration_keys=list(config)
+        )
+
+        def seen_by(broker: ClusterBroker) -> list[Any]:
+            response = self._ask(broker, DescribeConfigsRequest(resources=[asked]), external.DESCRIBE_CONFIGS)
+            return [
+                (each.name, each.value)
+                for each in response.results[0].configs
+                if each.config_source == ConfigSource.GROUP
+            ]
+
+        def look() -> None:
+            if any(seen_by(broker) != seen_by(controller) for broker in self._awake()):
+                raise NotYet(
+                    f"not all brokers know the configs of {group} after {external.ANSWER_SECONDS_MAX:.0f} s"
+                )
+
+        until(look)
 
     def _client_for(self, topic: str, partition: int | None) -> ExternalBroker:
         """Return a client, once running brokers lead this partition of a topic, or all."""

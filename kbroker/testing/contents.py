@@ -9,11 +9,18 @@ import _thread
 import posix
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.testing.folders import absolute
 from kbroker.testing.provided_topics import AS_CONFIGURED
 from kbroker.testing.record import Record, in_partition
+from kbroker.testing.text import config_text
+
+if TYPE_CHECKING:
+    from os import PathLike
+
+    from kbroker.testing.registry import SchemaRegistry
 
 __tracebackhide__ = True  # pytest shows a wrong argument, or a wait that failed, at the line of the test
 
@@ -54,6 +61,24 @@ class Contents(ABC):
 
     @abstractmethod
     def _lag(self, group: str, topic: str, partition: int | None) -> int: ...
+
+    @abstractmethod
+    def _apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None: ...
+
+    @abstractmethod
+    def _configure_group(self, group: str, config: dict[str, str | None]) -> None: ...
+
+    def apply(self, file: str | PathLike[str], *, schema_registry: SchemaRegistry | None = None) -> None:
+        """Apply a file as `kbroker apply --dev` does; its schemas only with a registry. ValueError names a wrong line."""
+        import os
+
+        url = None if schema_registry is None else schema_registry.url
+        self._apply(absolute(os.fspath(file)), url, dict(os.environ))
+
+    def configure_group(self, group: str, config: Mapping[str, Any]) -> None:
+        """Set configs of a group, which need not exist yet. None unsets one. KafkaError where Kafka would refuse it."""
+        texts = {name: None if value is None else config_text(value) for name, value in config.items()}
+        self._configure_group(group, texts)
 
     def produce(
         self,

@@ -52,7 +52,7 @@ CLIENT_ID = "kbroker.testing"
 
 # From Kafka 2.4 on; the newest without topic ids, which would need one more look-up.
 METADATA, CREATE_TOPICS, DELETE_TOPICS, LIST_OFFSETS, FETCH = 8, 5, 3, 5, 11
-PRODUCE, FIND_COORDINATOR = 8, 3
+PRODUCE, FIND_COORDINATOR, ALTER_CONFIGS, DESCRIBE_CONFIGS = 8, 3, 1, 2
 
 # Metadata names a leader before that broker has heard of it, and goes on naming the one that it was.
 NOT_THERE = frozenset(
@@ -215,6 +215,20 @@ class ExternalBroker(Contents):
             return positions(self._wire((found.host, found.port)).ask, group)
 
         return until(look)
+
+    def _apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
+        from kbroker.testing.applying import apply_file
+
+        self._created += apply_file(self.bootstrap_servers, path, registry_url, environment)
+
+    def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
+        from kbroker.client import admin  # with asyncio
+        from kbroker.protocol.messages.configs import IncrementalAlterConfigsRequest
+
+        request = IncrementalAlterConfigsRequest(
+            resources=[admin.altered(admin.GROUP, group, config.items())]
+        )
+        raise_if_refused(self._ask_controller(request, ALTER_CONFIGS).responses[0])
 
     def reset(self) -> None:
         """Delete every topic that was created through this object; others stay."""

@@ -99,3 +99,11 @@ class RemoteBroker:
         """Return a group's lag in a topic, or in one partition."""
         found: int = self._process.ask("lag", self._name, group, topic, partition)
         return found
+
+    def apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
+        """Apply a file of `kbroker apply`."""
+        self._process.ask("apply", self._name, path, registry_url, environment)
+
+    def configure_group(self, group: str, config: dict[str, str | None]) -> None:
+        """Set or unset configs of a group."""
+        self._process.ask("configure_group", self._name, group, config)

@@ -75,7 +75,7 @@ def test_a_short_token_leaves_only_the_console_out(monkeypatch):
 
     with ExitStack() as stack:
         selector = stack.enter_context(selectors.DefaultSelector())
-        console, registry = offer("localhost:1", selector, stack, ports={"console": 0, "registry": 0})
+        console, registry = offer("localhost:1", selector, stack, ports={"console": 0, "registry": 0}).lines
 
     assert console.endswith("has fewer than 16 characters: take one from `openssl rand -hex 16`")
     assert registry.startswith("schema registry at ")
@@ -85,7 +85,7 @@ def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatc
     def lines(port):
         with ExitStack() as stack:
             selector = stack.enter_context(selectors.DefaultSelector())
-            return offer("localhost:1", selector, stack, ports={"console": 0, "registry": port})
+            return offer("localhost:1", selector, stack, ports={"console": 0, "registry": port}).lines
 
     with socket.create_server(("127.0.0.1", 0)) as taken:
         console, registry = lines(port := taken.getsockname()[1])
@@ -94,3 +94,16 @@ def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatc
     assert console.startswith("console at ")
     assert registry.startswith(f"no schema registry: port {port} of 127.0.0.1 is taken")
     assert lines(0)[1].endswith(f"in kbroker's clone, run {sys.executable} -m pip install '.[registry]'")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "topic, words", [("nam: a", b"did you mean name?"), ("name: a b", b"topic a b is refused")]
+)
+def test_a_file_that_is_refused_ends_the_cluster_before_it_is_announced(process, tmp_path, topic, words):
+    (tmp_path / "kafka.yaml").write_text(f"topics: [{{{topic}}}]")
+    running = process("dev", "--brokers", "1", "--port", "0", "--apply", tmp_path / "kafka.yaml")
+
+    out, err = running.communicate(timeout=LIMIT_S)
+
+    assert (1, b"", True) == (running.returncode, out, words in err)

@@ -10,11 +10,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbroker.cli.moving import commands
-from kbroker.cli.moving.definitions import Definitions, Quota, Topic, WrongDefinition, decode, encode
-from kbroker.cli.moving.plan import Choices, plan_import
 from kbroker.client.connection import Connection
 from kbroker.client.errors import ClientError
+from kbroker.provisioning import files
+from kbroker.provisioning.definitions import Definitions, Quota, Topic, User, WrongDefinition, encode
+from kbroker.provisioning.plan import Choices, make_plan
+from kbroker.provisioning.state import State
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, deny
 from tests.support.mirrors import run
@@ -26,6 +27,14 @@ PAGE = (Path(__file__).parents[2] / "docs/moving.md").read_text()
 (EXAMPLE,) = re.findall(r"```json\n(.*?)```", PAGE, re.DOTALL)
 EMPTY = {"format": 1, "topics": [], "acls": [], "quotas": [], "users": []}
 OPTIONS = AUTHORIZER | {"super.users": "User:ANONYMOUS", "kbroker.audit.log": "off"}
+
+
+def decode(data):
+    return files.File(data).definitions
+
+
+def plan_import(wanted, present, choices, *, brokers):
+    return make_plan(wanted, State(present, brokers), choices)
 
 
 @pytest.fixture
@@ -99,7 +108,7 @@ def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_ne
     "right, wrong, message",
     [
         ('"format": 1', '"format": 2', "the kbroker that wrote it"),
-        ('"format": 1,', "", "give a file that `kbroker export` wrote"),
+        ('"format": 1,', '"version": 1,', "line 2: 'version' is no section"),
         pytest.param(EXAMPLE, "\n", "it is empty", id="empty"),
         pytest.param(EXAMPLE, f"```json\n{EXAMPLE}```\n", "Markdown fence", id="fenced"),
         ('"acls"', '"acl"', "did you mean acls?"),
@@ -149,7 +158,7 @@ def test_a_format_that_a_tool_has_rewritten_as_a_fraction_is_read(cli, imported)
 
 
 def test_a_missing_or_oversized_file_is_refused(cli, imported, monkeypatch):
-    monkeypatch.setattr(commands, "FILE_BYTES_MAX", 100)
+    monkeypatch.setattr(files, "FILE_BYTES_MAX", 100)
 
     assert "larger than" in imported(EXAMPLE, code=1).err
     assert "other.json: No such file" in cli("import", "other.json", code=1).err
@@ -243,7 +252,7 @@ def test_an_export_judges_an_inherited_config_by_its_value_and_not_by_its_label(
 
 def test_an_import_names_the_acls_that_its_file_lacks():
     kept, revoked = deny("READ", "GROUP", "kept"), deny("READ", "GROUP", "revoked")
-    choices = Choices(alter_existing=False, allow_low_min_isr=False, replication_factor=None, skip_config=())
+    choices = Choices(only_adds=True, alter_existing=False)
 
     plan = plan_import(Definitions(acls=[kept]), Definitions(acls=[kept, revoked]), choices, brokers=1)
 
@@ -267,9 +276,7 @@ def test_an_export_replaces_a_file_only_with_force(cli, tmp_path):
 
 
 def planned(topic, *present, low=False, replicas=None, skip=()):
-    choices = Choices(
-        alter_existing=True, allow_low_min_isr=low, replication_factor=replicas, skip_config=skip
-    )
+    choices = Choices(only_adds=True, allow_low_min_isr=low, replication_factor=replicas, skip_config=skip)
     return plan_import(Definitions([topic]), Definitions(list(present)), choices, brokers=5)
 
 
@@ -284,8 +291,10 @@ def test_min_insync_replicas_below_a_majority_of_the_resulting_replicas_needs_a_
 
     with pytest.raises(WrongDefinition, match="--allow-low-min-isr"):
         planned(topic, *present, replicas=by_flag)
-    assert "min.insync" in "".join(planned(topic, *present, replicas=by_flag, low=True).changes())
-    assert "min.insync" not in "".join(planned(topic, *present, replicas=by_flag, skip=["min.*"]).changes())
+    assert "min.insync" in "".join(map(str, planned(topic, *present, replicas=by_flag, low=True).changes))
+    assert "min.insync" not in "".join(
+        map(str, planned(topic, *present, replicas=by_flag, skip=["min.*"]).changes)
+    )
 
 
 def test_a_new_topic_that_can_lose_no_broker_is_named():
@@ -296,6 +305,6 @@ def test_a_new_topic_that_can_lose_no_broker_is_named():
 @given(st.text(min_size=1))
 def test_any_name_survives_the_file(name):
     topic, quota = Topic(name, 1, 1, {name: name}), Quota({"user": name}, {name: 0.5})
-    written = Definitions([topic], [deny("READ", "GROUP", name, user=name)], [quota], [name])
+    written = Definitions([topic], [deny("READ", "GROUP", name, user=name)], [quota], [User(name)])
 
     assert written == decode(encode(written).encode())

@@ -5,9 +5,9 @@ from uuid import UUID
 
 import pytest
 
-from kbroker.cli.moving.definitions import Definitions, encode
 from kbroker.cluster import features
 from kbroker.cluster.commands import AlterAcls, RegisterBroker
+from kbroker.provisioning.definitions import Definitions, encode
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, allow, deny
 

@@ -103,6 +103,13 @@ def test_a_locked_down_container_serves_and_stops_cleanly(docker, user):
     assert 0 == broker.stop()
 
 
+def test_a_locked_down_container_is_ready_with_the_topics_of_its_file(docker):
+    example = f"--volume={ROOT}/examples/billing:/project:ro"
+    broker = docker.broker(*LOCKED_DOWN, example, "-eKBROKER_APPLY=/project/kafka.yaml")
+
+    assert ["shop.invoices", "shop.orders"] == re.findall(r"shop\.\w+", broker.shell("kbroker topic list"))
+
+
 def test_compaction_runs_in_its_own_process_without_source_files(docker):
     broker = docker.broker(*LOCKED_DOWN, "-eKAFKA_LOG_CLEANER_BACKOFF_MS=100", "-p127.0.0.1:9092:9092")
     configs = "--config cleanup.policy=compact --config segment.ms=1 --config min.cleanable.dirty.ratio=0"

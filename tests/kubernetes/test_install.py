@@ -102,7 +102,9 @@ def test_declared_topics_are_created_and_updated_but_never_shrunk(release, tmp_p
 
     with pytest.raises(CommandFailed, match="kbroker-provisioning"):
         release.upgrade(declared(1, {}))
-    assert "topic alter orders --partitions=1" in release.kubectl("logs", "job/kbroker-provisioning")
+    assert "topic orders has 4 partitions, and cannot have fewer" in release.kubectl(
+        "logs", "job/kbroker-provisioning"
+    )
     assert (4, pod) == (orders()[0], release.get("pod", POD)["metadata"]["uid"])
 
 
@@ -138,7 +140,7 @@ def test_an_application_of_the_release_may_wait_for_its_topic(release, tmp_path)
     (job,) = release.kubectl("get", "jobs", "--output=name").split()
     release.kubectl("wait", job, "--for=condition=Complete", f"--timeout={LIMIT_S}s")
     *lines, last = release.kubectl("logs", job).splitlines()
-    assert 100 == sum(line.endswith(" exists") for line in lines)
+    assert lines[-1].startswith("0 changes made")
     status = release.get(job)["status"]
     print(
         f"100 unchanged topics: {last}; the job ran from {status['startTime']} to {status['completionTime']}"

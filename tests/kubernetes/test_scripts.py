@@ -12,10 +12,12 @@ import time
 import pytest
 import trustme
 
+from kbroker.cli import VERBS
 from kbroker.cli.backup import backup
 from kbroker.testing import Broker, Cluster
 from tests.kubernetes.chart import EXTERNAL, render_once
 from tests.kubernetes.cluster import LIMIT_S, eventually
+from tests.support.acls import AUTHORIZER, allow
 
 pytestmark = pytest.mark.timeout(LIMIT_S)
 
@@ -196,8 +198,35 @@ def test_provisioning_creates_a_topic_with_all_its_replicas_while_a_broker_is_do
 
         client.main()
 
-        assert 3 == client.present_topics()["orders"]["replication_factor"]
+        assert 3 == client.single_commands.present_topics()["orders"]["replication_factor"]
         brokers.kill()
+
+
+@pytest.mark.parametrize("has_command", [True, False])
+def test_provisioning_gives_the_same_cluster_under_an_image_without_apply(load, monkeypatch, has_command):
+    if not has_command:
+        monkeypatch.delitem(VERBS, "apply")
+    values = (
+        "auth.authorization=true,auth.superUsers={User:ANONYMOUS}",
+        r"provisioning.topics[0].name=orders,provisioning.topics[0].partitions=2",
+        r"provisioning.topics[0].config.retention\.ms=1000",
+        "provisioning.acls[0].principal=User:shop,provisioning.acls[0].operations={DescribeConfigs}",
+        "provisioning.acls[0].topic=orders,provisioning.acls[0].prefixed=true",
+        "provisioning.quotas[0].user=shop,provisioning.quotas[0].config.producer_byte_rate=1024",
+    )
+    with Broker(AUTHORIZER | {"super.users": "User:ANONYMOUS", "kbroker.audit.log": "off"}) as broker:
+        client = load("client", "kbroker-client", *values, "replicaCount=1", brokers=broker)
+
+        client.main()
+        client.main()
+
+        found = json.loads(client.single_commands.kbroker("export"))
+    topic = {"name": "orders", "partitions": 2, "replication_factor": 1, "configs": {"retention.ms": "1000"}}
+    assert [topic] == found["topics"]
+    assert [allow("DESCRIBE_CONFIGS", "TOPIC", "orders", user="shop", prefixed=True).in_words()] == found[
+        "acls"
+    ]
+    assert [{"entity": {"user": "shop"}, "limits": {"producer_byte_rate": 1024}}] == found["quotas"]
 
 
 def installed(brokers, voters=3, **notes):

@@ -1,47 +1,41 @@
-"""The job that applies the values of provisioning. It needs a controller, and not all brokers."""
+"""The job that applies the values of provisioning, by `kbroker apply`. It needs a controller, and not all brokers."""
 
 import json
 import sys
+import tempfile
 import time
 from typing import Any
 
-from commands import attempt, kbroker, run, wait_for_brokers, wanted
+import single_commands
+from commands import attempt, wait_for_brokers, wanted
 from kube import Failure
 
-RESOURCE_FLAGS = {"topic": "--topic", "group": "--group", "transactionalId": "--transactional-id"}
+from kbroker import cli
+
+# `kbroker apply` refuses these, since the brokers create them.
+INTERNAL_TOPICS = ("__consumer_offsets", "__transaction_state", "__share_group_state")
+# The file's names for the values' keys, where they differ.
+FILE_KEYS = {
+    "replicationFactor": "replication_factor",
+    "config": "configs",
+    "transactionalId": "transactional_id",
+}
 
 
 def main() -> None:
     absent = wait_for_brokers(joining=False)
     began = time.monotonic()
-    # Denials come first, so that a wider permission never stands without its exception.
-    for acl in sorted(wanted().get("acls", []), key=lambda acl: not acl.get("deny")):
-        print(add_acl(acl), end="", flush=True)
-    for quota in wanted().get("quotas", []):
-        print(set_quota(quota), end="", flush=True)
-    present = present_topics()
-    if "not registered" in absent.values() and any(
-        places_replicas(topic, present.get(topic["name"])) for topic in wanted().get("topics", [])
-    ):
-        wait_for_brokers(joining=True)
-    for topic in wanted().get("topics", []):
-        now = present.get(topic["name"])
-        print(
-            create(topic) if now is None else update(topic, now) + add_replicas(topic, now),
-            end="",
-            flush=True,
-        )
+    topics, acls, quotas = (wanted().get(section, []) for section in ("topics", "acls", "quotas"))
+    if "not registered" in absent.values():
+        present = single_commands.present_topics()
+        if any(places_replicas(topic, present.get(topic["name"])) for topic in topics):
+            wait_for_brokers(joining=True)
+    if "apply" in cli.VERBS:
+        apply(file_of([each for each in topics if each["name"] not in INTERNAL_TOPICS], acls, quotas))
+        single_commands.provision([each for each in topics if each["name"] in INTERNAL_TOPICS], [], [])
+    else:
+        single_commands.provision(topics, acls, quotas)
     print(f"provisioned in {time.monotonic() - began:.1f} s")
-
-
-def present_topics() -> dict[str, dict[str, Any]]:
-    """Return the topics by name. Internal ones, and all under an image without `export`, lack configs and replicas."""
-    topics = {each["topic"]: each for each in json.loads(kbroker("topic", "list", "--all", "--output=json"))}
-    exported = attempt("kbroker", "export", "--without=acls", "--without=quotas", "--without=users")
-    details = [] if exported.failed else json.loads(exported.stdout)["topics"]
-    return {name: {"partitions": each["partitions"]} for name, each in topics.items()} | {
-        each["name"]: each for each in details
-    }
 
 
 def places_replicas(topic: dict[str, Any], now: dict[str, Any] | None) -> bool:
@@ -52,59 +46,33 @@ def places_replicas(topic: dict[str, Any], now: dict[str, Any] | None) -> bool:
     )
 
 
-def create(topic: dict[str, Any]) -> str:
-    options = differences(topic, {})
-    if "replicationFactor" in topic:
-        options.append(f"--replication-factor={topic['replicationFactor']}")
-    return kbroker("topic", "create", topic["name"], *options)
+def file_of(topics: list[Any], acls: list[Any], quotas: list[Any]) -> dict[str, Any]:
+    """Return the values as a file of `kbroker apply`."""
 
+    def renamed(entry: dict[str, Any]) -> dict[str, Any]:
+        return {FILE_KEYS.get(key, key): value for key, value in entry.items()}
 
-def update(topic: dict[str, Any], now: dict[str, Any]) -> str:
-    """Set configs and add partitions. The broker refuses fewer partitions."""
-    options = differences(topic, now)
-    return kbroker("topic", "alter", topic["name"], *options) if options else f"{topic['name']} exists\n"
-
-
-def differences(topic: dict[str, Any], now: dict[str, Any]) -> list[str]:
-    """Return the flags for the configs and the number of partitions that a topic lacks."""
-    configs = {
-        name: value if isinstance(value, str) else json.dumps(value)
-        for name, value in topic.get("config", {}).items()
+    limits: dict[str, dict[str, float]] = {}
+    for quota in quotas:
+        limits.setdefault(quota["user"], {}).update(quota["config"])
+    return {
+        "topics": list(map(renamed, topics)),
+        "acls": list(map(renamed, acls)),
+        "quotas": [{"entity": {"user": user}, "limits": each} for user, each in limits.items()],
     }
-    options = [
-        f"--config={name}={text}"
-        for name, text in configs.items()
-        if now.get("configs", {}).get(name) != text
-    ]
-    if "partitions" in topic and topic["partitions"] != now.get("partitions"):
-        options.append(f"--partitions={topic['partitions']}")
-    return options
 
 
-def add_replicas(topic: dict[str, Any], now: dict[str, Any]) -> str:
-    """Begin to copy a topic that has fewer replicas than wanted. Replicas are never removed."""
-    factor = topic.get("replicationFactor", 0)
-    if factor <= now.get("replication_factor", 0):
-        return ""
-    partitions = json.loads(kbroker("topic", "describe", topic["name"], "--output=json"))["partitions"]
-    counts = [len(each["replicas"]) for each in partitions]
-    if min(counts) >= factor or max(counts) > factor:
-        return ""
-    return kbroker("topic", "alter", topic["name"], f"--replication-factor={factor}", "--no-wait")
-
-
-def add_acl(acl: dict[str, Any]) -> str:
-    options = [f"{flag}={acl[field]}" for field, flag in RESOURCE_FLAGS.items() if field in acl] or [
-        "--cluster"
-    ]
-    options += acl["operations"]
-    options += [f"--host={acl.get('host', '*')}", *["--prefixed"] * acl.get("prefixed", False)]
-    return kbroker("acl", "deny" if acl.get("deny") else "allow", acl["principal"], *options)
-
-
-def set_quota(quota: dict[str, Any]) -> str:
-    limits = ",".join(f"{name}={value}" for name, value in quota["config"].items())
-    return run("kafka-configs", "--alter", f"--user={quota['user']}", f"--add-config={limits}")
+def apply(content: dict[str, Any]) -> None:
+    """Nothing is pruned, so the flags only let the values shorten a retention and lower min.insync.replicas."""
+    with tempfile.NamedTemporaryFile("w", prefix="provisioning-", suffix=".json") as file:
+        json.dump(content, file)
+        file.flush()
+        flags = "--yes", "--allow-delete", "--allow-low-min-isr"
+        outcome = attempt("kbroker", "apply", file.name, *flags)
+    said = f"{outcome.stdout}{outcome.stderr}".replace(f"{file.name}: line 1:", "the values of provisioning:")
+    if outcome.failed:
+        raise Failure(said.strip())
+    print(said, end="", flush=True)
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 {{- define "kbroker.provisioningFiles" -}}
 {{ include "kbroker.clientFiles" . }}
 {{- with .Values.provisioning }}
-{{- if or .topics .acls .quotas }}{{ include "kbroker.scripts" (list $ "client.py") }}{{ end }}
+{{- if or .topics .acls .quotas }}{{ include "kbroker.scripts" (list $ "client.py" "single_commands.py") }}{{ end }}
 {{- end }}
 wanted.json: {{ dict "brokers" (include "kbroker.plan" . | fromYaml).brokers "bootstrap" (print (include "kbroker.serviceHost" .) ":9092")
   | merge (pick .Values.provisioning "topics" "acls" "quotas") | toJson | quote }}

@@ -138,6 +138,18 @@ def _mounted_config() -> str | None:
 
 
 def _serve(settings: Settings) -> None:
+    first_apply = None
+    if os.environ.get("KBROKER_APPLY"):
+        from kbroker.cli.container.first_apply import FirstApply
+
+        first_apply = FirstApply(settings, os.environ)
+
+    def on_serving(serving: str) -> None:
+        if first_apply is None:
+            announce(serving)
+        else:
+            first_apply.begin(lambda: announce(serving))
+
     def announce(serving: str) -> None:
         try:
             Path(HEALTH_URL_FILE).write_text(health_url(settings), encoding="utf-8")
@@ -152,7 +164,9 @@ def _serve(settings: Settings) -> None:
             f"user {os.getuid()} cannot write to the data directory {settings.log_dir}: mount it writable and give it "
             f"to that user (chown -R {os.getuid()} on the host, fsGroup in Kubernetes)"
         )
-    start.serve(settings, announce)
+    start.serve(settings, on_serving)
+    if first_apply is not None:
+        first_apply.check()
 
 
 def _read(path: str) -> bytes:

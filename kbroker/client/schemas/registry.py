@@ -33,7 +33,7 @@ READ_SECONDS, WRITE_SECONDS = 5.0, 30.0
 TOKEN_SECONDS = 10.0  # for so long a token of the SASL login is sent again
 REQUESTS_MAX = 8  # at the same time, for a list
 MESSAGE_CHARACTERS_MAX = 2000
-NO_ROUTE, NO_SUBJECT, NO_VERSION, NO_CONFIG = 404, 40401, 40402, 40408
+NO_ROUTE, NO_SUBJECT, NO_VERSION, NO_SCHEMA, NO_CONFIG = 404, 40401, 40402, 40403, 40408
 SOFT_DELETED = (40404, 40406)  # a subject, a version
 
 _MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
@@ -231,6 +231,15 @@ class Registry:
             return id, (await self._call("POST", path + query, Stored, schema)).version
         except RegistryRefusal:  # it is registered, whatever the look-up says
             return id, None
+
+    async def version_with(self, subject: str, schema: NewSchema) -> int | None:
+        """Return the version of a subject that has this schema, if one has."""
+        try:
+            return (await self._call("POST", f"/subjects/{_segment(subject)}", Stored, schema)).version
+        except RegistryRefusal as error:
+            if error.code not in (NO_SUBJECT, NO_SCHEMA):
+                raise
+            return None
 
     async def check(self, subject: str, schema: NewSchema, *, normalize: bool) -> Verdict:
         """Tell whether a schema would be accepted as a subject's next version."""

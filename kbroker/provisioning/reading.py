@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from kbroker.cli.moving.definitions import Definitions, Group, Quota, Topic
 from kbroker.client import acls, admin, groups, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
@@ -19,6 +17,8 @@ from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeCo
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.protocol.messages.quotas import DescribeClientQuotasRequest
+from kbroker.provisioning.definitions import Definitions, Group, Quota, Topic, User
+from kbroker.provisioning.state import State
 from kbroker.security.acls import Acl, AclFilter
 
 T = TypeVar("T")
@@ -44,39 +44,26 @@ class SectionRefused(ClientError):
         self.section = section
 
 
-@dataclass(slots=True)
-class Reading:
-    """A cluster's definitions, and what a file does not hold."""
-
-    definitions: Definitions = field(default_factory=Definitions)
-    inherited: dict[str, str] = field(
-        default_factory=dict
-    )  # from the brokers, and other than kbroker's defaults
-    lacks_authorizer: bool = False
-    missing_groups: str | None = None  # why the configs of some groups may be missing
-
-
-async def read_cluster(
-    cluster: Cluster, sections: Collection[str], only: Definitions | None = None
-) -> Reading:
-    """Read these sections. `only`: of the topics and groups, just those that it names."""
-    topics = None if only is None else {topic.name for topic in only.topics}
-    reading = Reading()
-    found = reading.definitions
+async def read_cluster(cluster: Cluster, sections: Collection[str], only: Definitions | None = None) -> State:
+    """Read these sections. `only`: of the topics and groups, just those that it names or prunes."""
+    state = State(brokers=len((await cluster.metadata([])).brokers))
+    found = state.definitions
     for section in sections:
         try:
             if section == "topics":
-                found.topics.extend(await cluster.retry(partial(_topics, cluster, topics, reading.inherited)))
+                found.topics.extend(await cluster.retry(partial(_topics, cluster, only, state)))
             elif section == "acls":
                 found.acls.extend(await _acls(cluster))
             elif section == "quotas":
                 found.quotas.extend(await _quotas(cluster))
-            elif section == "groups" and only is not None:
-                found.groups.extend(await _groups(cluster, [group.name for group in only.groups]))
             elif section == "groups":
-                await _all_groups(cluster, reading)
+                names = {group.name for group in only.groups} if only else set()
+                found.groups.extend(await _groups(cluster, list(names)))
+                if only is None or only.prunes("groups"):
+                    await _other_groups(cluster, state, lambda name: only is None or only.claims(name))
             else:
-                found.users.extend(await users.describe_users(cluster))
+                state.iterations = await users.describe_users(cluster)
+                found.users.extend(map(User, state.iterations))
         except TooOld as error:
             raise SectionRefused(section, str(error)) from None
         except KafkaError as error:
@@ -84,8 +71,8 @@ async def read_cluster(
                 raise SectionRefused(section, "this user is denied, so log in as a super user") from None
             if error.code != ErrorCode.SECURITY_DISABLED:
                 raise
-            reading.lacks_authorizer = True
-    return reading
+            state.lacks_authorizer = True
+    return state
 
 
 def batches(entries: Sequence[T]) -> Iterator[Sequence[T]]:
@@ -93,17 +80,25 @@ def batches(entries: Sequence[T]) -> Iterator[Sequence[T]]:
     return (entries[at : at + BATCH_MAX] for at in range(0, len(entries), BATCH_MAX))
 
 
-async def _topics(cluster: Cluster, names: Collection[str] | None, inherited: dict[str, str]) -> list[Topic]:
-    listed = (await cluster.metadata(None)).topics
-    chosen = [each for each in listed if (not each.is_internal if names is None else each.name in names)]
+async def _topics(cluster: Cluster, only: Definitions | None, state: State) -> list[Topic]:
+    chosen = [each for each in (await cluster.metadata(None)).topics if not each.is_internal]
+    declared = {topic.name: topic.configs for topic in only.topics} if only else {}
+    if only is not None:
+        prunes = only.prunes("topics")
+        chosen = [
+            each for each in chosen if each.name in declared or (prunes and only.claims(each.name or ""))
+        ]
+    state.topic_ids = {each.name or "": bytes(each.topic_id) for each in chosen}
     topics = {topic.name: topic for topic in map(_topic, chosen)}
     async for name, config in _configs(cluster, admin.TOPIC, list(topics)):
-        if config.name in _PASSING:
+        if config.name in _PASSING and config.name not in declared.get(name, ()):
             continue
         if config.config_source == _SET_ON_TOPIC:
             topics[name].configs[config.name] = config.value
-        elif _is_no_default(config.name, config.value, is_set=config.config_source in _SET_ON_BROKER):
-            inherited[config.name] = config.value
+        elif only is None and _is_no_default(
+            config.name, config.value, is_set=config.config_source in _SET_ON_BROKER
+        ):
+            state.inherited[config.name] = config.value
     return [topics[name] for name in sorted(topics)]
 
 
@@ -134,8 +129,8 @@ async def _configs(cluster: Cluster, kind: int, names: Sequence[str]) -> AsyncIt
                     yield result.resource_name, config
 
 
-async def _all_groups(cluster: Cluster, reading: Reading) -> None:
-    """Read the configs of all groups. A refusal fails no export, since it failed none before this section existed."""
+async def _other_groups(cluster: Cluster, state: State, is_wanted: Callable[[str], bool]) -> None:
+    """Add the groups that only a listing names. A refusal fails no export: it failed none before 0.6.0."""
     try:
         try:
             names = await admin.configured_groups(cluster)
@@ -143,13 +138,14 @@ async def _all_groups(cluster: Cluster, reading: Reading) -> None:
             # Kafka 4.0 brought this version and the configs of groups, and only 4.1 their listing.
             if (await cluster.any()).versions.get(ConsumerGroupHeartbeatRequest.API_KEY, (0, 0))[1] < 1:
                 return
-            reading.missing_groups = "this cluster lists only the groups that exist now"
+            state.missing_groups = "this cluster lists only the groups that exist now"
             names = [group.group_id for group in await groups.list_groups(cluster) if group.group_id]
-        reading.definitions.groups.extend(await _groups(cluster, names))
+        others = set(filter(is_wanted, names)).difference(group.name for group in state.definitions.groups)
+        state.definitions.groups.extend(await _groups(cluster, list(others)))
     except KafkaError as error:
         if error.code.retriable:
             raise
-        reading.missing_groups = (
+        state.missing_groups = (
             "this user is denied, so log in as a super user" if error.code in _DENIED else str(error)
         )
 

@@ -1,4 +1,4 @@
-"""The files that `kbroker schema register` and `check` send: their text, and the type that they show."""
+"""The files of schemas as people save them: their text, and the type that they show."""
 
 from __future__ import annotations
 

@@ -1,0 +1,287 @@
+"""`kbroker apply`: its options, its question and its output. `kbroker.provisioning` does the work."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import time
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kbroker.cli import GivenPath
+from kbroker.cli.common import Failure, Session, awaiting_input, remote, yes_option
+from kbroker.cli.output import Column, Format, Row, Table, print_json, printable, prints
+from kbroker.cli.registry_option import registry_of, registry_option, required_registry, target_of
+from kbroker.client.connection import Address
+from kbroker.client.errors import ClientError
+from kbroker.config.units import amount_text
+from kbroker.errors import KafkaError
+from kbroker.provisioning.changes import ALLOW_DELETE, ALLOW_WIDER_ACCESS, Plan, pairs
+from kbroker.provisioning.definitions import REPLICAS_MAX, SECTIONS, WrongDefinition
+from kbroker.provisioning.files import File
+from kbroker.provisioning.plan import MIN_ISR, Choices
+from kbroker.provisioning.provisioner import Provisioner
+from kbroker.provisioning.reading import SectionRefused
+from kbroker.sizes import counted
+
+if TYPE_CHECKING:
+    from kbroker.client.cluster import Cluster
+
+# The wait for the other brokers of a cluster that has just been started.
+BROKERS_SECONDS, LOOK_SECONDS = 120.0, 0.2
+
+
+def _with_units(values: Mapping[str, str | None], _: Row) -> str | None:
+    return pairs({name: amount_text(name, text) or text for name, text in values.items()}) or None
+
+
+_VALUES = Format(folds=True, in_pipe=lambda values: pairs(values) or None, on_terminal=_with_units)
+CHANGES = Table(
+    "One row for each change, in the order in which they are made. The JSON document also has `applied`, the "
+    "`remaining` differences, the `losses` of records and the `warnings`.",
+    Column("action", "action", "`create`, `alter` or `delete`."),
+    Column("type", "type", "`topic`, `group`, `user`, `acl`, `quota` or `schema`."),
+    Column("name", "name", "The entry's name, or the words of an ACL.", Format(folds=True)),
+    Column(
+        "values", "new", "The values that are set. One that is unset is `<default>`, in JSON null.", _VALUES
+    ),
+    Column("before", "was", "The values that these replace.", _VALUES),
+    Column("needs", "needs", "The further flag that a deletion needs. Warnings name the losses by configs."),
+    under="changes",
+)
+
+
+def without_option(sections: Sequence[str]) -> Callable[[Any], Any]:
+    """Return the option that skips some of these sections."""
+    return click.option(
+        "--without",
+        type=click.Choice(sections),
+        multiple=True,
+        help="Skip this section of the file. Repeatable.",
+    )
+
+
+def file_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the argument and the options that `apply` and `import` share."""
+    parts = (
+        click.argument("file", type=GivenPath(dir_okay=False, allow_dash=True)),
+        click.option(
+            "--allow-low-min-isr", is_flag=True, help=f"Accept a {MIN_ISR} below a majority of the replicas."
+        ),
+        click.option(
+            "-r",
+            "--replication-factor",
+            type=click.IntRange(1, REPLICAS_MAX),
+            metavar="N",
+            help="Use this replication factor in place of those in the file.",
+        ),
+        click.option(
+            "--skip-config",
+            multiple=True,
+            metavar="NAME",
+            help="Skip this topic or group config, or all that match 'PREFIX*'. Repeatable.",
+        ),
+        without_option(SECTIONS),
+        registry_option("The schema registry, for a file with schemas; by default localhost:8081"),
+        yes_option,
+    )
+    for part in reversed(parts):
+        command = part(command)
+    return command
+
+
+def _print_json_schema(ctx: click.Context, param: click.Parameter, is_given: bool) -> None:
+    if is_given and not ctx.resilient_parsing:
+        from kbroker.provisioning.json_schema import json_schema
+
+        print_json(json_schema())
+        ctx.exit()
+
+
+@click.command()
+@click.option(
+    "--check", is_flag=True, help="Only show the plan. Exit with 1 if the cluster differs from the file."
+)
+@click.option("--prune", is_flag=True, help="Delete what the file lacks, among the names with its prefixes.")
+@click.option(ALLOW_DELETE, is_flag=True, help="Allow deleting topics, records, users and schemas.")
+@click.option(
+    ALLOW_WIDER_ACCESS, is_flag=True, help="Allow deleting a DENY ACL, or the last ACL of a resource."
+)
+@click.option(
+    "--reset-passwords", is_flag=True, help="Set all passwords anew, also where they cannot be compared."
+)
+@click.option(
+    "--dev",
+    is_flag=True,
+    help="Fit the file to a cluster for development: no more replicas than brokers, and no ACLs, schemas or users "
+    "where the authorizer, the registry or the password is missing.",
+)
+@click.option(
+    "--json-schema",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_json_schema,
+    help="Print the file's JSON Schema, for editors, and exit.",
+)
+# For the image, whose advertised address may work only outside the container, and whose peers start beside it.
+@click.option("--via", type=(str, int), default=None, hidden=True)
+@click.option("--await-brokers", type=int, default=0, hidden=True)
+@file_options
+@remote
+@prints(CHANGES)
+async def apply(
+    session: Session,
+    file: str,
+    check: bool,
+    allow_delete: bool,
+    allow_wider_access: bool,
+    without: tuple[str, ...],
+    schema_registry: str | None,
+    via: tuple[str, int] | None,
+    await_brokers: int,
+    **flags: Any,
+) -> None:
+    """Make a cluster match a file of topics, users, ACLs, quotas and schemas.
+
+    FILE is YAML, or the JSON of `kbroker export`; - is stdin. The command validates all of it, shows the plan, asks on
+    a terminal, and compares the result with the file. It is safe to repeat. docs/apply.md describes the file.
+
+    \b
+    Examples:
+      kbroker apply kafka.yaml
+      kbroker apply kafka.yaml --check
+      kbroker apply kafka.yaml --prune --allow-delete
+    """
+    allowed = {ALLOW_DELETE: allow_delete, ALLOW_WIDER_ACCESS: allow_wider_access}
+    cluster = session.cluster()
+    cluster.routes = {cluster.bootstrap[0]: Address(*via)} if via else {}
+    with failing_as(f"nothing was {'compared' if check else 'applied'} from", file):
+        read = read_file(file, without)
+        if flags["prune"] and not read.definitions.prefixes:
+            raise WrongDefinition(
+                "it claims no names, so --prune would delete nothing: add `prefixes: [PREFIX]`"
+            )
+        async with provisioning(session, cluster, read, schema_registry, Choices(**flags)) as provisioner:
+            if not check:
+                provisioner.require_passwords()
+            await _await_brokers(cluster, await_brokers)
+            plan = await provisioner.plan()
+            lacking = [flag for flag in plan.needs if not allowed[flag]]
+            proceeds = bool(plan.changes) and not check and not lacking
+            _show(session, plan, is_final=not proceeds)
+            if proceeds:
+                await _confirm_and_apply(session, provisioner, plan)
+        if lacking and not check:
+            raise WrongDefinition(f"the plan needs {' and '.join(lacking)}: give that, or correct the file")
+    _conclude(session, plan, check=check)
+
+
+def read_file(path: str, without: Sequence[str]) -> File:
+    """Read the file of an argument."""
+    if path != "-":
+        return File.at(path, without=without)
+    with awaiting_input():
+        return File.of(sys.stdin.buffer, without=without)
+
+
+@asynccontextmanager
+async def provisioning(
+    session: Session, cluster: Cluster, file: File, registry_flag: str | None, choices: Choices
+) -> AsyncIterator[Provisioner]:
+    """Connect to the cluster, and to the registry if the file concerns one. Questions then name both."""
+    async with AsyncExitStack() as stack:
+        registry = None
+        if file.definitions.schemas or file.definitions.prunes("schemas"):
+            registry = (registry_of if choices.dev else required_registry)(session.reach, registry_flag)
+        if registry is not None:
+            stack.enter_context(closing(registry))
+            session.also_names(target_of(session.reach, registry_flag, registry.settings))
+        await stack.enter_async_context(cluster)
+        yield Provisioner(file, cluster, registry, choices, os.environ, may_lock_out=choices.only_adds)
+
+
+@contextmanager
+def failing_as(words: str, path: str) -> Iterator[None]:
+    """Report a fault of the file in one line that begins with `words`."""
+    try:
+        yield
+    except SectionRefused as error:
+        raise Failure(printable(f"{error}; --without {error.section} leaves them out")) from None
+    except WrongDefinition as error:
+        raise Failure(printable(f"{words} {'stdin' if path == '-' else path}: {error}")) from None
+
+
+def warn(sentence: str) -> None:
+    """Print a warning on stderr."""
+    click.echo(f"warning: {printable(sentence)}", err=True)
+
+
+async def _await_brokers(cluster: Cluster, count: int) -> None:
+    deadline = time.monotonic() + BROKERS_SECONDS
+    while count and (running := len((await cluster.metadata([])).brokers)) < count:
+        if time.monotonic() > deadline:
+            raise Failure(
+                f"only {running} of {count} brokers run after {BROKERS_SECONDS:g} s: start the others"
+            )
+        await asyncio.sleep(LOOK_SECONDS)
+
+
+async def _confirm_and_apply(session: Session, provisioner: Provisioner, plan: Plan) -> None:
+    session.confirm(f"make {counted(len(plan.changes), 'change')}?")
+    if session.will_ask:
+        await provisioner.require_unchanged(plan)
+    try:
+        await provisioner.apply(plan)
+    except (KafkaError, ClientError):
+        warn("the changes are incomplete: remove the cause below, and run the command again")
+        raise
+    if session.json:
+        _show_changes(session, plan, applied=True)
+
+
+def _show(session: Session, plan: Plan, *, is_final: bool) -> None:
+    """Show the plan. A JSON document is printed once, so it waits for the changes."""
+    if session.json and not is_final:
+        for change in plan.changes if session.will_ask else ():
+            click.echo(printable(str(change)), err=True)
+    elif plan.changes or session.json:
+        _show_changes(session, plan, applied=False)
+    sys.stdout.flush()
+    for sentence in (*plan.warnings, *_remaining(plan), *plan.losses):
+        warn(sentence)
+
+
+def _show_changes(session: Session, plan: Plan, *, applied: bool) -> None:
+    rows = [
+        {column.key: getattr(change, column.key) for column in CHANGES.columns} for change in plan.changes
+    ]
+    beside = {
+        "applied": applied,
+        "remaining": _remaining(plan),
+        "losses": plan.losses,
+        "warnings": plan.warnings,
+    }
+    session.show(CHANGES, rows, beside=beside)
+
+
+def _remaining(plan: Plan) -> list[str]:
+    return plan.remaining + [
+        f"user {name} does not exist: give its entry a password_env or a password_file"
+        for name in plan.users_without_password
+    ]
+
+
+def _conclude(session: Session, plan: Plan, *, check: bool) -> None:
+    remaining = len(_remaining(plan))
+    changes = f"{counted(len(plan.changes), 'change')} {'to make' if check else 'made'}"
+    summary = f"{changes}, and {counted(remaining, 'other difference')}" if remaining else changes
+    if check and (plan.changes or remaining):
+        needs = f"; the plan needs {' and '.join(plan.needs)}" if plan.needs else ""
+        raise Failure(printable(f"{session.target} differs from the file: {summary}{needs}"))
+    matches = printable(f"{session.target} matches the file")
+    click.echo(summary if plan.changes or remaining else f"{summary}: {matches}", err=True)

@@ -1,0 +1,150 @@
+"""`kbroker export` and `kbroker import`: their options and output."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from kbroker.cli import GivenPath
+from kbroker.cli.apply import failing_as, file_options, provisioning, read_file, warn, without_option
+from kbroker.cli.common import Failure, Session, remote
+from kbroker.cli.config import confirm_losses
+from kbroker.cli.output import json_text, printable
+from kbroker.cli.setup import files
+from kbroker.client import acls
+from kbroker.client.errors import ClientError
+from kbroker.errors import KafkaError
+from kbroker.provisioning.changes import Plan, pairs
+from kbroker.provisioning.definitions import EXPORTED_SECTIONS, encode
+from kbroker.provisioning.plan import MIN_ISR, Choices
+from kbroker.provisioning.provisioner import Provisioner, Unconfirmed
+from kbroker.provisioning.reading import read_cluster
+
+
+@click.command()
+@click.argument("file", required=False, type=GivenPath(path_type=Path, dir_okay=False, allow_dash=True))
+@click.option("--force", is_flag=True, help="Replace FILE if it exists.")
+@without_option(EXPORTED_SECTIONS)
+@remote
+async def export(session: Session, file: Path | None, force: bool, without: tuple[str, ...]) -> None:
+    """Write a cluster's topics, ACLs and quotas to a file.
+
+    FILE [default: stdout] is JSON for `kbroker import` and `kbroker apply`. It has the configs that were set on topics
+    and groups, and the names of SCRAM users, but no passwords, records or offsets. Log in as a super user, because a
+    cluster hides topics from other users.
+
+    \b
+    Examples:
+      kbroker export cluster.json
+      kbroker export --without acls --without users
+    """
+    sections = [each for each in EXPORTED_SECTIONS if each not in without]
+    async with session.cluster() as cluster:
+        with failing_as("nothing was exported to", str(file)):
+            reading = await read_cluster(cluster, sections)
+        ignored = await acls.ignored(cluster, reading.definitions.acls)
+    content = json_text(encode(reading.definitions)).encode()
+    if file is None or file == Path("-"):
+        click.echo(content, nl=False)
+    else:
+        _write(file, content, force=force)
+        counts = {each: len(getattr(reading.definitions, each)) for each in sections}
+        session.done(printable(f"wrote {file}: {pairs(counts)}"), {"file": str(file), **counts})
+    if reading.lacks_authorizer:
+        warn("the cluster has no authorizer, so the file has no ACLs")
+    if reading.missing_groups:
+        warn(f"the file may lack configs of groups: {reading.missing_groups}")
+    for acl in ignored:
+        warn(f"the cluster ignores the {acl.in_a_line()}, which has effect once it is imported")
+    # Kafka 4 reports this one as set on every cluster, and a majority is the better default.
+    if inherited := {name: value for name, value in reading.inherited.items() if name != MIN_ISR}:
+        warn(f"topics inherit {pairs(inherited)} from their brokers: give the new brokers the same defaults")
+
+
+@click.command("import")
+@click.option(
+    "--dry-run", is_flag=True, help="Validate the file and preview the changes without applying them."
+)
+@click.option(
+    "--alter-existing",
+    is_flag=True,
+    help="Also alter existing topics, and overwrite group configs and passwords.",
+)
+@file_options
+@remote
+async def import_(
+    session: Session,
+    file: str,
+    dry_run: bool,
+    without: tuple[str, ...],
+    schema_registry: str | None,
+    **flags: Any,
+) -> None:
+    """Apply a file of `kbroker export` to a cluster.
+
+    FILE may be any file of `kbroker apply`, or - for stdin. It is validated completely before the first change. Then
+    DENY ACLs, ALLOW ACLs, users, group configs, topics, schemas and quotas are applied, in this order. Nothing is
+    deleted, and the command is safe to repeat.
+
+    Durations and sizes in the file take units, such as "7d". Before a config change that deletes records, the command
+    shows about how many, and asks on a terminal.
+
+    \b
+    Examples:
+      kbroker import cluster.json --dry-run
+      kbroker import cluster.json --alter-existing
+    """
+    choices = Choices(only_adds=True, **flags)
+    with failing_as("nothing was imported from", file):
+        read = read_file(file, without)
+        async with provisioning(session, session.cluster(), read, schema_registry, choices) as provisioner:
+            if not dry_run:
+                provisioner.require_passwords()
+            plan = await provisioner.plan()
+            if dry_run:
+                plan.warnings.extend(plan.losses)
+            else:
+                if plan.losses and not session.yes:
+                    confirm_losses(session, plan.losses)
+                await _apply(provisioner, plan)
+    _report(session, plan, dry_run=dry_run)
+
+
+def _write(file: Path, content: bytes, *, force: bool) -> None:
+    if not file.exists():
+        files.create(file, content, files.PRIVATE)
+    elif not file.is_file():
+        raise Failure(printable(f"{file} is no regular file: leave it out to write to stdout"))
+    elif force:
+        files.replace(file, content)
+    else:
+        raise Failure(printable(f"{file} exists: name another file, or give --force to replace it"))
+
+
+async def _apply(provisioner: Provisioner, plan: Plan) -> None:
+    try:
+        await provisioner.apply(plan)
+    except Unconfirmed as error:  # the imported ACLs may hide the result from this login
+        plan.warnings.append(str(error))
+    except (KafkaError, ClientError):
+        warn("the import is incomplete: remove the cause below and repeat it before any records are copied")
+        raise
+
+
+def _report(session: Session, plan: Plan, *, dry_run: bool) -> None:
+    changes, users = list(map(str, plan.changes)), sorted(plan.users_without_password)
+    warnings = plan.remaining + plan.warnings
+    lines = [
+        *changes,
+        f"{len(changes)} change{'s' * (len(changes) != 1)} {'to make (dry run)' if dry_run else 'made'}",
+    ]
+    if users:
+        lines.append(
+            f"set the passwords of these users anew, with `kbroker user create NAME`: {', '.join(users)}"
+        )
+    document = {"dry_run": dry_run, "changes": changes, "warnings": warnings, "users_without_password": users}
+    session.done("\n".join(map(printable, lines)), document)
+    for warning in warnings:
+        warn(warning)

@@ -1,0 +1,29 @@
+"""Begins the moves that change a replication factor, with regard to the brokers' racks, cordons and free room."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kbroker.client import admin, replicas
+from kbroker.client.cluster import Cluster
+from kbroker.client.log_dirs import disk_use
+from kbroker.client.survey import rooms
+from kbroker.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
+
+
+async def begin_moves(
+    cluster: Cluster, told: MetadataResponse, topics: Sequence[MetadataResponseTopic], factor: int
+) -> None:
+    """Give the partitions of these topics `factor` replicas. The brokers copy them in the background."""
+    moving = await replicas.moves(cluster)
+    racks = {each.node_id: each.rack for each in told.brokers}
+    disks = await disk_use(cluster, or_nothing=True)
+    cordoned = [node for node, disk in disks.items() if disk.cordoned]
+    sizes: dict[admin.Place, int] = {}  # of each partition's largest replica
+    for disk in disks.values():
+        for place, size in disk.sizes.items():
+            sizes[place] = max(size, sizes.get(place, 0))
+    if targets := replicas.plan(
+        topics, racks, factor, moving, cordoned, rooms=await rooms(cluster), sizes=sizes
+    ):
+        await replicas.reassign(cluster, targets)

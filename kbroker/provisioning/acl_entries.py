@@ -1,0 +1,130 @@
+"""The two forms of an entry in the section `acls`. Pure.
+
+The long form is one ACL, as `kbroker export` writes it. The short form stands for several, as `kbroker acl allow` does.
+CreateAcls has no trial run, so the broker's checks are repeated here.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from kbroker.provisioning.values import Value
+from kbroker.security.acl_hosts import as_stored, why_invalid
+from kbroker.security.acls import (
+    CLUSTER_NAME,
+    OPERATIONS_OF,
+    WILDCARD,
+    Acl,
+    Operation,
+    Pattern,
+    Permission,
+    Resource,
+)
+
+LONG_FIELDS = ("principal", "host", "permission", "operation", "resource_type", "pattern", "resource")
+NAMED_RESOURCES = ("topic", "group", "transactional_id")
+SHORT_FIELDS = ("principal", "operations", *NAMED_RESOURCES, "cluster", "prefixed", "deny", "host")
+OPERATIONS = {"PRODUCE": Operation.WRITE, "CONSUME": Operation.READ, **Operation.__members__}
+
+
+def acls_in(value: Value) -> Iterator[Acl]:
+    """Yield the ACLs of an entry."""
+    if isinstance(value.raw, dict) and value.raw.keys() & {"resource_type", "resource"}:
+        yield _long(value.fields(LONG_FIELDS, *LONG_FIELDS))
+    else:
+        yield from _short(value, value.fields(SHORT_FIELDS, "principal", "operations"))
+
+
+def _long(fields: dict[str, Value]) -> Acl:
+    acl = Acl(
+        Resource[fields["resource_type"].choice("resource", Resource.__members__)],
+        fields["resource"].text(),
+        Pattern[fields["pattern"].choice("pattern", Pattern.__members__)],
+        _principal(fields["principal"]),
+        fields["host"].text(may_be_empty=True),
+        Operation[fields["operation"].choice("operation", Operation.__members__)],
+        Permission[fields["permission"].choice("permission", Permission.__members__)],
+    )
+    if acl.resource == Resource.CLUSTER and acl.name != CLUSTER_NAME:
+        raise fields["resource"].wrong(f"the cluster has one name in ACLs: write {CLUSTER_NAME}")
+    if why := why_invalid(acl.host):
+        raise fields["host"].wrong(why)
+    return acl
+
+
+def _short(value: Value, fields: dict[str, Value]) -> Iterator[Acl]:
+    flags = {name for name in ("cluster", "prefixed", "deny") if name in fields and fields[name].flag()}
+    pattern = Pattern.PREFIXED if "prefixed" in flags else Pattern.LITERAL
+    resources = [
+        (Resource[kind.upper()], _name(each, kind, pattern), pattern)
+        for kind in NAMED_RESOURCES
+        if kind in fields
+        for each in _some(fields[kind])
+    ]
+    if "cluster" in flags:
+        resources.append((Resource.CLUSTER, CLUSTER_NAME, Pattern.LITERAL))
+    if not resources:
+        raise value.wrong("it names no resource: add topic, group, transactional_id, or cluster: true")
+    operations = _operations(fields["operations"], {kind for kind, _, _ in resources})
+    hosts = [_host(each) for each in _some(fields["host"])] if "host" in fields else [WILDCARD]
+    principal = _principal(fields["principal"])
+    permission = Permission.DENY if "deny" in flags else Permission.ALLOW
+    for resource in resources:
+        for operation in operations[resource[0]]:
+            yield from (Acl(*resource, principal, host, operation, permission) for host in hosts)
+
+
+def _some(value: Value) -> list[Value]:
+    if not (found := list(value.items())):
+        raise value.wrong(f"`{value.key}` is empty: give it a value")
+    return found
+
+
+def _principal(value: Value) -> str:
+    if ":" not in (principal := value.text()):
+        raise value.wrong(f"the principal has no type: write User:{principal}")
+    return principal
+
+
+def _name(value: Value, kind: str, pattern: Pattern) -> str:
+    name = value.text()
+    if name == WILDCARD and pattern is Pattern.LITERAL:
+        return name
+    if WILDCARD in name:
+        raise value.wrong(
+            f'{name[:60]!r}: write "*" alone for all names, or a prefix without * and prefixed: true'
+        )
+    if kind == "topic" and not re.fullmatch(r"[A-Za-z0-9._-]+", name):
+        raise value.wrong(
+            f"no topic can have the name {name[:60]!r}: write several as a list, such as [a, b]"
+        )
+    return name
+
+
+def _host(value: Value) -> str:
+    try:
+        return as_stored(value.text())
+    except ValueError as error:
+        raise value.wrong(f"host {error}") from None
+
+
+def _operations(value: Value, kinds: set[Resource]) -> dict[Resource, list[Operation]]:
+    """Return the operations that each kind of resource has. Refuse what would give an ACL that never applies."""
+    given = dict.fromkeys(
+        OPERATIONS[Value(word, each.place).choice("operation", OPERATIONS)]
+        for each in _some(value)
+        for word in each.text().replace(",", " ").split()
+    )
+    found = {
+        kind: [each for each in given if each is Operation.ALL or OPERATIONS_OF[kind] >> each & 1]
+        for kind in kinds
+    }
+    for kind in sorted(kinds):
+        if not found[kind]:
+            has = ", ".join(each.name.lower() for each in Operation if OPERATIONS_OF[kind] >> each & 1)
+            raise value.wrong(f"the operations of a {kind.name.lower()} are {has}")
+    for operation in given:
+        if not any(operation in each for each in found.values()):
+            raise value.wrong(f"{operation.name.lower()} is no operation of these resources: leave it out")
+    return found

@@ -1,0 +1,241 @@
+"""`Document`: a file of YAML or JSON as mappings, lists and texts, with the line of each. Pure.
+
+YAML guesses a value's type from its look: `no` becomes false, `010` becomes 8 and `1:30` becomes 90. A group may be
+called `no`, so this module takes only the syntax from PyYAML, and builds the values from its events. Every scalar stays
+the text that was typed, and `entries` converts it where a number or a flag is due. Only `null` and `~` become None.
+
+Building from events also lets it refuse what a loader would accept silently or slowly: a key that hides an earlier one,
+a second document, aliases that multiply, and deep nesting.
+
+Invariant: no message quotes a value of the file, which may be a password in the wrong place.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import yaml
+
+from kbroker.config.text import decode_text
+from kbroker.provisioning.definitions import Place, WrongDefinition
+from kbroker.provisioning.values import BLANK
+
+# The format needs five levels.
+DEPTH_MAX = 20
+# Values that all aliases of a file may stand for. Ten nested aliases can stand for billions.
+ALIASED_VALUES_MAX = 1_000_000
+
+_LOADER = getattr(
+    yaml, "CBaseLoader", yaml.BaseLoader
+)  # libyaml, which the wheels have, is ten times as fast
+_JSON = re.compile(r'\s*(\{\s*["}/]|/[/*])')
+_NULLS = ("null", "Null", "NULL", "~")
+_TAGS = (None, "!", *(f"tag:yaml.org,2002:{name}" for name in ("str", "int", "float", "bool", "map", "seq")))
+_MERGE = "<<"
+_VARIABLE = re.compile(r"\$\{|\$\(|^\$\w")
+_CURLY_QUOTES = tuple("\u201c\u201d\u201e\u2018\u2019\u00ab")
+
+
+class _Mapping(dict[str, Any]):
+    __slots__ = ("lines",)
+    lines: dict[Any, int]  # by key
+
+
+class _List(list[Any]):
+    __slots__ = ("lines",)
+    lines: dict[Any, int]  # by index
+
+
+class Document:
+    """A parsed file. WrongDefinition names its first fault."""
+
+    def __init__(self, data: bytes) -> None:
+        try:
+            self._text = decode_text(data).lstrip("\ufeff").rstrip("\x1a")
+        except ValueError as error:
+            raise WrongDefinition(f"it is {error}") from None
+        if self._text.lstrip().startswith("```") or self._text.rstrip().endswith("\n```"):
+            raise WrongDefinition("it has a Markdown fence: remove the lines with ```")
+        self._is_json = bool(_JSON.match(self._text))
+        self.root = _from_json(self._text) if self._is_json else _from_yaml(self._text)
+        if not self.root:
+            raise WrongDefinition(
+                "it is empty: declare topics in it, or check that `kbroker export` has succeeded"
+            )
+
+    def line_of(self, place: Place) -> int | None:
+        """Return the line of a value, or of the nearest one around it."""
+        line, value = None, self.root
+        with suppress(WrongDefinition, LookupError, AttributeError):
+            if (
+                self._is_json
+            ):  # Python's parser of JSON tells no lines. YAML's does, but refuses surrogate pairs.
+                value = _from_yaml(re.sub(r"\\u[dD]", r"\\u0", self._text.replace("\t", " ")))
+            for step in place:
+                line, value = value.lines[step], value[step]
+        return line
+
+
+def _from_json(text: str) -> Any:
+    try:
+        return json.loads(text, object_pairs_hook=_object, parse_int=str, parse_float=str, parse_constant=str)
+    except json.JSONDecodeError as error:
+        raise WrongDefinition(
+            f"line {error.lineno}, column {error.colno} is not JSON ({error.msg}): "
+            "check quotes and commas, and remove comments"
+        ) from None
+    except RecursionError:
+        raise WrongDefinition("it holds a huge value: give a file that `kbroker export` wrote") from None
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for key, value in pairs:
+        if key in found:
+            raise WrongDefinition(f"an object has {key!r} twice: merge the two")
+        found[key] = str(value).lower() if isinstance(value, bool) else value
+    return found
+
+
+def _from_yaml(text: str) -> Any:
+    try:
+        return _Builder(yaml.parse(text, _LOADER)).only_document()
+    except yaml.MarkedYAMLError as error:
+        raise _syntax_error(error, text) from None
+    except yaml.reader.ReaderError as error:
+        character = chr(error.character) if isinstance(error.character, int) else error.character
+        line = text.count("\n", 0, max(text.find(character), 0)) + 1
+        raise WrongDefinition(f"YAML does not allow the character {character!a}: remove it", line) from None
+
+
+def _syntax_error(error: yaml.MarkedYAMLError, text: str) -> WrongDefinition:
+    marks = [mark for mark in (error.problem_mark, error.context_mark) if mark is not None]
+    lines = text.splitlines()
+    line = min(marks[0].line, len(lines) - 1)
+    begun = f" in what begins in line {marks[-1].line + 1}" if marks[-1].line < line else ""
+    if re.match(r"[ -]*\t", lines[line]):
+        fix = "indent with spaces, not tabs"
+    elif re.match(r" *[\xa0\u2000-\u200b\u3000]", lines[line]):
+        fix = "indent with ordinary spaces, not those of a web page"
+    elif re.search(r"^(<{7}|={7}|>{7})", text, re.MULTILINE):
+        fix = "resolve the merge conflict"
+    elif "alias" in (error.context or ""):
+        fix = 'put quotes around *, as in "*"'
+    else:
+        fix = "check the indentation, the quotes, and the space after each colon"
+    # The parser in Python quotes a character.
+    problem = re.sub(r",? (but found|but got) .*| '.*' ", " ", error.problem or "").strip()
+    return WrongDefinition(f"this is not YAML ({problem}{begun}): {fix}", line + 1)
+
+
+class _Builder:
+    """Builds values from the parser's events. An alias shares its anchor's value, so nobody may change one."""
+
+    def __init__(self, events: Iterator[Any]) -> None:
+        self._events = events
+        self._anchors: dict[str, tuple[Any, int]] = {}  # each value, and the number of values in it
+        self._values = self._aliased = 0
+
+    def only_document(self) -> Any:
+        """Return the one document that is not empty."""
+        root = None
+        for event in self._events:
+            if isinstance(event, yaml.NodeEvent) and (value := self._value(event, 0)):
+                if root:
+                    raise _fault("a second document begins here: merge the two, and remove the ---", event)
+                root = value
+        return root
+
+    def _value(self, event: Any, depth: int) -> Any:
+        if isinstance(event, yaml.AliasEvent):
+            return self._alias(event)
+        if event.tag not in _TAGS:
+            raise _fault(
+                "tags are not supported: write the value itself, in quotes if it begins with !", event
+            )
+        if depth > DEPTH_MAX:
+            raise _fault(f"this is nested more than {DEPTH_MAX} levels deep: check the brackets", event)
+        before = self._values
+        self._values += 1
+        if isinstance(event, yaml.ScalarEvent):
+            value: Any = _scalar(event)
+        elif isinstance(event, yaml.SequenceStartEvent):
+            value = self._list(depth + 1)
+        else:
+            value = self._mapping(depth + 1)
+        if event.anchor is not None:
+            self._anchors[event.anchor] = value, self._values - before
+        return value
+
+    def _alias(self, event: Any) -> Any:
+        if event.anchor not in self._anchors:
+            raise _fault(
+                "this alias has no complete anchor above it: add one, or put quotes around the text", event
+            )
+        value, count = self._anchors[event.anchor]
+        self._values += count
+        self._aliased += count
+        if self._aliased > ALIASED_VALUES_MAX:
+            raise _fault(f"the aliases stand for more than {ALIASED_VALUES_MAX:,} values: use fewer", event)
+        return value
+
+    def _list(self, depth: int) -> _List:
+        found = _List()
+        found.lines = {}
+        while not isinstance(event := next(self._events), yaml.SequenceEndEvent):
+            found.lines[len(found)] = event.start_mark.line + 1
+            found.append(self._value(event, depth))
+        return found
+
+    def _mapping(self, depth: int) -> _Mapping:
+        found = _Mapping()
+        found.lines = {}
+        while not isinstance(event := next(self._events), yaml.MappingEndEvent):
+            key = self._value(event, depth)
+            if not isinstance(key, str):
+                raise _fault("a key must be a text: if this is a template with {{ }}, render it first", event)
+            if key in found:
+                raise _fault(f"{key!r} is here twice, first in line {found.lines[key]}: merge the two", event)
+            found.lines[key] = event.start_mark.line + 1
+            found[key] = self._value(next(self._events), depth)
+        if _MERGE in found:
+            _merge(found)
+        return found
+
+
+def _merge(into: _Mapping) -> None:
+    """Resolve a merge key: a mapping's own keys win, and then those of the earlier sources."""
+    sources = into.pop(_MERGE)
+    for source in sources if isinstance(sources, list) else [sources]:
+        if not isinstance(source, _Mapping):
+            raise WrongDefinition("<< merges only mappings: write <<: *NAME", into.lines[_MERGE])
+        for key in source:
+            into.setdefault(key, source[key])
+            into.lines.setdefault(key, source.lines[key])
+
+
+def _scalar(event: Any) -> str | None:
+    """Return a scalar's text. One without quotes must not hold what was most likely not meant literally."""
+    text: str = event.value
+    if event.style or event.tag:
+        return text
+    if text in _NULLS or not text:
+        return None if text else BLANK
+    if text.startswith(_CURLY_QUOTES):
+        raise _fault('this has typographic quotes: type " in their place', event)
+    if not text.isprintable() and (odd := [each for each in text if not each.isprintable() and each != "\n"]):
+        raise _fault(f"this has the invisible character {odd[0]!a}: type the line anew", event)
+    if _VARIABLE.search(text):
+        raise _fault(
+            "variables are not replaced: write the value itself, or for a password `password_env: NAME` without $",
+            event,
+        )
+    return text
+
+
+def _fault(message: str, event: Any) -> WrongDefinition:
+    return WrongDefinition(message, event.start_mark.line + 1)

@@ -1,0 +1,261 @@
+"""Makes `Definitions` of a parsed file, which a person may have written. Pure. `json_schema` describes the same format."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from graphlib import CycleError, TopologicalSorter
+from typing import Any, TypeVar
+
+from kbroker.cluster.names import INTERNAL_TOPICS
+from kbroker.config.groups import GROUP_OPTIONS
+from kbroker.config.options import BOOLEAN, Option
+from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.config.units import is_ambiguous, number_of, unit_of, without_units
+from kbroker.provisioning.acl_entries import acls_in
+from kbroker.provisioning.definitions import (
+    FORMAT,
+    PARTITIONS_MAX,
+    REPLICAS_MAX,
+    SECTIONS,
+    Definitions,
+    Entry,
+    Group,
+    Import,
+    Place,
+    Quota,
+    Subject,
+    Topic,
+    User,
+    WrongDefinition,
+    label_of,
+)
+from kbroker.provisioning.values import BLANK, FLAGS, Value
+from kbroker.schemas.model import SCHEMA_TYPES
+from kbroker.spelling import did_you_mean
+
+E = TypeVar("E", bound=Entry)
+
+# About as many as the largest export holds. Lists of operations and resources multiply.
+ENTRIES_MAX = 500_000
+LEVELS = ("NONE", *(each + how for each in ("BACKWARD", "FORWARD", "FULL") for how in ("", "_TRANSITIVE")))
+KEYS = ("format", "prefixes", *SECTIONS)
+FIELDS = {
+    "topics": ("name", "partitions", "replication_factor", "configs"),
+    "groups": ("name", "configs"),
+    "quotas": ("entity", "limits"),
+    "users": ("name", "password_env", "password_file"),
+    "schemas": ("subject", "file", "schema", "type", "references", "compatibility"),
+}
+
+
+def definitions_in(root: Any) -> Definitions:
+    """Return the entries of a document. WrongDefinition names the first fault."""
+    if not isinstance(root, dict):
+        raise WrongDefinition(
+            f"it has no sections: begin it with `topics:`, or another of {', '.join(SECTIONS)}"
+        )
+    if (found := root.get("format", str(FORMAT))) not in (str(FORMAT), f"{FORMAT}.0"):
+        raise WrongDefinition(
+            f"it has format {str(found)[:20]}, not {FORMAT}: import it with the kbroker that wrote it",
+            ("format",),
+        )
+    for name in root:
+        if name not in KEYS and name != "$schema" and not name.startswith("x-"):  # x-: a place for anchors
+            hint = did_you_mean(name, KEYS, otherwise=", ".join(KEYS))
+            raise WrongDefinition(f"{name[:60]!r} is no section{hint}", (name,))
+    file = _Sections(root)
+    return Definitions(
+        # Kafka takes names for one that differ only in . and _
+        topics=file.read("topics", lambda each: [_topic(each)], lambda topic: topic.name.replace(".", "_")),
+        acls=list(dict.fromkeys(file.read("acls", acls_in))),
+        quotas=file.read("quotas", lambda each: [_quota(each)], lambda quota: quota.key),
+        users=list(dict.fromkeys(file.read("users", lambda each: [_user(each)], _user_key))),
+        groups=file.read("groups", lambda each: [_group(each)], str),
+        schemas=_referenced_first(file.read("schemas", lambda each: [_subject(each)], str)),
+        prefixes=tuple(map(_prefix, Value(root.get("prefixes"), ("prefixes",)).items())),
+        sections=frozenset(root.keys() & SECTIONS),
+        places=file.places,
+    )
+
+
+class _Sections:
+    """Reads the sections of a file, and notes the place of each entry."""
+
+    def __init__(self, root: Mapping[str, Any]) -> None:
+        self._root = root
+        self.places: dict[str, Place] = {}
+
+    def read(
+        self,
+        section: str,
+        entries_in: Callable[[Value], Iterable[E]],
+        key_of: Callable[[E], Hashable] | None = None,
+    ) -> list[E]:
+        """Return a section's entries, of which no two may have the same key."""
+        entries: list[E] = []
+        seen: dict[Hashable, E] = {}
+        for number, value in enumerate(Value(self._root.get(section), (section,)).items(), 1):
+            try:
+                for entry in entries_in(value):
+                    if key_of and (first := seen.setdefault(key_of(entry), entry)) is not entry:
+                        raise value.wrong(f"{entry} collides with the earlier {first}: remove one of them")
+                    if len(entries) == ENTRIES_MAX:
+                        raise value.wrong(
+                            f"the section has more than {ENTRIES_MAX:,} entries: split the file"
+                        )
+                    entries.append(entry)
+                    self.places.setdefault(label_of(entry), value.place)
+            except WrongDefinition as error:
+                raise WrongDefinition(
+                    f'entry {number} of "{section}"{_named(value)}: {error}', error.at
+                ) from None
+        return entries
+
+
+def _named(value: Value) -> str:
+    fields = value.raw if isinstance(value.raw, dict) else {}
+    name = fields.get("name") or fields.get("principal") or fields.get("subject")
+    return f" ({name[:60]!r})" if isinstance(name, str) else ""
+
+
+def _prefix(value: Value) -> str:
+    prefix = value.text()
+    if re.search(r"[*,\s]", prefix):
+        raise value.wrong(
+            f"the prefix {prefix[:60]!r} has *, a comma or a space: write a list such as [shop., pay.]"
+        )
+    if prefix.startswith("_"):
+        raise value.wrong(f"the prefix {prefix[:60]!r} would claim internal topics: remove it")
+    return prefix
+
+
+def _topic(value: Value) -> Topic:
+    fields = value.fields(FIELDS["topics"], "name")
+    if (name := fields["name"].text()) in INTERNAL_TOPICS:
+        raise value.wrong("the brokers create this topic themselves: remove the entry")
+    partitions, replicas = fields.get("partitions"), fields.get("replication_factor")
+    return Topic(
+        name,
+        partitions.count(PARTITIONS_MAX) if partitions else None,
+        replicas.count(REPLICAS_MAX) if replicas else None,
+        _configs(fields["configs"], TOPIC_OPTIONS) if "configs" in fields else {},
+    )
+
+
+def _group(value: Value) -> Group:
+    fields = value.fields(FIELDS["groups"], "name", "configs")
+    return Group(fields["name"].text(), _configs(fields["configs"], GROUP_OPTIONS))
+
+
+def _configs(value: Value, options: Mapping[str, Option]) -> dict[str, str]:
+    """Return configs as brokers take them: people write units, lists, and yes for true."""
+    configs = {}
+    for name, each in value.mapping().items():
+        option = options.get(Value(name, each.place).text())
+        if isinstance(each.raw, list):
+            configs[name] = Value(",".join(part.text() for part in each.items()), each.place).text(
+                may_be_empty=True
+            )
+        elif option is None:
+            if each.raw is BLANK and name in ("delete", "compact"):
+                raise each.wrong('a comma ends a value between { and }: write "compact,delete" in quotes')
+            configs[name] = each.text(may_be_empty=True)
+        elif option.type is BOOLEAN and each.text().lower() in FLAGS:
+            configs[name] = str(each.flag()).lower()
+        else:
+            configs[name] = each.unambiguous(may_be_empty=True)
+    return without_units(configs)
+
+
+def _quota(value: Value) -> Quota:
+    fields = value.fields(FIELDS["quotas"], "entity", "limits")
+    entity = {
+        Value(kind, name.place).text(): None if name.raw is None else name.text()
+        for kind, name in fields["entity"].mapping().items()
+    }
+    if not entity:
+        raise fields["entity"].wrong(
+            "`entity` is empty: write {user: NAME}, {client-id: NAME} or {ip: ADDRESS}"
+        )
+    limits = {
+        Value(key, each.place).text(): _limit(key, each) for key, each in fields["limits"].mapping().items()
+    }
+    return Quota(entity, limits)
+
+
+def _limit(key: str, value: Value) -> float:
+    text, unit = value.unambiguous(), unit_of(key)
+    if unit and is_ambiguous(text):
+        raise value.wrong(
+            f"`{key}` is {text[:40]}, which is ambiguous: write it without a separator of thousands"
+        )
+    try:
+        limit = float(text if (number := number_of(key, text)) is None else number)
+    except ValueError:
+        limit = math.nan
+    if not math.isfinite(limit):
+        raise value.wrong(f"`{key}` is {text[:40]!r}: write a number{f', or {unit.example}' if unit else ''}")
+    return limit
+
+
+def _user(value: Value) -> User:
+    if not isinstance(value.raw, dict):
+        return User(value.text())
+    if "password" in value.raw:
+        raise value.mapping()["password"].wrong(
+            "a password does not belong in this file: write password_env: VARIABLE, or password_file: PATH"
+        )
+    texts = {name: each.text() for name, each in value.fields(FIELDS["users"], "name").items()}
+    user = User(**texts)
+    if user.password_env and user.password_file:
+        raise value.wrong("it has password_env and password_file: remove one")
+    if user.password_env and not re.fullmatch(r"[A-Za-z_]\w*", user.password_env, re.ASCII):
+        raise value.wrong("`password_env` is no name of a variable: write one like SHOP_PASSWORD, without $")
+    return user
+
+
+def _user_key(user: User) -> Hashable:
+    """Let bare names repeat, as files for `kbroker import` always could."""
+    return user.name if user.password_env or user.password_file else object()
+
+
+def _subject(value: Value) -> Subject:
+    fields = value.fields(FIELDS["schemas"], "subject")
+    if ("file" in fields) == ("schema" in fields):
+        raise value.wrong("it needs either `file` with a path, or `schema` with the text")
+    if "schema" in fields and not isinstance(fields["schema"].raw, str):
+        raise fields["schema"].wrong(
+            "`schema` must be a text: write `schema: |`, and the text in the lines below"
+        )
+    return Subject(
+        fields["subject"].text(),
+        schema=fields["schema"].raw if "schema" in fields else "",
+        file=fields["file"].text() if "file" in fields else None,
+        type=fields["type"].choice("type", SCHEMA_TYPES) if "type" in fields else None,
+        references=tuple(map(_import, fields["references"].items())) if "references" in fields else (),
+        compatibility=fields["compatibility"].choice("level", LEVELS) if "compatibility" in fields else None,
+    )
+
+
+def _import(value: Value) -> Import:
+    fields = value.fields(Import.__struct_fields__, "name", "subject")
+    version = fields["version"].count(PARTITIONS_MAX) if "version" in fields else None
+    return Import(fields["name"].text(), fields["subject"].text(), version)
+
+
+def _referenced_first(subjects: list[Subject]) -> list[Subject]:
+    by_name = {subject.name: subject for subject in subjects}
+    needs = {
+        name: [
+            each.subject for each in subject.references if each.subject in by_name and each.subject != name
+        ]
+        for name, subject in by_name.items()
+    }
+    try:
+        return [by_name[name] for name in TopologicalSorter(needs).static_order()]
+    except CycleError as error:
+        raise WrongDefinition(
+            f"the references of {' and '.join(error.args[1][1:])} form a circle: remove one", ("schemas",)
+        ) from None

@@ -1,0 +1,150 @@
+"""The JSON Schema of the file, for completion in editors. Built from the tables that `entries` and the brokers use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from kbroker.config.groups import GROUP_OPTIONS
+from kbroker.config.options import Option
+from kbroker.config.topic_state import MARKS
+from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.provisioning.acl_entries import LONG_FIELDS, OPERATIONS
+from kbroker.provisioning.definitions import FORMAT, PARTITIONS_MAX, REPLICAS_MAX
+from kbroker.provisioning.entries import LEVELS
+from kbroker.schemas.model import SCHEMA_TYPES
+from kbroker.security.acls import Operation, Pattern, Permission, Resource
+
+Schema = dict[str, Any]
+
+_LIMITS = {
+    "producer_byte_rate": "Bytes per second, such as 10MiB.",
+    "consumer_byte_rate": "Bytes per second, such as 10MiB.",
+    "request_percentage": "Percent of one thread's time.",
+    "controller_mutation_rate": "Partitions created or deleted per second.",
+    "connection_creation_rate": "Connections per second; only for an IP address.",
+}
+
+
+def json_schema() -> Schema:
+    """Return the schema. It has draft 7, which all editors read."""
+    file = _object(
+        {
+            "$schema": _text("The path of this schema, in a JSON file."),
+            "format": {"const": FORMAT},
+            "prefixes": _one_or_more(_text("The beginning of the names that this file claims, for --prune.")),
+            "topics": _list("Topics, with their configs.", _topic()),
+            "groups": _list("Configs of consumer, share and streams groups.", _group()),
+            "users": _list("SCRAM users.", {"anyOf": [_user(), _text("A user that must exist.")]}),
+            "acls": _list("ACLs.", {"anyOf": [_short_acl(), _long_acl()]}),
+            "quotas": _list("Client quotas.", _quota()),
+            "schemas": _list("Subjects of the schema registry, each with its latest schema.", _subject()),
+        }
+    )
+    head = {"$schema": "http://json-schema.org/draft-07/schema#", "title": "A file for kbroker apply"}
+    return head | file | {"patternProperties": {"^x-": {"description": "Ignored: a place for anchors."}}}
+
+
+def _topic() -> Schema:
+    fields = {
+        "name": _text("The topic's name."),
+        "partitions": _count("Can only grow. Default: the brokers' num.partitions.", PARTITIONS_MAX),
+        "replication_factor": _count("Default: the brokers' default.replication.factor.", REPLICAS_MAX),
+        "configs": _configs(TOPIC_OPTIONS),
+    }
+    return _object(fields, "name")
+
+
+def _group() -> Schema:
+    return _object({"name": _text("The group's id."), "configs": _configs(GROUP_OPTIONS)}, "name", "configs")
+
+
+def _user() -> Schema:
+    fields = {
+        "name": _text("The user's name, without User:."),
+        "password_env": _text("The environment variable with the password."),
+        "password_file": _text("The file with the password, relative to this one."),
+    }
+    return _object(fields, "name")
+
+
+def _short_acl() -> Schema:
+    fields = {
+        "principal": _text("User:NAME, or User:* for all users."),
+        "operations": _one_or_more(_choice(OPERATIONS)),
+        "topic": _one_or_more(_text('A topic, or "*" for all.')),
+        "group": _one_or_more(_text('A group, or "*" for all.')),
+        "transactional_id": _one_or_more(_text('A transactional id, or "*" for all.')),
+        "cluster": {"type": "boolean", "description": "The resource is the cluster."},
+        "prefixed": {"type": "boolean", "description": "The names are prefixes."},
+        "deny": {"type": "boolean", "description": "Deny the operations. Default: allow them."},
+        "host": _one_or_more(_text("An IP address or a network. Default: all hosts.")),
+    }
+    return _object(fields, "principal", "operations")
+
+
+def _long_acl() -> Schema:
+    kinds = {"permission": Permission, "operation": Operation, "resource_type": Resource, "pattern": Pattern}
+    fields = {
+        name: _choice(kinds[name].__members__) if name in kinds else _text("As in `kbroker acl list`.")
+        for name in LONG_FIELDS
+    }
+    return _object(fields, *LONG_FIELDS)
+
+
+def _quota() -> Schema:
+    name = {"type": ["string", "number", "null"], "description": "A name, or null for the default."}
+    limits = {key: {"type": ["number", "string"], "description": words} for key, words in _LIMITS.items()}
+    entity = _object(dict.fromkeys(("user", "client-id", "ip"), name))
+    return _object({"entity": entity, "limits": _object(limits)}, "entity", "limits")
+
+
+def _subject() -> Schema:
+    reference = {
+        "name": _text("The full name, import path or $ref in the schema."),
+        "subject": _text("The subject that has the referenced schema."),
+        "version": _count("Default: the schema in this file, or else the latest.", PARTITIONS_MAX),
+    }
+    fields = {
+        "subject": _text("The subject's name, such as TOPIC-value."),
+        "file": _text("The file with the schema, relative to this one."),
+        "schema": _text("The schema's text, in place of a file."),
+        "type": _choice(SCHEMA_TYPES),
+        "references": _list("The schemas that this one uses.", _object(reference, "name", "subject")),
+        "compatibility": _choice(LEVELS),
+    }
+    return _object(fields, "subject")
+
+
+def _configs(options: Mapping[str, Option]) -> Schema:
+    """Describe kbroker's configs, and admit those of other brokers."""
+    kinds = ["string", "number", "boolean", "array"]
+    known = {
+        name: {"type": kinds, "description": each.doc} for name, each in options.items() if name not in MARKS
+    }
+    return {"type": ["object", "null"], "properties": known, "additionalProperties": {"type": kinds}}
+
+
+def _object(fields: Mapping[str, Schema], *required: str) -> Schema:
+    return {"type": "object", "properties": fields, "required": list(required), "additionalProperties": False}
+
+
+def _list(description: str, item: Schema) -> Schema:
+    return {"type": ["array", "null"], "description": description, "items": item}
+
+
+def _one_or_more(item: Schema) -> Schema:
+    described = {"description": item["description"]} if "description" in item else {}
+    return {"anyOf": [item, {"type": "array", "items": item}], **described}
+
+
+def _text(description: str) -> Schema:
+    return {"type": ["string", "number"], "description": description}
+
+
+def _count(description: str, at_most: int) -> Schema:
+    return {"type": "integer", "minimum": 1, "maximum": at_most, "description": description}
+
+
+def _choice(names: Iterable[str]) -> Schema:
+    return {"enum": [spelled for name in names for spelled in (name.lower(), name)]}

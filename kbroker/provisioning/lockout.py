@@ -1,0 +1,99 @@
+"""Keeps a plan from locking out the login that runs it. Pure.
+
+Pruning spares the login's own user and ALLOW ACLs. That leaves new ACLs: a DENY, or the first ACL of a resource that
+was open. So the login's rights are computed before and after them, by the broker's own `AclIndex`. It must keep those
+that the next run needs, on the cluster and on the file's topics and groups.
+
+A client cannot ask for its principal or for the address that brokers see. A login by a certificate or a token is taken
+for each principal that may change ACLs. A new DENY on the cluster counts whatever its host is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from kbroker.provisioning.definitions import Definitions, WrongDefinition
+from kbroker.provisioning.state import Login
+from kbroker.security.acl_index import AclIndex
+from kbroker.security.acls import CLUSTER_NAME, EVERYBODY, WILDCARD, Acl, Operation, Permission, Resource
+
+_OF_CONFIGS = (Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS)
+_NEEDED = {
+    Resource.CLUSTER: (Operation.ALTER, Operation.DESCRIBE, *_OF_CONFIGS),
+    Resource.TOPIC: (Operation.DESCRIBE, Operation.ALTER, *_OF_CONFIGS),
+    Resource.GROUP: _OF_CONFIGS,
+}
+_NO_HOST = ""  # matches only the ACLs for all hosts
+
+
+def own_principals(login: Login, acls: Sequence[Acl]) -> set[str]:
+    """Return the principals that the login may be. `User:*` stands for one that no ACL names."""
+    if login.principal is not None or not login.is_restricted:
+        return {login.principal} if login.principal else set()
+    index = _index(acls, login)
+    named = {EVERYBODY, *(acl.principal for acl in acls if acl.resource == Resource.CLUSTER)}
+    return {each for each in named if _allows(index, each, Resource.CLUSTER, CLUSTER_NAME, Operation.ALTER)}
+
+
+def cluster_operations(acls: Sequence[Acl], principal: str) -> int:
+    """Return the set of operations on the cluster that ACLs allow a principal, at its best host."""
+    index = _index((acl for acl in acls if acl.resource == Resource.CLUSTER), Login(principal))
+    return index.operations(principal, _NO_HOST, Resource.CLUSTER, CLUSTER_NAME)
+
+
+def check(login: Login, wanted: Definitions, present: Sequence[Acl], added: Sequence[Acl]) -> None:
+    """Raise WrongDefinition if the added ACLs take a right from the login that the next run needs."""
+    if not (login.is_restricted and added):
+        return
+    before, after = _index(present, login), _index(present, login)
+    for acl in added:
+        is_final = acl.resource == Resource.CLUSTER and acl.permission == Permission.DENY
+        after.add(acl._replace(host=WILDCARD) if is_final else acl)
+    for principal in sorted(own_principals(login, present)):
+        for resource, name in _resources(wanted):
+            for operation in _NEEDED[resource]:
+                right = principal, resource, name, operation
+                if _allows(before, *right) and not _allows(after, *right):
+                    raise _refusal(login, added, *right)
+
+
+def _index(acls: Iterable[Acl], login: Login) -> AclIndex:
+    """Index existing ACLs as if the login were at every host that they allow, and at none that they deny."""
+    index = AclIndex(open_by_default=login.is_open_by_default)
+    for acl in acls:
+        index.add(acl._replace(host=WILDCARD) if acl.permission == Permission.ALLOW else acl)
+    return index
+
+
+def _allows(index: AclIndex, principal: str, resource: Resource, name: str, operation: Operation) -> bool:
+    return bool(index.operations(principal, _NO_HOST, resource, name) >> operation & 1)
+
+
+def _resources(wanted: Definitions) -> Iterator[tuple[Resource, str]]:
+    yield Resource.CLUSTER, CLUSTER_NAME
+    yield from ((Resource.TOPIC, topic.name) for topic in wanted.topics)
+    yield from ((Resource.GROUP, group.name) for group in wanted.groups)
+
+
+def _refusal(
+    login: Login, added: Sequence[Acl], principal: str, resource: Resource, name: str, operation: Operation
+) -> WrongDefinition:
+    covering = [acl for acl in added if acl.resource == resource and acl.applies_to(name)]
+    denials = [
+        acl
+        for acl in covering
+        if acl.permission == Permission.DENY and acl.principal in (principal, EVERYBODY)
+    ]
+    cause = (denials or covering)[0].in_a_line()
+    who = f"{principal}, who runs this" if login.principal else "this login, as far as can be told"
+    if denials:
+        fix = "narrow the entry"
+    elif login.principal:
+        fix = f"add an entry that allows {principal} all on it"
+    else:
+        fix = "create the entry with `kbroker acl allow`"
+    return WrongDefinition(
+        f"the {cause} would lock out {who}: it loses {operation.name} on {resource.name.lower()} {name}; "
+        f"{fix}, or log in as a super user",
+        cause,
+    )

@@ -1,0 +1,369 @@
+"""Compares a file's definitions with a cluster's, and decides on the changes. Pure.
+
+Each difference ends in one of three ways: as a change, as a sentence in `Plan.remaining`, or as a WrongDefinition that
+refuses the whole file. A plan without changes and remaining differences therefore means that the cluster matches.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+from ipaddress import ip_address
+
+from msgspec.structs import replace
+
+from kbroker.config.groups import GROUP_OPTIONS
+from kbroker.config.options import BadValue, Option
+from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
+from kbroker.provisioning import lockout, pruning
+from kbroker.provisioning.changes import Change, Plan, Step, limit_texts, pairs
+from kbroker.provisioning.definitions import (
+    SECTIONS,
+    Definitions,
+    Group,
+    Quota,
+    Subject,
+    Topic,
+    User,
+    WrongDefinition,
+    label_of,
+)
+from kbroker.provisioning.state import State
+from kbroker.security.acl_hosts import network_of
+from kbroker.security.acls import WILDCARD, Acl, Pattern, Permission, Resource
+from kbroker.security.sasl.scram import BY_NAME as MECHANISMS
+
+MIN_ISR = "min.insync.replicas"
+
+
+@dataclass(frozen=True, slots=True)
+class Choices:
+    """The flags of `kbroker apply` and `kbroker import`."""
+
+    only_adds: bool = False  # an import: it leaves replicas alone, and takes more partitions for no fault
+    alter_existing: bool = True
+    prune: bool = False
+    dev: bool = False  # fit the file to a cluster with fewer brokers, and skip what that cannot have
+    reset_passwords: bool = False
+    allow_low_min_isr: bool = False
+    replication_factor: int | None = None
+    skip_config: Sequence[str] = ()
+    password_faults: Mapping[str, str] = field(default_factory=dict)  # why a user's password cannot be read
+
+
+def make_plan(wanted: Definitions, state: State, choices: Choices) -> Plan:
+    """Return the changes that make a cluster match a file. WrongDefinition for one that cannot be made."""
+    return _Planner(wanted, state, choices).plan()
+
+
+class _Planner:
+    """One comparison, which collects its findings in a `Plan`."""
+
+    def __init__(self, wanted: Definitions, state: State, choices: Choices) -> None:
+        self._wanted, self._state, self._choices = wanted, state, choices
+        self._own = lockout.own_principals(state.login, state.definitions.acls) if state.login else set()
+        self._plan = Plan()
+
+    def plan(self) -> Plan:
+        wanted, present = self._wanted, self._state.definitions
+        self._acls()
+        for user in wanted.users:
+            self._user(user)
+        groups = {group.name: group.configs for group in present.groups}
+        for group in wanted.groups:
+            self._group(group, groups.get(group.name, {}))
+        topics = {topic.name: topic for topic in present.topics}
+        for topic in map(self._chosen, wanted.topics):
+            if topic.name in topics:
+                self._alter_topic(topic, topics[topic.name])
+            else:
+                self._create_topic(topic)
+        for subject in wanted.schemas:
+            self._subject(subject)
+        limits = {quota.key: quota.limits for quota in present.quotas}
+        for quota in wanted.quotas:
+            self._quota(quota, limits.get(quota.key, {}))
+        for change in pruning.deletions(wanted, self._state, self._own):
+            self._prune(change)
+        if self._choices.prune and (absent := [each for each in SECTIONS if each not in wanted.sections]):
+            self._plan.warnings.append(
+                f"sections that the file lacks are not pruned: {', '.join(absent)}; `{absent[0]}: []` would be"
+            )
+        self._plan.changes.sort(key=lambda change: change.step)
+        return self._plan
+
+    def _add(self, change: Change) -> None:
+        self._plan.changes.append(change)
+
+    def _prune(self, change: Change) -> None:
+        if self._choices.prune:
+            self._add(change)
+        else:
+            label = label_of(change.entry)
+            self._plan.remaining.append(
+                f"the file lacks the {label}, which stays: `kbroker apply --prune` deletes it"
+            )
+
+    def _surplus(
+        self, entry: Topic | Group | Quota, values: Mapping[str, str], *, is_claimed: bool
+    ) -> list[str]:
+        """Return the names of the values to unset, among those of an entry that the file lacks."""
+        if is_claimed and self._choices.prune:
+            return list(values)
+        if values:
+            fix = ", which `kbroker apply --prune` unsets" if is_claimed else ""
+            self._plan.remaining.append(f"{entry} differs from the file: it keeps {pairs(values)}{fix}")
+        return []
+
+    # -- ACLs and users
+
+    def _acls(self) -> None:
+        wanted, present, login = self._wanted, self._state.definitions.acls, self._state.login
+        known = set(present)
+        added = [acl for acl in wanted.acls if acl not in known]
+        for acl in added:
+            self._add_acl(acl)
+        if login is not None:
+            lockout.check(login, wanted, present, added)
+        if self._choices.only_adds:  # an earlier export may have had any of them
+            listed = set(wanted.acls)
+            staying = {acl: "" for acl in present if listed and acl not in listed}
+        else:
+            deleted, staying = pruning.unlisted_acls(wanted, present, self._own)
+            for change in deleted:
+                self._prune(change)
+        self._plan.warnings.extend(
+            f"the file lacks the {acl.in_a_line()}, which stays{why and f' because {why}'}: "
+            "if it was revoked, run `kbroker acl remove`"
+            for acl, why in staying.items()
+        )
+
+    def _add_acl(self, acl: Acl) -> None:
+        denies, label = acl.permission == Permission.DENY, acl.in_a_line()
+        if why := _why_without_effect(acl):
+            if denies:
+                raise WrongDefinition(
+                    f"{label} would deny nothing, since {why}: correct or remove the entry", label
+                )
+            self._plan.warnings.append(f"{label} allows nothing, since {why}")
+        login = self._state.login
+        is_urgent = login and login.is_restricted and login.is_open_by_default and acl.principal in self._own
+        self._add(Change(Step.DENY if denies else Step.ALLOW_SELF if is_urgent else Step.ALLOW, acl))
+
+    def _user(self, user: User) -> None:
+        stored, logins = self._state.iterations.get(user.name), self._state.logins.get(user.name, {})
+        if not (user.password_env or user.password_file):
+            if stored is None:
+                self._plan.users_without_password.append(user.name)
+        elif fault := self._choices.password_faults.get(user.name):
+            if stored is None and not self._choices.dev:
+                self._add(Change(Step.CREATE_USER, user))
+            consequence = "is not created" if stored is None else "has a password that is not compared"
+            self._plan.warnings.append(f"{user} {consequence}: {fault}")
+        elif stored is None:
+            self._add(Change(Step.CREATE_USER, user))
+        elif not all(logins.values()) or self._choices.reset_passwords:
+            self._set_password(user, {"password": "<new>"})
+        elif lacking := [each for each in MECHANISMS if each not in stored]:
+            self._set_password(user, {"mechanism": ",".join(lacking)})
+        elif not logins:
+            self._plan.warnings.append(
+                f"{user} has a password that is not compared, which takes a login by SCRAM: "
+                "`kbroker apply --reset-passwords` sets it anew"
+            )
+
+    def _set_password(self, user: User, values: Mapping[str, str]) -> None:
+        if f"User:{user.name}" in self._own and not all(self._state.logins.get(user.name, {}).values()):
+            raise WrongDefinition(
+                f"another password would lock out {user}, who runs this: change it with `kbroker user password` first",
+                str(user),
+            )
+        self._require_altering(user, "has another password")
+        self._add(Change(Step.SET_PASSWORD, user, values))
+
+    # -- groups and topics
+
+    def _unskipped(self, configs: Mapping[str, str]) -> dict[str, str]:
+        patterns = self._choices.skip_config
+        return {
+            name: value
+            for name, value in configs.items()
+            if not any(fnmatchcase(name, each) for each in patterns)
+        }
+
+    def _require_altering(self, entry: Topic | Group | User, fact: str) -> None:
+        if not self._choices.alter_existing:
+            raise WrongDefinition(f"{entry} {fact}: give --alter-existing to change it", str(entry))
+
+    def _configure(
+        self, step: Step, entry: Topic | Group, values: Mapping[str, str], present: Mapping[str, str]
+    ) -> None:
+        surplus = {name: value for name, value in present.items() if name not in entry.configs}
+        if not self._choices.only_adds:
+            surplus = self._unskipped(surplus)
+        if RETENTION_SUSPENDED in surplus:  # it protects restored records until an operator lifts it
+            self._surplus(entry, {RETENTION_SUSPENDED: surplus.pop(RETENTION_SUSPENDED)}, is_claimed=False)
+        unset = self._surplus(entry, surplus, is_claimed=self._wanted.claims(entry.name))
+        if changed := {**values, **dict.fromkeys(unset)}:
+            self._add(
+                Change(step, entry, changed, {name: present[name] for name in changed if name in present})
+            )
+
+    def _group(self, group: Group, present: Mapping[str, str]) -> None:
+        group = Group(group.name, self._unskipped(group.configs))
+        configs = _lacking(group.configs, present, GROUP_OPTIONS)
+        if replaced := {name: present[name] for name in configs if name in present}:
+            self._require_altering(group, f"has {pairs(replaced)}")
+        self._configure(Step.CONFIGURE_GROUP, group, configs, present)
+
+    def _chosen(self, topic: Topic) -> Topic:
+        configs, brokers = self._unskipped(topic.configs), self._state.brokers
+        replicas = self._choices.replication_factor or topic.replication_factor
+        if self._choices.dev:
+            replicas = replicas and min(replicas, brokers)
+            if (_min_isr(topic) or 0) > brokers and MIN_ISR in configs:
+                configs[MIN_ISR] = str(brokers)
+        return replace(topic, configs=configs, replication_factor=replicas)
+
+    def _create_topic(self, topic: Topic) -> None:
+        replicas = topic.replication_factor or self._state.default_replicas
+        sizes = {
+            "partitions": topic.partitions or self._state.default_partitions,
+            "replication_factor": replicas,
+        }
+        if replicas is not None:
+            self._check_min_isr(topic, replicas)
+            if replicas < 3 <= self._state.brokers and (_min_isr(topic) or replicas) >= replicas:
+                self._plan.warnings.append(
+                    f"{topic} can lose no broker with a replication factor of {replicas}: give --replication-factor 3, "
+                    "or later run `kbroker topic alter` with it"
+                )
+        known = {name: str(count) for name, count in sizes.items() if count is not None}
+        self._add(Change(Step.CREATE_TOPIC, topic, known | topic.configs))
+
+    def _alter_topic(self, topic: Topic, present: Topic) -> None:
+        assert present.partitions is not None
+        assert present.replication_factor is not None
+        partitions = topic.partitions or present.partitions
+        replicas = topic.replication_factor or present.replication_factor
+        configs = _lacking(topic.configs, present.configs, TOPIC_OPTIONS)
+        if configs or partitions > present.partitions:
+            self._require_altering(topic, f"exists without {pairs(configs or {'partitions': partitions})}")
+        self._configure(Step.CONFIGURE_TOPIC, topic, configs, present.configs)
+        if partitions > present.partitions:
+            self._resize(Step.ADD_PARTITIONS, topic, "partitions", present.partitions)
+        elif partitions < present.partitions:
+            if not self._choices.only_adds:
+                raise WrongDefinition(
+                    f"{topic} has {present.partitions} partitions, and cannot have fewer: "
+                    f"write partitions: {present.partitions}",
+                    str(topic),
+                )
+            self._plan.remaining.append(
+                f"{topic} differs from the file: it keeps partitions={present.partitions}"
+            )
+        if replicas > present.replication_factor and not self._choices.only_adds:
+            self._check_replicas(topic, replicas)
+            self._resize(Step.ADD_REPLICAS, topic, "replication_factor", present.replication_factor)
+            return
+        if replicas != present.replication_factor:
+            self._plan.remaining.append(
+                f"{topic} differs from the file: it keeps replication_factor={present.replication_factor}, "
+                f"which `kbroker topic alter {topic.name} --replication-factor {replicas}` changes"
+            )
+        self._check_min_isr(replace(topic, configs=configs), present.replication_factor)
+
+    def _resize(self, step: Step, topic: Topic, name: str, before: int) -> None:
+        self._add(Change(step, topic, {name: str(getattr(topic, name))}, {name: str(before)}))
+
+    def _check_replicas(self, topic: Topic, replicas: int) -> None:
+        if replicas > self._state.brokers:
+            raise WrongDefinition(
+                f"{topic} needs {replicas} running brokers, and the cluster has {self._state.brokers}: "
+                f"start more, or give --replication-factor {self._state.brokers}",
+                str(topic),
+            )
+        self._check_min_isr(topic, replicas)
+
+    def _check_min_isr(self, topic: Topic, replicas: int) -> None:
+        count = _min_isr(topic)
+        if count is None:
+            return
+        if 2 * count <= replicas and not (self._choices.allow_low_min_isr or self._choices.dev):
+            raise WrongDefinition(
+                f"{topic} has {MIN_ISR}={count}, below a majority of its {replicas} replicas, which can lose acknowledged "
+                f"records: give --skip-config {MIN_ISR} for a majority, or --allow-low-min-isr",
+                str(topic),
+            )
+        if count > replicas:
+            self._plan.warnings.append(
+                f"{topic} has {MIN_ISR}={count}, above its replication factor of {replicas}"
+            )
+
+    # -- schemas and quotas
+
+    def _subject(self, subject: Subject) -> None:
+        found = self._state.registered[subject.name]
+        if subject.compatibility not in (None, found.compatibility):
+            before = {"compatibility": found.compatibility} if found.compatibility else {}
+            self._add(
+                Change(Step.SET_COMPATIBILITY, subject, {"compatibility": subject.compatibility}, before)
+            )
+        if found.version is None:
+            before = {"version": str(found.latest)} if found.latest else {}
+            self._add(Change(Step.REGISTER, subject, {"schema": subject.file or "<text>"}, before))
+        elif found.version != found.latest:
+            self._plan.remaining.append(
+                f"{subject} is version {found.version} of its subject, whose latest is {found.latest}: "
+                "update the file, or run `kbroker schema delete` for the later ones"
+            )
+
+    def _quota(self, quota: Quota, present: Mapping[str, float]) -> None:
+        if WILDCARD in quota.entity.values():
+            self._plan.warnings.append(f"{quota} is for the name * alone: write null for the default")
+        before = limit_texts(present)
+        surplus = {key: text for key, text in before.items() if key not in quota.limits}
+        is_claimed = pruning.claims_quota(self._wanted, quota)
+        unset = [] if self._choices.only_adds else self._surplus(quota, surplus, is_claimed=is_claimed)
+        if unset or quota.limits.items() - present.items():
+            self._add(
+                Change(Step.SET_QUOTA, quota, {**limit_texts(quota.limits), **dict.fromkeys(unset)}, before)
+            )
+
+
+def _why_without_effect(acl: Acl) -> str | None:
+    """Find what only a plug-in of the source understood, or what was mistyped."""
+    if not re.fullmatch(r"User:\S(.*\S)?", acl.principal) or not acl.principal.isprintable():
+        return f"its principal {acl.principal!r} is not User:NAME"
+    names_all = (acl.name, acl.pattern) == (WILDCARD, Pattern.LITERAL)
+    if acl.resource == Resource.TOPIC and not names_all and not re.fullmatch(r"[A-Za-z0-9._-]+", acl.name):
+        return f"no topic has {acl.name!r} in its name"
+    if acl.host != WILDCARD and network_of(acl.host) is None:
+        try:
+            ip_address(acl.host)
+        except ValueError:
+            return f"its host {acl.host!r} is not *, an IP address or a network"
+    return None
+
+
+def _lacking(
+    wanted: Mapping[str, str], present: Mapping[str, str], options: Mapping[str, Option]
+) -> dict[str, str]:
+    """Return the configs that are not set to their value, in any spelling: brokers describe `TRUE` as `true`."""
+
+    def is_set(name: str) -> bool:
+        try:
+            return bool(options[name].parse(wanted[name]) == options[name].parse(present[name]))
+        except (KeyError, BadValue):
+            return wanted[name] == present.get(name)
+
+    return {name: value for name, value in wanted.items() if not is_set(name)}
+
+
+def _min_isr(topic: Topic) -> int | None:
+    try:
+        return int(topic.configs[MIN_ISR])
+    except (KeyError, ValueError):  # the broker refuses a value that is no number
+        return None

@@ -1,0 +1,222 @@
+"""`Provisioner`: one run of one file against one cluster.
+
+Stages
+------
+1. `plan` reads the cluster, compares, and has every change validated that brokers and registry can try out.
+2. The caller shows the plan, checks its flags and asks. If it has waited for an answer, `require_unchanged` plans again.
+3. `apply` makes the changes that add or alter. It reads the cluster again, until that shows them.
+4. It then makes those deletions that both the approved plan and this last reading call for, and reads once more.
+
+Invariants
+----------
+- Nothing changes before the whole file is valid.
+- Nothing is deleted before all else is seen to be in place, or that the caller has not seen in a plan.
+- A run keeps no state, so the next one completes one that has ended halfway.
+- Success means that the cluster was read, and matched. The warnings name what could not be compared.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import groupby
+
+from kbroker.client import acls, admin
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError
+from kbroker.client.retention import losses_of
+from kbroker.client.schemas.registry import Registry
+from kbroker.errors import KafkaError
+from kbroker.provisioning import applying, logins
+from kbroker.provisioning.changes import Change, Plan, Step
+from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition
+from kbroker.provisioning.files import File
+from kbroker.provisioning.plan import Choices, make_plan
+from kbroker.provisioning.reading import read_cluster
+from kbroker.provisioning.state import Login, State
+from kbroker.provisioning.subjects import Subjects
+from kbroker.sizes import counted
+
+# A broker may learn of a change later than the controller. After this time a difference counts as lasting.
+SETTLE_SECONDS = 15.0
+PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.05, 2.0
+
+_OF_REGISTRY = (Step.SET_COMPATIBILITY, Step.REGISTER, Step.DELETE_SUBJECT)
+
+
+class Unconfirmed(ClientError):
+    """The cluster has accepted the changes, and does not show them."""
+
+
+class Provisioner:
+    """Makes a cluster match a file. `environment` has the variables with passwords.
+
+    Without a `registry` the schemas are skipped. `may_lock_out` is for a client whose rights do not depend on the result.
+    """
+
+    def __init__(
+        self,
+        file: File,
+        cluster: Cluster,
+        registry: Registry | None,
+        choices: Choices,
+        environment: Mapping[str, str],
+        *,
+        may_lock_out: bool = False,
+    ) -> None:
+        self._file, self._cluster, self._may_lock_out = file, cluster, may_lock_out
+        self._passwords, faults = file.passwords(environment)
+        self._choices = replace(choices, password_faults=faults)
+        self._wanted, self._state = file.definitions, State()
+        self._subjects = None if registry is None else Subjects(registry, self._wanted)
+        self._skipped: list[str] = []
+        if registry is None:
+            self._skip("schemas", "no schema registry is named")
+
+    def require_passwords(self) -> None:
+        """Raise WrongDefinition if a password cannot be read. A check, and a cluster for development, can do without."""
+        with self._file.naming_lines():
+            for name, fault in () if self._choices.dev else self._choices.password_faults.items():
+                raise WrongDefinition(f"user {name} has no password: {fault}", f"user {name}")
+
+    async def plan(self) -> Plan:
+        """Return the validated changes. Changes nothing. Raises WrongDefinition and SectionRefused."""
+        with self._file.naming_lines():
+            plan = await self._compare(self._choices)
+            for step, changes in _by_step(plan.changes):
+                await applying.validate(self._cluster, step, changes)
+            if self._subjects is not None:
+                await self._subjects.validate(plan)
+        configured = {each.name: each.values for each in plan.changes if each.step is Step.CONFIGURE_TOPIC}
+        plan.losses.extend(await losses_of(self._cluster, admin.TOPIC, configured))
+        plan.warnings.extend([*self._skipped, *await self._records_in_deleted_topics(plan)])
+        return plan
+
+    async def require_unchanged(self, plan: Plan) -> None:
+        """Raise WrongDefinition if the cluster needs other changes by now."""
+        fresh = await self.plan()
+        if (fresh.changes, fresh.needs) != (plan.changes, plan.needs):
+            raise WrongDefinition("the cluster has changed since the plan was shown: run the command again")
+
+    async def apply(self, plan: Plan) -> None:
+        """Make the changes of the last plan, and compare. Raises Unconfirmed, and the errors of the cluster."""
+        deletions = {
+            (each.step, each.name, each.topic_id, each.needs) for each in plan.changes if each.step.deletes
+        }
+
+        def is_approved(change: Change) -> bool:
+            return (change.step, change.name, change.topic_id, change.needs) in deletions
+
+        if not plan.changes:
+            return
+        await self._send([each for each in plan.changes if not each.step.deletes])
+        fresh = await self._await_none(lambda each: not each.step.deletes)
+        if deletions:
+            await self._send(list(filter(is_approved, fresh.changes)))
+            fresh = await self._await_none(is_approved)
+        for change in fresh.changes:
+            raise Unconfirmed(f"the cluster has changed meanwhile, and still needs this: {change}")
+
+    async def _compare(self, choices: Choices) -> Plan:
+        cluster = self._cluster
+        sections = [
+            each for each in EXPORTED_SECTIONS if getattr(self._wanted, each) or self._wanted.prunes(each)
+        ]
+        state = await read_cluster(cluster, sections, self._wanted)
+        if state.lacks_authorizer:
+            if self._wanted.acls and not choices.dev:
+                raise WrongDefinition(
+                    "it has ACLs, which this cluster would not enforce: set authorizer.class.name on every broker, "
+                    "or give --without acls to open the topics to every client"
+                )
+            self._skip("acls", "the cluster has no authorizer")
+        for acl in await acls.ignored(cluster, self._wanted.acls):
+            label = acl.in_a_line()
+            raise WrongDefinition(f"this cluster would ignore the {label}: {acls.UPGRADE}", label)
+        if not self._may_lock_out:
+            has_acls = "acls" in sections and not state.lacks_authorizer
+            state.login = (
+                await logins.login_at(cluster, state.definitions.acls)
+                if has_acls
+                else Login(logins.principal_of(cluster))
+            )
+        await logins.try_passwords(cluster, self._passwords, state)
+        for topic in self._wanted.topics:
+            if topic.name not in state.topic_ids and not (topic.partitions and topic.replication_factor):
+                await applying.read_defaults(cluster, topic.name, state)
+                break
+        if self._subjects is not None:
+            await self._subjects.read(state)
+        self._state = state
+        plan = make_plan(self._wanted, state, choices)
+        if state.missing_groups:
+            plan.warnings.append(f"the configs of some groups may not be pruned: {state.missing_groups}")
+        return plan
+
+    def _skip(self, section: str, why: str) -> None:
+        if getattr(self._wanted, section):
+            self._skipped.append(f"the section {section} is skipped: {why}")
+        self._wanted = replace(self._wanted, sections=self._wanted.sections - {section}, **{section: []})  # type: ignore[arg-type]
+
+    async def _records_in_deleted_topics(self, plan: Plan) -> list[str]:
+        topics = [each.entry for each in plan.changes if each.step.deletes and isinstance(each.entry, Topic)]
+        places = {each.name: [(each.name, index) for index in range(each.partitions or 0)] for each in topics}
+        try:
+            every = [place for some in places.values() for place in some]
+            starts = await admin.known_offsets(self._cluster, every, admin.EARLIEST)
+            ends = await admin.known_offsets(self._cluster, starts, admin.LATEST)
+        except KafkaError:
+            starts = ends = {}
+        lines = []
+        for name, some in places.items():
+            if not all(place in ends for place in some):
+                lines.append(f"topic {name}: the records that are deleted with it cannot be counted")
+            elif count := sum(ends[place] - starts[place] for place in some):
+                lines.append(f"topic {name}: about {counted(count, 'record')} will be deleted with it")
+        return lines
+
+    async def _send(self, changes: Sequence[Change]) -> None:
+        for step, some in _by_step(changes):
+            if step in _OF_REGISTRY:
+                assert self._subjects is not None
+                await self._subjects.apply(step, some)
+            else:
+                await applying.apply(self._cluster, step, some, self._state, self._passwords)
+
+    async def _await_none(self, is_due: Callable[[Change], bool]) -> Plan:
+        """Return a new plan, once it has no change that should have been made."""
+        choices = replace(self._choices, alter_existing=True, reset_passwords=False)
+        deadline, pause = time.monotonic() + SETTLE_SECONDS, PAUSE_SECONDS
+        while True:
+            is_last = time.monotonic() >= deadline
+            try:
+                fresh = await self._compare(choices)
+                if not (due := list(filter(is_due, fresh.changes))):
+                    return fresh
+            except WrongDefinition as error:
+                raise Unconfirmed(f"the cluster has changed meanwhile: {error}") from None
+            except (KafkaError, ClientError) as error:
+                if is_last:  # until then a broker may restart, or lack a new topic or ACL
+                    raise Unconfirmed(f"the result cannot be compared with the file: {error}") from None
+            else:
+                if is_last:
+                    raise Unconfirmed(_not_in_effect(due))
+            await asyncio.sleep(pause)
+            pause = min(2 * pause, PAUSE_SECONDS_MAX)
+
+
+def _by_step(changes: Sequence[Change]) -> Iterator[tuple[Step, list[Change]]]:
+    return ((step, list(some)) for step, some in groupby(changes, lambda change: change.step))
+
+
+def _not_in_effect(due: Sequence[Change]) -> str:
+    if due[0].step is Step.SET_PASSWORD:
+        cause = "a user of this name in the brokers' own configuration may hide the stored one"
+    else:
+        cause = "another client may undo it, or this login may lack the right to describe it"
+    more = f" and {len(due) - 1:,} more" if len(due) > 1 else ""
+    return (
+        f"the cluster has accepted `{due[0]}`{more}, but does not show it after {SETTLE_SECONDS:g} s: {cause}"
+    )

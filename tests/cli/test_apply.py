@@ -1,0 +1,319 @@
+"""`kbroker apply` against a broker with logins and ACLs, and a schema registry."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from pathlib import Path
+
+import pytest
+
+from kbroker.cli.common import Session
+from kbroker.client.connection import Connection
+from kbroker.client.errors import ClientError
+from kbroker.provisioning import applying, provisioner
+from kbroker.testing import Broker, Cluster, SchemaRegistry
+from tests.support.acls import AUTHORIZER, PASSWORD
+from tests.support.peers import free_ports
+
+pytestmark = pytest.mark.slow
+
+# Each test has its own prefix in place of "shop.".
+FILE = """\
+prefixes: [shop.]
+topics:
+  - {name: shop.orders, partitions: 2, configs: {retention.ms: 7d}}
+  - {name: shop.old}
+groups:
+  - {name: shop.jobs, configs: {share.auto.offset.reset: earliest}}
+users:
+  - {name: shop.web, password_env: WEB_PASSWORD}
+acls:
+  - {principal: "User:shop.web", operations: [produce], topic: shop.orders}
+  - {principal: "User:shop.web", operations: [consume], topic: shop.orders}
+  - {principal: "User:guest", operations: [all], topic: shop.orders, deny: true}
+quotas:
+  - {entity: {user: shop.web}, limits: {producer_byte_rate: 1MiB, consumer_byte_rate: 2MiB}}
+schemas:
+  - {subject: shop.orders-value, schema: '["null", "Id"]', references: [{name: Id, subject: shop.id}]}
+  - {subject: shop.id, schema: '{"type": "fixed", "name": "Id", "size": 8}', compatibility: full}
+"""
+EMPTY = "prefixes: [shop.]\ntopics:\ngroups:\nusers:\nacls:\nquotas:\nschemas:\n"
+CHANGES = 11
+ALL_FLAGS = "--prune", "--allow-delete", "--allow-wider-access"
+
+_numbers = itertools.count(1)
+
+
+@pytest.fixture(scope="module")
+def sasl_address():
+    return f"127.0.0.1:{free_ports(1)[0]}"
+
+
+@pytest.fixture(scope="module")
+def broker(sasl_address):
+    options = {
+        "listeners": f"PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://{sasl_address}",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512",
+        "kbroker.sasl.users": f"admin={PASSWORD}",
+        "super.users": "User:ANONYMOUS;User:admin",
+        "connection.failed.authentication.delay.ms": 0,
+        "kbroker.audit.log": "off",
+    }
+    with Broker(AUTHORIZER | options) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def registry(broker):
+    with SchemaRegistry(broker.bootstrap_servers.split(",")[0]) as running:
+        yield running
+
+
+@pytest.fixture
+def shop():
+    return f"shop{next(_numbers)}."
+
+
+@pytest.fixture
+def applied(cli, registry, sasl_address, shop, tmp_path, monkeypatch):
+    """Run the command on a file with this text. The result has "shop." for the test's prefix again."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("KBROKER_SCHEMA_REGISTRY", registry.url)
+    monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
+    monkeypatch.setenv("WEB_PASSWORD", "first secret")
+
+    def run(text, *options, code=0, user="admin", command="apply"):
+        Path("kafka.yaml").write_text(text.replace("shop.", shop))
+        login = ("-b", sasl_address, "--sasl-user", user.replace("shop.", shop)) if user else ()
+        done = cli(command, "kafka.yaml", *login, *options, code=code)
+        assert "secret" not in done.out + done.err
+        done.out, done.err = done.out.replace(shop, "shop."), done.err.replace(shop, "shop.")
+        return done
+
+    return run
+
+
+def without(text, *parts):
+    return "".join(line for line in text.splitlines(True) if not any(part in line for part in parts))
+
+
+def actions(done):
+    return [" ".join(row[:3]) for row in done.rows]
+
+
+def test_a_check_changes_nothing_a_run_makes_all_and_a_second_run_nothing(applied, cli, shop):
+    checked = applied(FILE, "--check", code=1)
+    assert f"differs from the file: {CHANGES} changes to make" in checked.err
+
+    assert checked.out == applied(FILE).out
+
+    topic = [
+        "create",
+        "topic",
+        "shop.orders",
+        "partitions=2 replication_factor=1 retention.ms=604800000",
+        "-",
+        "-",
+    ]
+    assert topic in checked.rows
+    assert "604800000\n" == cli("config", "get", "topic", f"{shop}orders", "retention.ms").out
+    [reference] = cli("schema", "show", f"{shop}orders-value", "-o", "json").json["references"]
+    assert {"name": "Id", "subject": f"{shop}id", "version": 1} == reference
+    again = applied(FILE, "--prune", "-o", "json")
+    assert {"applied": False, "remaining": [], "losses": [], "warnings": [], "changes": []} == again.json
+    assert "matches the file" in applied(FILE, "--check").err
+
+
+def test_an_acl_that_is_removed_from_the_file_is_drift_until_it_is_pruned(applied, cli, shop):
+    applied(FILE)
+    revoked = without(FILE, "consume]")
+
+    assert "READ on LITERAL TOPIC shop.orders, which stays" in applied(revoked).err
+    applied(revoked, "--check", code=1)
+    applied(revoked, "--prune")
+
+    assert ["WRITE"] == [row[3] for row in cli("acl", "list", f"{shop}web").rows]
+    applied(revoked, "--check")
+
+
+def test_deletions_wait_for_their_flags_and_leave_other_names_alone(applied, broker, cli, shop):
+    applied("topics: [{name: other-shop.orders}]")
+    before = cli("export").out, cli("schema", "list").out
+    applied(FILE)
+    broker.produce(f"{shop}old", "a", "b")
+
+    refused = applied(EMPTY, "--prune", code=1)
+    assert "topic shop.old: about 2 records will be deleted" in refused.err
+    assert "needs --allow-delete and --allow-wider-access" in refused.err
+    assert "needs --allow-wider-access" in applied(EMPTY, "--prune", "--allow-delete", code=1).err
+    applied(FILE, "--check")
+
+    applied(EMPTY, *ALL_FLAGS)
+    assert before == (cli("export").out, cli("schema", "list").out)
+
+
+def test_configs_and_limits_that_the_file_lacks_are_unset_by_pruning(applied):
+    applied(FILE)
+    fewer = FILE.replace(", configs: {retention.ms: 7d}", "").replace(", consumer_byte_rate: 2MiB", "")
+
+    assert "2 other differences" in applied(fewer, "--check", code=1).err
+    assert ["retention.ms=<default>", "producer_byte_rate=1048576 consumer_byte_rate=<default>"] == [
+        row[3] for row in applied(fewer, "--prune").rows
+    ]
+    applied(fewer, "--check")
+
+
+def test_a_shorter_retention_of_a_topic_with_records_needs_the_flag(applied, broker, shop):
+    applied(FILE)
+    broker.produce(f"{shop}orders", "a")
+
+    assert "from 7 d to 1 h" in applied(FILE.replace("7d", "1h"), "--yes", code=1).err
+    applied(FILE, "--check")
+    assert ["alter topic shop.orders"] == actions(applied(FILE.replace("7d", "1h"), "--allow-delete"))
+
+
+def test_a_changed_password_is_found_by_a_login_and_set(applied, cli, sasl_address, shop, monkeypatch):
+    applied(FILE)
+    monkeypatch.setenv("WEB_PASSWORD", "second secret")
+
+    assert "not compared" in applied(FILE, user=None).err
+    assert ["alter user shop.web"] == actions(applied(FILE))
+
+    monkeypatch.setenv("KBROKER_PASSWORD", "second secret")
+    assert f"{shop}orders" in cli("topic", "list", "-b", sasl_address, "--sasl-user", f"{shop}web").out
+    assert ["alter user shop.web"] == actions(applied(FILE, "--reset-passwords", user=None))
+
+
+def test_only_a_check_does_without_a_password(applied, monkeypatch):
+    applied(FILE)
+    monkeypatch.delenv("WEB_PASSWORD")
+
+    assert "not compared: the variable WEB_PASSWORD is not set" in applied(FILE, "--check").err
+    assert "line 8: user shop.web has no password" in applied(FILE, code=1).err
+
+
+def test_the_user_who_runs_it_is_not_locked_out(applied, cli, shop, monkeypatch):
+    applied("users: [{name: shop.ci, password_env: KBROKER_PASSWORD}]")
+    cli("acl", "allow", f"{shop}ci", "all", "--cluster")
+    cli("acl", "allow", f"{shop}ci", "all", "--topic", shop, "--prefixed")
+    file = "prefixes: [shop.]\ntopics: [{name: shop.a}]\nusers: []\nacls: []\n"
+    denial = file.replace(
+        "acls: []", 'acls: [{principal: "User:*", operations: all, topic: shop.a, deny: true}]'
+    )
+    password = file.replace("users: []", "users: [{name: shop.ci, password_env: WEB_PASSWORD}]")
+
+    assert ["create topic shop.a"] == actions(applied(file, *ALL_FLAGS, user="shop.ci"))
+    assert "line 4: the ACL DENY User:*" in applied(denial, user="shop.ci", code=1).err
+    assert "would lock out user shop.ci" in applied(password, user="shop.ci", code=1).err
+    assert 1 == len(applied(denial).rows)
+
+
+@pytest.mark.parametrize(
+    "right, wrong, words",
+    [
+        ("7d", "a week", "line 3: topic shop.orders is refused"),
+        ("partitions: 2", "replication_factor: 3", "--replication-factor 1"),
+        ("earliest", "first", "line 6: group shop.jobs is refused"),
+        ('"Id"]', '"Other"]', "line 16: schema shop.orders-value is invalid"),
+        ("subject: shop.id}", "subject: absent}", "line 16: schema shop.orders-value is refused"),
+    ],
+)
+def test_an_entry_that_is_refused_is_named_before_anything_changes(applied, right, wrong, words):
+    assert words in applied(FILE.replace(right, wrong), code=1).err
+    assert CHANGES == len(applied(FILE, "--check", code=1).rows)
+
+
+def test_a_new_version_of_a_schema_must_be_compatible_and_an_earlier_one_is_drift(applied):
+    file = "schemas: [{subject: shop.a, schema: '\"int\"'}]"
+    applied(file)
+
+    assert "is not compatible" in applied(file.replace("int", "string"), code=1).err
+    assert ["alter schema shop.a"] == actions(applied(file.replace("int", "long")))
+    assert "whose latest is 2" in applied(file, "--check", code=1).err
+
+
+@pytest.mark.parametrize("text, flags", [(FILE, ()), (EMPTY, ALL_FLAGS)], ids=["creating", "pruning"])
+def test_runs_that_each_end_after_one_change_complete_the_plan(applied, monkeypatch, text, flags):
+    ask, sent, runs = Connection.ask, [], 0
+    if flags:
+        applied(FILE)
+
+    async def failing(connection, request, **options):
+        name = type(request).__name__
+        if name.startswith(("Create", "Delete", "Alter", "Incremental")) and not getattr(
+            request, "validate_only", 0
+        ):
+            if sent:
+                raise ClientError("the network is down")
+            sent.append(name)
+        return await ask(connection, request, **options)
+
+    monkeypatch.setattr(Connection, "ask", failing)
+    while (done := applied(text.replace("password_env: WEB_PASSWORD", ""), *flags, code=None)).code:
+        assert ("incomplete" in done.err, True) == (True, (runs := runs + 1) < 20)
+        sent.clear()
+
+    assert runs >= 4
+    assert [] == applied(text.replace("password_env: WEB_PASSWORD", ""), "--check", "--prune", code=None).rows
+
+
+def test_a_change_without_effect_is_a_failure_and_nothing_is_deleted_after_it(
+    applied, broker, shop, monkeypatch
+):
+    applied(FILE)
+    apply = applying.apply
+
+    async def swallowing(cluster, step, *rest):
+        if step.deletes:
+            await apply(cluster, step, *rest)
+
+    monkeypatch.setattr(applying, "apply", swallowing)
+    monkeypatch.setattr(provisioner, "SETTLE_SECONDS", 0)
+
+    assert "does not show it" in applied(FILE.replace("shop.old", "shop.new"), *ALL_FLAGS, code=1).err
+    assert f"{shop}old" in broker.topics()
+
+
+def test_a_topic_that_is_created_anew_while_the_question_is_open_stays(applied, broker, shop, monkeypatch):
+    applied(FILE)
+
+    def confirm(session, question):
+        assert ("schema registry" in session.target, "make 1 change?") == (True, question)
+        broker.delete_topic(f"{shop}old")
+        broker.create_topic(f"{shop}old")
+
+    monkeypatch.setattr(Session, "will_ask", True)
+    monkeypatch.setattr(Session, "confirm", confirm)
+
+    assert "has changed since the plan" in applied(without(FILE, "shop.old"), *ALL_FLAGS, code=1).err
+    assert f"{shop}old" in broker.topics()
+
+
+def test_pruning_needs_a_prefix(applied):
+    assert "add `prefixes: [PREFIX]`" in applied(without(FILE, "prefixes"), "--prune", code=1).err
+
+
+def test_import_takes_the_same_file_and_apply_takes_an_export(applied, cli):
+    assert f"{CHANGES} changes made" in applied(FILE, command="import").out
+    applied(FILE, "--check")
+
+    Path("export.json").write_text(cli("export").out)
+    assert "matches the file" in cli("apply", "export.json", "--check").err
+
+
+def test_the_json_schema_is_printed_without_a_file_or_a_cluster(cli, nobody):
+    assert "topics" in json.loads(cli("apply", "--json-schema", "-b", nobody).out)["properties"]
+
+
+@pytest.mark.long
+def test_a_topic_gets_further_replicas(cli, tmp_path):
+    (tmp_path / "kafka.yaml").write_text("topics: [{name: orders, partitions: 3, replication_factor: 3}]")
+    with Cluster(3) as cluster:
+        cluster.create_topic("orders", 2, replication_factor=1)
+
+        cli("apply", tmp_path / "kafka.yaml", "-b", cluster.bootstrap_servers)
+
+        described = cli("topic", "describe", "orders", "-b", cluster.bootstrap_servers, "-o", "json").json
+        assert [3, 3, 3] == [len(each["replicas"]) for each in described["partitions"]]
+        cluster.kill()

@@ -1,0 +1,179 @@
+"""The plan's rules for pruning, flags and the login's own access. No broker runs here."""
+
+import pytest
+
+from kbroker.config.topics import RETENTION_SUSPENDED
+from kbroker.provisioning.changes import ALLOW_DELETE, ALLOW_WIDER_ACCESS, Step
+from kbroker.provisioning.definitions import (
+    SECTIONS,
+    Definitions,
+    Group,
+    Quota,
+    Subject,
+    Topic,
+    User,
+    WrongDefinition,
+)
+from kbroker.provisioning.plan import Choices, make_plan
+from kbroker.provisioning.state import Login, State
+from tests.support.acls import allow, deny
+
+SUPER = Login("User:admin")
+ANNE = Login("User:anne", is_restricted=True)
+IN_THE_OPEN = Login("User:anne", is_restricted=True, is_open_by_default=True)
+ADMINISTERS = [allow("ALL", "CLUSTER"), allow("ALL", "TOPIC", "shop.", prefixed=True)]
+RATE = {"producer_byte_rate": 1.0}
+
+
+def planned(present, *, login=SUPER, sections=SECTIONS, choices=None, **wanted):
+    ids = {topic.name: bytes(16) for topic in present.topics}
+    file = Definitions(**wanted, prefixes=("shop.",), sections=frozenset(sections))
+    return make_plan(file, State(present, 3, topic_ids=ids, login=login), choices or Choices(prune=True))
+
+
+def lines(plan):
+    return [(str(change), change.needs) for change in plan.changes]
+
+
+def entries(name):
+    return Definitions(
+        [Topic(name, 1, 1)],
+        [allow("READ", "TOPIC", name)],
+        [Quota({"user": name}, RATE)],
+        [User(name)],
+        [Group(name, {"a": "b"})],
+        [Subject(name)],
+    )
+
+
+def test_pruning_deletes_claimed_entries_and_names_the_flag_of_each():
+    assert [
+        ("alter group shop.old: a=<default>", None),
+        ("delete quota of user shop.old", None),
+        ("delete schema shop.old", ALLOW_DELETE),
+        ("delete topic shop.old", ALLOW_DELETE),
+        ("delete user shop.old", ALLOW_DELETE),
+        ("delete ACL ALLOW User:anne from * READ on LITERAL TOPIC shop.old", ALLOW_WIDER_ACCESS),
+    ] == lines(planned(entries("shop.old")))
+
+
+def test_without_the_flag_claimed_entries_stay_as_differences():
+    plan = planned(entries("shop.old"), choices=Choices())
+
+    assert ([], 6) == (plan.changes, len(plan.remaining))
+
+
+def test_other_names_and_sections_that_the_file_lacks_are_not_pruned():
+    for plan in (planned(entries("shopping")), planned(entries("shop.old"), sections=())):
+        assert ([], []) == (plan.changes, plan.remaining)
+
+
+def test_entries_that_concern_everybody_are_never_pruned():
+    acls = [allow("ALL", "CLUSTER"), allow("READ", "TOPIC", "*"), deny("READ", "TOPIC", "shop.a", user="*")]
+    present = Definitions(
+        [Topic(name, 1, 1) for name in ("shop.app-counts-changelog", "shop.letters")],
+        [*acls, allow("READ", "TOPIC", "sho", prefixed=True)],
+        [
+            Quota(each, RATE)
+            for each in ({"user": None}, {"user": "shop.a", "client-id": None}, {"ip": "shop."})
+        ],
+    )
+    group = Group("jobs", {"errors.deadletterqueue.topic.name": "shop.letters"})
+
+    plan = planned(present, groups=[group])
+
+    assert [Step.CONFIGURE_GROUP] == [change.step for change in plan.changes]
+
+
+@pytest.mark.parametrize(
+    "kept, needs",
+    [
+        (allow("WRITE", "TOPIC", "shop.a"), None),
+        (allow("WRITE", "TOPIC", "shop.", prefixed=True), None),
+        (allow("WRITE", "TOPIC", "*"), None),
+        (allow("WRITE", "TOPIC", "shop.a2", prefixed=True), ALLOW_WIDER_ACCESS),
+        (allow("READ", "GROUP", "shop.a"), ALLOW_WIDER_ACCESS),
+    ],
+)
+def test_only_the_last_acl_that_covers_a_resource_needs_the_flag(kept, needs):
+    [change] = planned(Definitions(acls=[allow("READ", "TOPIC", "shop.a"), kept]), acls=[kept]).changes
+
+    assert needs == change.needs
+
+
+def test_a_denial_is_deleted_last_and_needs_the_flag():
+    kept = allow("READ", "TOPIC", "shop.", prefixed=True)
+    present = Definitions(acls=[deny("READ", "TOPIC", "shop.a"), allow("READ", "TOPIC", "shop.a")])
+
+    assert [(Step.ALLOW, None), (Step.DELETE_ALLOW, None), (Step.DELETE_DENY, ALLOW_WIDER_ACCESS)] == [
+        (change.step, change.needs) for change in planned(present, acls=[kept]).changes
+    ]
+
+
+@pytest.mark.parametrize("login", [ANNE, Login(None, is_restricted=True)], ids=["password", "certificate"])
+def test_the_logins_own_acls_are_not_pruned(login):
+    plan = planned(
+        Definitions(acls=[*ADMINISTERS, allow("READ", "TOPIC", "shop.a", user="bob")]), login=login
+    )
+
+    assert ["User:bob"] == [change.entry.principal for change in plan.changes]
+
+
+def test_the_logins_own_user_is_not_pruned():
+    assert [] == planned(Definitions(users=[User("shop.ci")]), login=Login("User:shop.ci")).changes
+
+
+@pytest.mark.parametrize(
+    "login, present, added",
+    [
+        (ANNE, ADMINISTERS, deny("ALTER", "CLUSTER", user="*")),
+        (ANNE, ADMINISTERS, deny("ALL", "CLUSTER", host="192.0.2.1")),
+        (ANNE, ADMINISTERS, deny("ALL", "TOPIC", "shop.a")),
+        (Login(None, is_restricted=True), ADMINISTERS, deny("ALL", "CLUSTER")),
+        (IN_THE_OPEN, [], allow("READ", "TOPIC", "shop.a", user="bob")),
+        (IN_THE_OPEN, [], allow("DESCRIBE", "CLUSTER", user="bob")),
+    ],
+)
+def test_an_acl_that_locks_the_login_out_is_refused_unless_that_is_a_super_user(login, present, added):
+    wanted = {"acls": [added], "topics": [Topic("shop.a")]}
+
+    with pytest.raises(WrongDefinition, match="would lock out"):
+        planned(Definitions(acls=present), login=login, **wanted)
+    assert added in [change.entry for change in planned(Definitions(acls=present), **wanted).changes]
+
+
+def test_where_resources_are_open_the_login_is_allowed_before_anybody_is_denied():
+    acls = [deny("ALL", "CLUSTER", user="bob"), allow("ALL", "CLUSTER")]
+
+    assert acls[::-1] == [
+        change.entry for change in planned(Definitions(), login=IN_THE_OPEN, acls=acls).changes
+    ]
+
+
+def test_a_topic_without_numbers_keeps_its_own_and_one_with_numbers_only_grows():
+    present = Definitions([Topic("shop.a", 4, 2)])
+
+    def plan_for(*numbers):
+        return planned(present, topics=[Topic("shop.a", *numbers)])
+
+    assert ([], []) == (plan_for().changes, plan_for().remaining)
+    assert [Step.ADD_PARTITIONS, Step.ADD_REPLICAS] == [change.step for change in plan_for(5, 3).changes]
+    assert "keeps replication_factor=2" in plan_for(4, 1).remaining[0]
+    with pytest.raises(WrongDefinition, match="write partitions: 4"):
+        plan_for(3)
+
+
+def test_pruning_lifts_no_suspension_of_retention():
+    present = Definitions([Topic("shop.a", 1, 3, {RETENTION_SUSPENDED: "true", "segment.ms": "1"})])
+
+    plan = planned(present, topics=[Topic("shop.a")])
+
+    assert ([("alter topic shop.a: segment.ms=<default>", None)], 1) == (lines(plan), len(plan.remaining))
+
+
+def test_a_file_is_fitted_to_the_brokers_of_a_cluster_for_development():
+    topic = Topic("shop.a", 1, 5, {"min.insync.replicas": "4"})
+
+    assert [("create topic shop.a: partitions=1 replication_factor=3 min.insync.replicas=3", None)] == lines(
+        planned(Definitions(), topics=[topic], choices=Choices(dev=True))
+    )
