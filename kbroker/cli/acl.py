@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from kbroker.cli.arguments import complete_groups, complete_topics
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
 from kbroker.cli.output import (
     Column,
@@ -76,6 +77,10 @@ def _operations(ctx: click.Context, param: click.Parameter, given: tuple[str, ..
     return found
 
 
+def _complete_operations(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    return [word for word in WORDS if word.startswith(incomplete.lower())]
+
+
 def _host(host: str) -> str:
     try:
         return as_stored(host)
@@ -92,10 +97,20 @@ def with_resources(command: Callable[..., None]) -> Callable[..., None]:
     """Give a command the argument `resources`, from the options that name them."""
 
     @click.option(
-        "-t", "--topic", multiple=True, metavar="NAME", help="Select this topic, or all with '*'. Repeatable."
+        "-t",
+        "--topic",
+        multiple=True,
+        metavar="NAME",
+        shell_complete=complete_topics,
+        help="Select this topic, or all with '*'. Repeatable.",
     )
     @click.option(
-        "-g", "--group", multiple=True, metavar="NAME", help="Select this group, or all with '*'. Repeatable."
+        "-g",
+        "--group",
+        multiple=True,
+        metavar="NAME",
+        shell_complete=complete_groups,
+        help="Select this group, or all with '*'. Repeatable.",
     )
     @click.option(
         "--transactional-id", multiple=True, metavar="NAME", help="Select this transactional id. Repeatable."
@@ -140,7 +155,9 @@ def acl() -> None:
 def _add_command(permission: Permission, help: str) -> None:
     @acl.command(permission.name.lower(), help=help)
     @click.argument("user", callback=_principal)
-    @click.argument("operations", nargs=-1, required=True, callback=_operations)
+    @click.argument(
+        "operations", nargs=-1, required=True, callback=_operations, shell_complete=_complete_operations
+    )
     @with_resources
     @host_option
     @remote
@@ -153,6 +170,7 @@ def _add_command(permission: Permission, help: str) -> None:
         hosts: tuple[str, ...],
     ) -> None:
         from kbroker.client import acls
+        from kbroker.client.unknown_names import unknown_in_acls
 
         addresses = [_host(host) for host in hosts or (WILDCARD,)]
         new = sorted(
@@ -163,8 +181,11 @@ def _add_command(permission: Permission, help: str) -> None:
             }
         )
         async with session.cluster() as cluster:
+            unknown = await unknown_in_acls(cluster, new)  # first: the new ACLs may take the right to look
             await acls.create(cluster, new)
         session.show(ACLS, map(Acl.in_words, new))
+        for name, finding, known in unknown:
+            click.echo(printable(f"warning: {finding}{did_you_mean(name, known)}"), err=True)
         readable = {each.resource for each in new if each.operation is Operation.READ}
         if permission is Permission.ALLOW and readable == {Resource.TOPIC}:
             line = f"kbroker acl allow {shlex.quote(user.removeprefix('User:'))} consume --group NAME"
@@ -175,7 +196,8 @@ _add_command(
     Permission.ALLOW,
     """Allow a user operations on resources.
 
-    A consumer needs consume on its topics and on its group. `kbroker acl --help` lists the operations.
+    A consumer needs consume on its topics and on its group. `kbroker acl --help` lists the operations. An
+    unknown user or topic gets its ACLs, and a warning.
 
     \b
     Examples:
@@ -265,7 +287,7 @@ async def list_(session: Session, user: str | None, resources: list[Named]) -> N
 
 @acl.command()
 @click.argument("user", callback=_principal)
-@click.argument("operations", nargs=-1, callback=_operations)
+@click.argument("operations", nargs=-1, callback=_operations, shell_complete=_complete_operations)
 @with_resources
 @host_option
 @click.option("--deny", is_flag=True, help="Remove DENY ACLs instead of ALLOW ACLs.")

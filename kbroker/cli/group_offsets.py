@@ -9,10 +9,10 @@ import click
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_topics, group_argument
 from kbroker.cli.common import Failure, Session, remote, yes_option
-from kbroker.cli.output import NUMBER, Column, Table, json_field, printable, prints
+from kbroker.cli.output import NUMBER, Column, Table, did_you_mean, json_field, printable, prints
 from kbroker.client.position_text import AS_A_TIME, LIKE_A_TIME_FROM
 from kbroker.client.positions import Position
-from kbroker.client.resets import NothingCommitted, plan_reset
+from kbroker.client.resets import NoSuchGroup, NothingCommitted, plan_reset
 
 if TYPE_CHECKING:
     from kbroker.client.admin import Place
@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 _TOPIC = Column("topic", "topic", "The topic's name.")
 _PARTITION = Column("partition", "partition", "The partition's number.", NUMBER)
 RESETS = Table(
-    "One row for each partition. The JSON document also has `group`, `executed`, `obstacle` and `notices`.",
+    "One row for each partition. The JSON document also has `group`, `executed`, `obstacle`, `notices` and "
+    "`creates_group`.",
     _TOPIC,
     _PARTITION,
     Column("from", "from", "The committed offset before the reset.", NUMBER),
@@ -64,7 +65,8 @@ async def reset_offsets(
 ) -> None:
     """Reset a group's committed offsets, to replay or skip records.
 
-    Stop the group's consumers first: it must have no active members.
+    Stop the group's consumers first: it must have no active members. A group that does not exist is created, with
+    a warning.
 
     \b
     Examples:
@@ -73,16 +75,28 @@ async def reset_offsets(
       kbroker group reset-offsets billing --by -100 --execute
     """
     from kbroker.client import groups
+    from kbroker.client.unknown_names import group_ids
 
     if (where is None) == (shift is None):
         raise click.UsageError("say where to go: either --to WHERE or --by N")
     async with session.cluster() as cluster:
         wanted = await requested_partitions(cluster, topics) if topics else None
         try:
-            old, new, asked, obstacle, notices = await plan_reset(cluster, group, wanted, where or shift or 0)
+            plan = await plan_reset(cluster, group, wanted, where or shift or 0)
+        except NoSuchGroup as error:
+            hint = did_you_mean(group, await group_ids(cluster))
+            raise Failure(
+                printable(f"{error}{hint or ': see kbroker group list, or create it with --topic and --to'}")
+            ) from None
         except NothingCommitted as error:
             fix = "go there with --to" if topics else "name its topics with --topic"
             raise Failure(f"{error}: {fix}") from None
+        old, new, asked, obstacle, notices, creates_group = plan
+        if creates_group:
+            hint = did_you_mean(group, await group_ids(cluster))
+            click.echo(
+                printable(f"warning: there is no group {group!r}, so the reset creates it{hint}"), err=True
+            )
         if execute:
             if obstacle is not None:
                 raise Failure(obstacle)
@@ -91,9 +105,8 @@ async def reset_offsets(
         _place_fields(place) | {"from": old.get(place), "to": new[place], "asked": asked.get(place)}
         for place in sorted(new)
     ]
-    session.show(
-        RESETS, rows, beside={"group": group, "executed": execute, "obstacle": obstacle, "notices": notices}
-    )
+    fields = {"group": group, "executed": execute, "obstacle": obstacle, "notices": notices}
+    session.show(RESETS, rows, beside=fields | {"creates_group": creates_group})
     if session.json:
         return
     for words in notices_of_moved_offsets(asked, new) + notices:

@@ -20,6 +20,10 @@ class NothingCommitted(ClientError):
     """A partition has no committed offset to shift, or a group has none at all."""
 
 
+class NoSuchGroup(NothingCommitted):
+    """A group that does not exist has no offsets to start from."""
+
+
 class Reset(NamedTuple):
     """The plan of a reset."""
 
@@ -28,6 +32,7 @@ class Reset(NamedTuple):
     asked: dict[Place, int]  # where offsets were named: `new` has the nearest ones that the logs have
     obstacle: str | None
     notices: list[str]  # of what the reset leaves out or drops
+    creates_group: bool
 
 
 async def plan_reset(
@@ -40,7 +45,9 @@ async def plan_reset(
     """
     old = {place: each.offset for place, each in (await committed(cluster, group)).items()}
     described = await _described(cluster, group)
-    notices = []
+    is_new, notices = described.group_state == DEAD, []
+    if is_new and (wanted is None or not isinstance(to, Position)):
+        raise NoSuchGroup(f"there is no group {group!r}")
     if wanted is None:
         spared = {topic for topic, _ in old}.intersection(described.repartition_topics or ())
         wanted = sorted(place for place in old if place[0] not in spared)
@@ -57,7 +64,7 @@ async def plan_reset(
         new = await within_logs(cluster, asked)
     if described.kind == SHARE:
         notices += await _notices_of_dropped_letters(cluster, group, new)
-    return Reset(old, new, asked, _obstacle(described), notices)
+    return Reset(old, new, asked, _obstacle(described), notices, is_new)
 
 
 async def _notices_of_dropped_letters(cluster: Cluster, group: str, new: Mapping[Place, int]) -> list[str]:

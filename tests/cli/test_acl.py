@@ -100,7 +100,77 @@ def test_a_denial_says_what_was_denied_and_how_to_allow_it(cli, acl):
     assert "kbroker acl allow USER OPERATION --cluster" in cli("user", "list", *ANNE, code=1).err
 
 
-def test_allowing_a_consumer_only_its_topic_tells_of_the_group(acl, on_cluster):
-    assert "kbroker acl allow zoe consume --group NAME" in acl("allow zoe consume --topic news").err
-    assert on_cluster == acl("allow zoe consume --topic news --group zoe").err
-    acl("remove zoe")
+def test_allowing_a_consumer_only_its_topic_tells_of_the_group(acl, broker, on_cluster):
+    broker.create_topic("news")
+
+    assert "kbroker acl allow anne consume --group NAME" in acl("allow anne consume --topic news").err
+    assert on_cluster == acl("allow anne consume --topic news --group zoe").err
+    acl("remove anne --topic news --group zoe")
+
+
+def test_a_user_who_may_only_list_groups_gets_the_list_without_their_lag(cli, acl, broker):
+    topic, admin = broker.create_topic("lagging"), ("--sasl-user", "admin")
+    cli("produce", topic, *admin, stdin=b"x\n")
+    for group in ("lag-seen", "lag-hidden-1", "lag-hidden-2"):
+        cli("group", "reset-offsets", group, "-t", topic, "--to", 0, "--execute", *admin)
+
+    def listed():
+        done = cli("group", "list", *ANNE)
+        return {row[0]: row[4:6] for row in done.rows if row[0].startswith("lag-")}, done.err
+
+    acl("allow anne describe --group lag-seen")
+    assert ({"lag-seen": ["0", "-"]}, "") == listed()
+    acl(f"allow anne describe --topic {topic}")
+    assert [topic, "0.00", "-"] == cli("topic", "rates", topic, "--interval", 1, *ANNE).rows[0][:3]
+    acl("allow anne describe --cluster")
+    rows, err = listed()
+    acl("remove anne describe --cluster")
+
+    assert {"lag-seen": ["0", "1"], "lag-hidden-1": ["-", "-"], "lag-hidden-2": ["-", "-"]} == rows
+    assert err.startswith("members and lag of lag-hidden-1 and 1 other group are unknown: you may not")
+
+
+def warnings_of(done):
+    return [line.removeprefix("warning: ") for line in done.err.splitlines() if line.startswith("warning: ")]
+
+
+def test_an_acl_for_a_mistyped_topic_or_prefix_is_stored_with_a_warning(acl, broker):
+    broker.create_topic("store.invoices")
+
+    mistyped = acl("allow * describe --topic store.invioces --topic store.invoices --group new")
+
+    assert 3 == len(mistyped.rows)
+    assert ["there is no topic 'store.invioces' yet: did you mean store.invoices?"] == warnings_of(mistyped)
+    assert ["no topic begins with 'stroe.' yet: did you mean store.?"] == warnings_of(
+        acl("deny * delete --topic stroe. --topic store. --prefixed")
+    )
+    assert "store.invioces" not in broker.topics()
+
+
+def test_an_acl_for_a_mistyped_user_is_stored_with_a_warning_each_time(cli, acl, tmp_path):
+    (tmp_path / "password").write_text(PASSWORD)
+    cli("user", "create", "dorothy", "--password-file", tmp_path / "password", "--sasl-user", "admin")
+
+    assert [] == warnings_of(acl("allow dorothy consume --group g"))
+    for _ in range(2):
+        [warning] = warnings_of(acl("allow dorohty consume --group g"))
+        assert warning.startswith("there is no SCRAM user 'dorohty'")
+        assert warning.endswith("did you mean dorothy?")
+
+
+def test_a_certificates_subject_is_compared_with_those_of_other_acls(acl):
+    assert [] == warnings_of(acl("allow CN=erin,O=shop consume --group g"))
+    assert [] == warnings_of(acl("allow CN=fred,O=shop consume --group g"))
+    assert ["no other ACL names the user 'CN=eirn,O=shop': did you mean CN=erin,O=shop?"] == warnings_of(
+        acl("allow CN=eirn,O=shop consume --group g")
+    )
+
+
+def test_an_administrator_is_not_warned_of_a_topic_that_it_may_not_see(cli, acl, broker):
+    broker.create_topic("unseen")
+    acl("allow anne alter --cluster")
+
+    done = cli("acl", "allow", "*", "alter-configs", "--topic", "unseen", *ANNE)
+    acl("remove anne alter --cluster")
+
+    assert [] == warnings_of(done)
