@@ -10,7 +10,9 @@ import click
 from kbroker.cli import group_offsets, group_progress
 from kbroker.cli.arguments import complete_groups
 from kbroker.cli.common import Failure, Session, name_silent_brokers, refuse_dashes, remote, yes_option
-from kbroker.cli.output import Column, Table, prints
+from kbroker.cli.output import JSON, NUMBER, PIPE, Column, Format, Row, Table, printable, prints
+from kbroker.client.lag import Lags, known_lag, lags_of
+from kbroker.sizes import counted
 
 GROUPS = Table(
     "One row for each group.",
@@ -18,6 +20,21 @@ GROUPS = Table(
     Column("state", "state", "Its state, such as `Stable` or `Empty`."),
     Column("type", "type", "`classic`, `consumer`, `share` or `streams`."),
     Column("protocol_type", "protocol", "The protocol type of its members, such as `consumer` or `connect`."),
+    Column("members", "members", "The number of its members.", NUMBER),
+    Column(
+        "lag",
+        "lag",
+        "Offsets that it has yet to consume, in the partitions whose lag is known. "
+        "A terminal shows `>=` if there are others.",
+        Format(is_right=True, on_terminal=lambda lag, row: f">= {lag}" if row["unknown_partitions"] else lag),
+    ),
+    Column(
+        "unknown_partitions",
+        "unknown partitions",
+        "The number of its partitions whose lag is unknown, because nothing was committed or no leader responds.",
+        NUMBER,
+        (PIPE, JSON),
+    ),
 )
 
 
@@ -31,7 +48,10 @@ def group() -> None:
 @remote
 @prints(GROUPS)
 async def list_(session: Session, state: str | None) -> None:
-    """List consumer groups, share groups and streams groups.
+    """List consumer groups, share groups and streams groups, with their members and lag.
+
+    Members and lag are unknown for a group that you may not describe. The lag leaves out topics that you may not
+    describe.
 
     \b
     Examples:
@@ -42,20 +62,44 @@ async def list_(session: Session, state: str | None) -> None:
 
     async with session.cluster() as cluster:
         found = await list_groups(cluster)
+        is_complete = not cluster.silent
+        chosen = [each for each in found if state is None or each.group_state.lower() == state.lower()]
+        lags = await lags_of(cluster, chosen)
     name_silent_brokers(cluster)
-    chosen = [each for each in found if state is None or each.group_state.lower() == state.lower()]
     rows = [
         {
             "group": each.group_id,
             "state": each.group_state or None,
             "type": each.group_type or None,
             "protocol_type": each.protocol_type or None,
+            **_members_and_lag(each.group_id, lags),
         }
         for each in chosen
     ]
     session.show(GROUPS, rows)
-    if cluster.silent:  # no row can show what is missing
+    _name_unknown_lags(lags)
+    if not is_complete:  # no row can show what is missing
         raise Failure("the list is incomplete: see kbroker cluster status")
+
+
+def _members_and_lag(group: str, lags: Lags) -> Row:
+    if group not in lags.found:
+        return {"members": None, "lag": None, "unknown_partitions": None}
+    described, progress = lags.found[group]
+    lag, unknown = known_lag(row.lag for row in progress)
+    return {"members": len(described.members), "lag": lag, "unknown_partitions": unknown}
+
+
+def _name_unknown_lags(lags: Lags) -> None:
+    """Say on stderr why groups have no members and lag, in one line for each cause."""
+    from kbroker.cli.fixes import say
+
+    by_cause: dict[str, list[str]] = defaultdict(list)
+    for name, error in sorted(lags.errors.items()):
+        by_cause[say(error)].append(name)
+    for cause, (first, *others) in by_cause.items():
+        groups = f"{first} and {counted(len(others), 'other group')}" if others else first
+        click.echo(printable(f"members and lag of {groups} are unknown: {cause}"), err=True)
 
 
 @group.command()

@@ -26,7 +26,7 @@ from kbroker.cli.output import (
     prints,
     show,
 )
-from kbroker.client.lag import Progress, progress_of, total_lag
+from kbroker.client.lag import Progress, known_lag, progress_of, total_lag
 from kbroker.client.open_transactions import Hold, Status, holds
 
 if TYPE_CHECKING:
@@ -137,7 +137,7 @@ async def describe(session: Session, group: str) -> None:
         )
         return
     count = len(described.members)
-    heading(f"{group}  {state}, {count} member{_plural_s(count)}, lag {lag_in_words(rows)}")
+    heading(f"{group}  {state}, {count} member{_plural_s(count)}, lag {_lag_in_words(rows)}")
     for words in _why_no_task_runs(described):
         click.echo(printable(words), err=not on_terminal())
     rows += _without_partitions(described)
@@ -262,13 +262,12 @@ def _print_tasks(described: Description) -> None:
         show(TASKS, rows)
 
 
-def lag_in_words(rows: list[Progress]) -> str:
-    """The whole group's, and how much is not known of it."""
-    lags = [row.lag for row in rows if row.lag is not None]
-    unknown = len(rows) - len(lags)
-    if not lags:
+def _lag_in_words(rows: list[Progress]) -> str:
+    """Return the whole group's lag, and how much of it is not known."""
+    lag, unknown = known_lag(row.lag for row in rows)
+    if lag is None:
         return "unknown"
-    return f"{sum(lags)}{f' + {unknown} partition{_plural_s(unknown)} unknown' if unknown else ''}"
+    return f"{lag}{f' + {unknown} partition{_plural_s(unknown)} unknown' if unknown else ''}"
 
 
 def _plural_s(count: int) -> str:

@@ -250,6 +250,15 @@ class Cluster:
             known = self._coordinators[group] = answer.node_id, Address(answer.host, answer.port)
         return await self._reach(*known, patient=patient)
 
+    def note_coordinator(self, node: int, groups: Iterable[str]) -> None:
+        """Remember the broker that has listed groups as their coordinator, which saves a FindCoordinator for each."""
+        if node in self.brokers:
+            self._coordinators.update(dict.fromkeys(groups, (node, self.brokers[node])))
+
+    def known_coordinator(self, group: str) -> int | None:
+        """Return the broker that was last seen to coordinate a group, without asking."""
+        return self._coordinators[group][0] if group in self._coordinators else None
+
     async def transaction_coordinator_id(self, transactional_id: str) -> int:
         """Return the id of the broker that coordinates a transactional id."""
         request = FindCoordinatorRequest(key=transactional_id, key_type=TRANSACTION)

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from kbroker.client.admin import Place
 from kbroker.client.connection import Connection
 from kbroker.client.errors import raise_error
+from kbroker.client.tasks import all_of
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.protocol.messages import consumer_protocol
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
@@ -63,16 +64,39 @@ class Description(NamedTuple):
     repartition_topics: Sequence[str] | None = None
 
 
-# Asks a group's coordinator. None: it has no group of this kind and name.
-Describer = Callable[[Connection, str], Awaitable[Description | None]]
+class _Api(NamedTuple):
+    """The request that describes groups of one kind, and the reader of a group in its response."""
+
+    request: Callable[[list[str]], Message]
+    read: Callable[[Connection, Any], Awaitable[Description | None]]
+    not_of_the_kind: tuple[ErrorCode, ...] = _NOT_OF_THE_KIND
 
 
-async def _classic(coordinator: Connection, group: str) -> Description | None:
-    [found] = (await coordinator.ask(DescribeGroupsRequest(groups=[group]))).groups
-    if found.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
-        return None
-    raise_error(found)
-    if found.group_state == DEAD:  # before v6 a broker says it so
+async def describe_as(kind: str, coordinator: Connection, group: str) -> Description | None:
+    """Describe a group as one of `KINDS`. None: its coordinator has no group of this kind and name."""
+    api = _APIS[kind]
+    for found in await _ask(coordinator, api.request([group])):
+        if found.error_code not in api.not_of_the_kind:
+            raise_error(found)
+            return await api.read(coordinator, found)
+    return None
+
+
+async def describe_all_as(kind: str, coordinator: Connection, groups: list[str]) -> dict[str, Description]:
+    """Describe groups of one coordinator by one request. Those of another kind, or with an error, are left out."""
+    api = _APIS[kind]
+    told = [found for found in await _ask(coordinator, api.request(groups)) if not found.error_code]
+    return {
+        each.group_id: each for each in await all_of(api.read(coordinator, found) for found in told) if each
+    }
+
+
+async def _ask(coordinator: Connection, request: Message) -> list[Any]:
+    return list((await coordinator.ask(request)).groups) if coordinator.offers(type(request)) else []
+
+
+async def _classic(coordinator: Connection, found: Any) -> Description | None:
+    if found.group_state == DEAD:  # before v6 a broker says so that there is no such group
         return None
     members = [
         Member(
@@ -85,7 +109,9 @@ async def _classic(coordinator: Connection, group: str) -> Description | None:
         )
         for each in found.members
     ]
-    return Description(group, CLASSIC, found.group_state, found.protocol_type, found.protocol_data, members)
+    return Description(
+        found.group_id, CLASSIC, found.group_state, found.protocol_type, found.protocol_data, members
+    )
 
 
 def _classic_places(assignment: bytes) -> list[Place]:
@@ -96,21 +122,7 @@ def _classic_places(assignment: bytes) -> list[Place]:
     return sorted((each.topic, index) for each in read.assigned_partitions for index in each.partitions)
 
 
-async def _described(coordinator: Connection, request: Message) -> Any:
-    """Return the one group of a request's answer. None if it is of another kind, or the broker lacks the API."""
-    if not coordinator.offers(type(request)):
-        return None
-    [found] = (await coordinator.ask(request)).groups
-    if found.error_code in _NOT_OF_THE_KIND:
-        return None
-    raise_error(found)
-    return found
-
-
-async def _consumer(coordinator: Connection, group: str) -> Description | None:
-    found = await _described(coordinator, ConsumerGroupDescribeRequest(group_ids=[group]))
-    if found is None:
-        return None
+async def _consumer(coordinator: Connection, found: Any) -> Description:
     members = [
         Member(
             each.member_id,
@@ -125,14 +137,12 @@ async def _consumer(coordinator: Connection, group: str) -> Description | None:
         for each in found.members
     ]
     epochs = found.group_epoch, found.assignment_epoch
-    return Description(group, CONSUMER, found.group_state, CONSUMER, found.assignor_name, members, *epochs)
+    return Description(
+        found.group_id, CONSUMER, found.group_state, CONSUMER, found.assignor_name, members, *epochs
+    )
 
 
-async def describe_share_group(coordinator: Connection, group: str) -> Description | None:
-    """Describe a share group: a `Describer`."""
-    found = await _described(coordinator, ShareGroupDescribeRequest(group_ids=[group]))
-    if found is None:
-        return None
+async def _share(coordinator: Connection, found: Any) -> Description:
     members = [
         Member(
             each.member_id,
@@ -146,19 +156,20 @@ async def describe_share_group(coordinator: Connection, group: str) -> Descripti
         for each in found.members
     ]
     epochs = found.group_epoch, found.assignment_epoch
-    return Description(group, SHARE, found.group_state, SHARE, found.assignor_name, members, *epochs)
+    return Description(found.group_id, SHARE, found.group_state, SHARE, found.assignor_name, members, *epochs)
 
 
 def _places(topics: Iterable[Any]) -> list[Place]:
     return sorted((each.topic_name, index) for each in topics for index in each.partitions)
 
 
-async def _streams(coordinator: Connection, group: str) -> Description | None:
+def _streams_request(groups: list[str]) -> Message:
     from kbroker.protocol.messages.streams_groups import StreamsGroupDescribeRequest
 
-    found = await _described(coordinator, StreamsGroupDescribeRequest(group_ids=[group]))
-    if found is None:
-        return None
+    return StreamsGroupDescribeRequest(group_ids=groups)
+
+
+async def _streams(coordinator: Connection, found: Any) -> Description:
     subtopologies = (found.topology and found.topology.subtopologies) or []
     inputs = {
         each.subtopology_id: [*each.source_topics, *(topic.name for topic in each.repartition_source_topics)]
@@ -188,7 +199,7 @@ async def _streams(coordinator: Connection, group: str) -> Description | None:
     repartition = sorted({topic.name for each in subtopologies for topic in each.repartition_source_topics})
     epochs, assignor = (found.group_epoch, found.assignment_epoch), found.assignor_name or ""
     return Description(
-        group, STREAMS, found.group_state, STREAMS, assignor, members, *epochs, missing, repartition
+        found.group_id, STREAMS, found.group_state, STREAMS, assignor, members, *epochs, missing, repartition
     )
 
 
@@ -218,4 +229,12 @@ def _tasks_of(member: Any) -> Tasks:
     )
 
 
-DESCRIBERS: tuple[Describer, ...] = (_classic, _consumer, describe_share_group, _streams)
+_APIS = {
+    CLASSIC: _Api(
+        lambda groups: DescribeGroupsRequest(groups=groups), _classic, (ErrorCode.GROUP_ID_NOT_FOUND,)
+    ),
+    CONSUMER: _Api(lambda groups: ConsumerGroupDescribeRequest(group_ids=groups), _consumer),
+    SHARE: _Api(lambda groups: ShareGroupDescribeRequest(group_ids=groups), _share),
+    STREAMS: _Api(_streams_request, _streams),
+}
+KINDS = tuple(_APIS)

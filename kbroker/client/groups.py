@@ -10,8 +10,9 @@ from typing import NamedTuple
 from kbroker.client import share_offsets
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Connection
 from kbroker.client.errors import error_about, error_of, raise_error
-from kbroker.client.group_kinds import CONSUMER, DESCRIBERS, Describer, Description
+from kbroker.client.group_kinds import CONSUMER, KINDS, Description, describe_as
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import (
     DeleteGroupsRequest,
@@ -26,11 +27,12 @@ from kbroker.protocol.messages.offsets import (
     OffsetDeleteRequestPartition,
     OffsetDeleteRequestTopic,
     OffsetFetchRequest,
+    OffsetFetchRequestGroup,
     OffsetFetchRequestTopic,
 )
 
 ONE_GROUP = 7  # the last version of OffsetFetch that is about one group
-TOPIC_NAMES = 9  # the last version of OffsetCommit that names topics
+TOPIC_NAMES = 9  # the last version of OffsetCommit and OffsetFetch that names topics
 
 
 class Committed(NamedTuple):
@@ -54,6 +56,8 @@ async def list_groups(cluster: Cluster) -> list[ListedGroup]:
         return await cluster.retry(ask)
 
     found = await cluster.ask_each(list(cluster.brokers), groups_of)
+    for node, groups in found.items():
+        cluster.note_coordinator(node, (group.group_id for group in groups))
     return sorted((group for groups in found.values() for group in groups), key=lambda group: group.group_id)
 
 
@@ -75,18 +79,28 @@ async def describe_group(cluster: Cluster, group: str) -> Description:
 
     Each kind has its own API, and the others do not find the group. Of an unknown kind we know what the list says.
     """
-    for describe in DESCRIBERS:
-        described = await cluster.retry(partial(_describe, cluster, group, describe))
-        if described is not None:
-            return described
+    if described := await _of_any_kind(cluster, group):
+        return described
     for listed in await list_groups(cluster):
         if listed.group_id == group:
             return Description(group, listed.group_type.lower(), listed.group_state, listed.protocol_type)
     raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"there is no group {group!r}")
 
 
-async def _describe(cluster: Cluster, group: str, describe: Describer) -> Description | None:
-    return await describe(await cluster.coordinator(group), group)
+async def describe_listed(cluster: Cluster, listed: ListedGroup) -> Description | None:
+    """Describe a group of a list, mostly by one request. None: it is gone by now, or of an unknown kind."""
+    return await _of_any_kind(cluster, listed.group_id, likely=listed.group_type.lower())
+
+
+async def _of_any_kind(cluster: Cluster, group: str, *, likely: str = "") -> Description | None:
+    for kind in sorted(KINDS, key=lambda kind: kind != likely):
+        if described := await cluster.retry(partial(_describe, cluster, group, kind)):
+            return described
+    return None
+
+
+async def _describe(cluster: Cluster, group: str, kind: str) -> Description | None:
+    return await describe_as(kind, await cluster.coordinator(group), group)
 
 
 async def delete_group(cluster: Cluster, group: str) -> None:
@@ -142,6 +156,28 @@ async def committed(
         return found
     starts = (await share_offsets.start_offsets(cluster, group)).items()
     return {place: Committed(at.offset, "", at.leader_epoch) for place, at in starts if at.offset is not None}
+
+
+async def committed_of_all(coordinator: Connection, groups: list[str]) -> dict[str, dict[Place, int]]:
+    """Return the offsets of one coordinator's groups by one request.
+
+    Groups with an error are left out, and before Kafka 3.0 all are.
+    """
+    if not groups or coordinator.version(OffsetFetchRequest) <= ONE_GROUP:
+        return {}
+    request = OffsetFetchRequest(
+        groups=[OffsetFetchRequestGroup(group_id=group, topics=None) for group in groups]
+    )
+    found = {}
+    for group in (await coordinator.ask(request, newest=TOPIC_NAMES)).groups:
+        parts = [(topic.name, part) for topic in group.topics for part in topic.partitions]
+        if not group.error_code and not any(part.error_code for _, part in parts):
+            found[group.group_id] = {
+                (topic, part.partition_index): part.committed_offset
+                for topic, part in parts
+                if part.committed_offset >= 0
+            }
+    return found
 
 
 async def commit(

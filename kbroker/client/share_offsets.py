@@ -8,7 +8,7 @@ from typing import NamedTuple
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import error_about, error_of, raise_error
-from kbroker.client.group_kinds import describe_share_group
+from kbroker.client.group_kinds import SHARE, describe_as
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages import share_offsets as m
 
@@ -25,7 +25,7 @@ async def is_share_group(cluster: Cluster, group: str) -> bool:
     """Tell whether a group exists and is a share group."""
 
     async def ask() -> bool:
-        return await describe_share_group(await cluster.coordinator(group), group) is not None
+        return await describe_as(SHARE, await cluster.coordinator(group), group) is not None
 
     return await cluster.retry(ask)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 
 import pytest
 
@@ -11,6 +12,7 @@ from kbroker.protocol.messages import streams_groups
 from tests.cli.conftest import ending, on_terminal
 from tests.support.peers import Endpoint
 from tests.support.raw_consumers import RawConsumer, Scene
+from tests.support.raw_share import Queue
 from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopology, word_count
 from tests.support.waiting import eventually
 
@@ -30,6 +32,11 @@ def filled(cli, topic):
     for partition in range(3):
         cli("produce", topic, "-p", partition, stdin=b"".join(b"%d-%d\n" % (partition, n) for n in range(3)))
     return topic
+
+
+def listed(cli, group):
+    [row] = [each for each in cli("group", "list", "-o", "json").json if each["group"] == group]
+    return row["type"], row["members"], row["lag"], row["unknown_partitions"]
 
 
 def test_a_group_resumes_at_its_committed_offsets(cli, filled, group):
@@ -52,8 +59,8 @@ def test_groups_are_listed_and_described_with_their_lag(cli, filled, group):
     cli("consume", filled, "-g", group, "-e")
     cli("produce", filled, "-p", 1, stdin=b"new\nnewer\n")
 
-    assert [group, "Empty", "classic", "consumer"] in cli("group", "list").rows
-    assert [group, "Empty", "classic", "consumer"] not in cli("group", "list", "--state", "stable").rows
+    assert [group, "Empty", "classic", "consumer", "0", "2", "0"] in cli("group", "list").rows
+    assert group not in [row[0] for row in cli("group", "list", "--state", "stable").rows]
     lags = [
         (int(row[1]), int(row[2]), int(row[3]), int(row[4])) for row in cli("group", "describe", group).rows
     ]
@@ -74,6 +81,8 @@ def test_a_lag_that_is_not_known_is_not_zero(cli, process, filled, group):
     assert (None, [2, None, None]) == (told["lag"], [part["lag"] for part in told["partitions"]])
     shown = on_terminal(process, "group", "describe", group)
     assert f"{group}  Stable, 1 member, lag 2 + 2 partitions unknown".encode() in shown
+    assert ("classic", 1, 2, 2) == listed(cli, group)
+    assert re.search(rf"{group} .* 1 +>= 2\s", on_terminal(process, "group", "list").decode())
     ending(member)
 
 
@@ -149,6 +158,8 @@ def test_a_reset_to_an_offset_out_of_range_is_reported(cli, filled, group, move,
 
 
 def test_a_time_in_seconds_moves_a_group_to_that_time(cli, filled, group):
+    cli("consume", filled, "-g", group, "-e")
+
     def moved(to):
         planned = cli("group", "reset-offsets", group, "--topic", f"{filled}:1", "--to", to)
         return planned.rows[0][3], planned.err
@@ -185,7 +196,7 @@ def test_a_group_is_deleted_with_its_offsets(cli, filled, group):
         (
             ["reset-offsets", "never-was", "--to", "end"],
             1,
-            "has committed nothing: name its topics with --topic",
+            "there is no group 'never-was'",
         ),
         (["reset-offsets", "g"], 2, "say where to go"),
         (["reset-offsets", "g", "--to", "end", "--by", "1"], 2, "say where to go"),
@@ -331,3 +342,42 @@ def test_consume_joins_a_group_of_the_consumer_protocol_as_a_classic_member(cli,
 
         assert 9 == len(cli("consume", filled, "-g", group, "-e").out.split())
         assert ["a"] == [each.member_id for each in scene.describe().members]
+
+
+def test_the_list_has_members_and_lag_of_consumer_share_and_streams_groups(cli, broker, group):
+    at = Endpoint(broker.bootstrap_servers)
+    with (
+        Scene(at, f"{group}-c") as scene,
+        Queue(at, f"{group}-q") as queue,
+        StreamsScene(at, group) as streams,
+    ):
+        scene.commit("a", RawConsumer(scene, "a").join().epoch, [0])
+        cli("produce", f"{group}-c", "-p", 0, stdin=b"x\n" * 100)
+        queue.produce(5)
+        worker = queue.worker()
+        worker.take()
+        queue.worker()
+        cli("produce", group, "-p", 0, stdin=b"x\n" * 4)
+        cli("group", "reset-offsets", group, "--topic", f"{group}:0", "--to", 1, "--execute")
+        RawStreamer(streams, "a", [subtopology("0", [group, "not-yet"])]).join()
+
+        [first, *others] = cli("group", "describe", f"{group}-c", "-o", "json").json["partitions"]
+        assert ("consumer", 1, 100 - first["committed"], len(others)) == listed(cli, f"{group}-c")
+        assert ("share", 2, 5, 0) == listed(cli, f"{group}-q")
+        assert ("streams", 1, 3, 0) == listed(cli, group)
+
+
+def test_a_reset_warns_before_it_creates_a_mistyped_group(cli, filled):
+    cli("consume", filled, "-g", "invoicing", "-e")
+    reset = ("--topic", filled, "--to", "beginning")
+    warning = "warning: there is no group 'invoicng', so the reset creates it: did you mean invoicing?\n"
+
+    assert "warning" not in cli("group", "reset-offsets", "invoicing", *reset).err
+    assert cli("group", "reset-offsets", "invoicng", *reset).err.startswith(warning)
+    for incomplete in (("--to", "end"), ("--topic", filled, "--by", 1)):
+        refused = cli("group", "reset-offsets", "invoicng", *incomplete, code=1)
+        assert "Error: there is no group 'invoicng': did you mean invoicing?\n" == refused.err
+
+    done = cli("group", "reset-offsets", "invoicng", *reset, "--execute", "-o", "json")
+
+    assert (True, True) == (done.json["creates_group"], done.err.startswith(warning))

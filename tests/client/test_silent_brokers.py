@@ -5,13 +5,13 @@ import socket
 
 import pytest
 
-from kbroker.client import admin, connection
+from kbroker.client import admin, connection, groups, lag
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.errors import GivenUp
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
-from kbroker.testing import Broker
+from kbroker.testing import Broker, FaultyBroker
 
 pytestmark = pytest.mark.slow
 
@@ -103,3 +103,22 @@ async def test_a_partition_that_does_not_tell_its_end_is_left_out(address, monke
         cluster.short_wait_seconds = 0.3
 
         assert {("t", 1): 0} == await admin.known_offsets(cluster, [("t", 0), ("t", 1)], admin.LATEST)
+
+
+async def test_a_group_that_is_refused_or_never_loaded_leaves_the_lags_of_the_others():
+    with FaultyBroker() as broker:
+        broker.create_topic("t")
+        host, port = broker.bootstrap_servers.split(":")
+        async with asyncio.timeout(LIMIT_S), Cluster([Address(host, int(port))]) as cluster:
+            for group in ("loading", "refused", "sound"):
+                await groups.commit(cluster, group, {("t", 0): 0})
+            broker.error("OffsetFetch", "COORDINATOR_LOAD_IN_PROGRESS", group="loading", times=None)
+            broker.error("DescribeGroups", "GROUP_AUTHORIZATION_FAILED", group="refused", times=None)
+            listed = await groups.list_groups(cluster)
+            cluster.short_wait_seconds = 2.0
+
+            found, errors = await lag.lags_of(cluster, listed)
+
+    assert {"sound": [0]} == {group: [row.lag for row in rows] for group, (_, rows) in found.items()}
+    assert isinstance(errors["loading"], GivenUp)
+    assert ErrorCode.GROUP_AUTHORIZATION_FAILED == errors["refused"].code

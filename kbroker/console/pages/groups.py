@@ -17,10 +17,9 @@ from kbroker.client.dead_letters import DeadLetters, Letter, dead_letters_of, ne
 from kbroker.client.errors import ClientError
 from kbroker.client.group_kinds import SHARE, Description
 from kbroker.client.groups import describe_group, list_groups
-from kbroker.client.lag import Progress, progress_of
+from kbroker.client.lag import Progress, known_lag, lags_of, progress_of
 from kbroker.client.open_transactions import Hold, holds
 from kbroker.client.retries import Retries, retries_of
-from kbroker.client.tasks import all_of
 from kbroker.client.unread import Spot, Unread, first_unread
 from kbroker.console.page import Missing, Page
 from kbroker.console.tables import Keys, Order
@@ -33,7 +32,6 @@ OFFSETS_TOPIC = "__consumer_offsets"
 LAGS_SECONDS, RECORDS_SECONDS, HOLDS_SECONDS = 3.0, 1.5, 2.0
 # In place of LAGS_SECONDS where the choice or the order of a list's rows depends on all groups.
 ALL_LAGS_SECONDS = 5.0
-GROUPS_AT_ONCE = 16
 EXPLAINED_MAX = 5  # partitions of a group, the furthest behind first
 LETTERS_SHOWN, LETTERS_SECONDS = 10, 1.0
 
@@ -159,19 +157,11 @@ async def _asked(
     page: Page, rows: Sequence[GroupRow], seconds: float, *, topic: str | None = None
 ) -> list[GroupRow]:
     """Return rows with the members and lags that the groups tell within a time; with `topic`, the lags in it alone."""
-    found: dict[str, tuple[Description, list[Progress]]] = {}
-    waiting = (row.listed.group_id for row in rows)
-
-    async def ask() -> None:
-        for group in waiting:
-            with suppress(KafkaError, ClientError):  # the group's own page names the cause
-                described = await describe_group(page.cluster, group)
-                progress = await progress_of(page.cluster, described)
-                found[group] = described, [each for each in progress if topic in (None, each.topic)]
-
-    with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await all_of(ask() for _ in range(GROUPS_AT_ONCE))
+    lags = await lags_of(page.cluster, [row.listed for row in rows], seconds=seconds)
+    found = {  # a group's own page names the cause of its error
+        group: (described, [each for each in progress if topic in (None, each.topic)])
+        for group, (described, progress) in lags.found.items()
+    }
     unread = await _unread(page, [each for _, progress in found.values() for each in progress])
     told = {
         group: (described, _total(_standings(progress, unread)))
@@ -263,10 +253,8 @@ def _standings(rows: Sequence[Progress], unread: Mapping[Spot, Unread]) -> list[
 
 
 def _total(standings: Sequence[Standing]) -> Total:
-    lags = [each.lag for each in standings if each.lag is not None]
     return Total(
-        sum(lags) if lags else None,
-        len(standings) - len(lags),
+        *known_lag(each.lag for each in standings),
         min((each.since_ms for each in standings if each.since_ms is not None), default=None),
         sorted({each.place[0] for each in standings}),
     )
