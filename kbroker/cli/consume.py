@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from typing import TYPE_CHECKING
 
 import click
@@ -20,6 +20,19 @@ if TYPE_CHECKING:
     from kbroker.cli.records.sinks import Sink
     from kbroker.client.admin import Place
     from kbroker.client.cluster import Cluster
+
+
+def _not_blank(ctx: click.Context, param: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
+    if not all(map(str.strip, texts)):
+        raise click.BadParameter("an empty text chooses nothing: is a shell's variable not set?")
+    return texts
+
+
+def _header_conditions(
+    ctx: click.Context, param: click.Parameter, given: tuple[str, ...]
+) -> list[tuple[str, str | None]]:
+    parts = (each.partition("=") for each in _not_blank(ctx, param, given))
+    return [(name, value if equals else None) for name, equals, value in parts]
 
 
 @click.command()
@@ -49,7 +62,9 @@ if TYPE_CHECKING:
     multiple=True,
     help="Consume only this partition of each topic. Repeatable.",
 )
-@click.option("-n", "--max-records", type=click.IntRange(1), metavar="N", help="Exit after N records.")
+@click.option(
+    "-n", "--max-records", type=click.IntRange(1), metavar="N", help="Exit after N printed records."
+)
 @click.option(
     "-e",
     "--stop-at-end",
@@ -69,6 +84,48 @@ if TYPE_CHECKING:
     default="read_uncommitted",
     show_default=True,
     help="The isolation level. read_committed skips aborted transactions and waits for open ones.",
+)
+@click.option(
+    "-k",
+    "--record-key",
+    "keys",
+    multiple=True,
+    metavar="KEY",
+    help="Print only records with exactly this key. 1003 finds the text and the integer. Repeatable, for any of several.",
+)
+@click.option(
+    "-H",
+    "--header",
+    "headers",
+    multiple=True,
+    metavar="NAME[=VALUE]",
+    callback=_header_conditions,
+    help="Print only records that have this header, with exactly this value if one is given. Repeatable.",
+)
+@click.option(
+    "--value",
+    "values",
+    multiple=True,
+    metavar="TEXT",
+    callback=_not_blank,
+    help="Print only records whose decoded value contains this text, in any case. Repeatable.",
+)
+@click.option(
+    "--search",
+    "texts",
+    multiple=True,
+    metavar="TEXT",
+    callback=_not_blank,
+    help="Print only records that contain this text in the key, the value or a header, in any case. Repeatable.",
+)
+@click.option(
+    "--filter",
+    "expressions",
+    multiple=True,
+    metavar="JMESPATH",
+    callback=_not_blank,
+    help="Print only records for which this expression over key, value, headers, partition, offset and timestamp "
+    "is true. Repeatable.",
 )
 @click.option(
     "-K",
@@ -111,6 +168,11 @@ async def consume(
     stop_at_end: bool,
     group: str | None,
     isolation: str,
+    keys: tuple[str, ...],
+    headers: list[tuple[str, str | None]],
+    values: tuple[str, ...],
+    texts: tuple[str, ...],
+    expressions: tuple[str, ...],
     key_separator: str | None,
     form: str | None,
     value_as: str | None,
@@ -123,6 +185,8 @@ async def consume(
     By default it prints each value as a line, from the earliest offset on, and waits for new records until Ctrl-C.
     It commits offsets only with --group.
 
+    A record is printed if it passes all filters. A group's offsets also move past the records that do not.
+
     \b
     Examples:
       kbroker consume greetings -e
@@ -131,6 +195,8 @@ async def consume(
       kbroker consume orders -p 0 --from -10 -e -K :
       kbroker consume counts --from 2h --until 1h -K : --key-as int --value-as auto
       kbroker consume orders -e --schema-registry localhost:8081
+      kbroker consume orders -e -k ann -H source=web
+      kbroker consume orders -e --filter 'value.total > `100`'
     """
     from kbroker.cli.reading import Reader, check_until, follow, read_to_ends
 
@@ -148,20 +214,35 @@ async def consume(
     if form is not None and (key_separator is not None or session.json):
         raise click.UsageError("--format says all that is printed: leave --key-separator and --output out")
     has_keys = key_separator is not None or form is not None or session.json
-    if key_as is not None and not has_keys:
+    conditions = (keys, headers, values, texts, expressions)
+    if key_as is not None and not has_keys and not any(conditions):
         raise click.UsageError("--key-as needs keys in the output: add -K SEPARATOR, -f FORMAT or -o json")
     printing = sink(session, key_separator, form, raw)
     if is_typed():  # an address in the environment or in a file must not change the output of scripts
         key_as, value_as = key_as or (AUTO if has_keys else None), value_as or AUTO
     stop_at_end = stop_at_end or until is not None
-    async with session.cluster() as cluster, AsyncExitStack() as stack:
-        decoding = None
-        if key_as or value_as:
+    async with AsyncExitStack() as stack:
+        catalog = decoding = search = None
+        if (key_as or value_as or any(conditions)) and (
+            registry := registry_of(session.reach, schema_registry)
+        ):
+            from kbroker.client.schemas.catalog import Catalog
+
+            catalog = stack.enter_context(closing(Catalog(registry)))
+        if (key_as and has_keys) or value_as:
             from kbroker.cli.records.decoding import Decoding
 
-            registry = registry_of(session.reach, schema_registry)
-            decoding = Decoding(printing, key_as=key_as, value_as=value_as, registry=registry)
-            stack.callback(decoding.close)
+            decoding = Decoding(
+                printing, key_as=key_as if has_keys else None, value_as=value_as, catalog=catalog
+            )
+        if any(conditions):
+            from kbroker.cli.records.searching import searching
+            from kbroker.client.record_search import Criteria
+
+            search = stack.enter_context(
+                searching(Criteria(*conditions), key_as=key_as, value_as=value_as, catalog=catalog)
+            )
+        cluster = await stack.enter_async_context(session.cluster())
         chosen = [
             place
             for topic in dict.fromkeys(topics)
@@ -176,6 +257,7 @@ async def consume(
             isolation=LEVELS[isolation],
             until=until,
             decoding=decoding,
+            search=search,
         )
         if group is not None:
             from kbroker.cli.reading import read_as_member

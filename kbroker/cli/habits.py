@@ -17,10 +17,6 @@ _LINES = (
 )
 _ENDS = "consume goes on until Ctrl-C; -e stops at what is there now, -n N after N records"
 _TIMES = "--from takes a time, too: 1h, 10:30, 2026-11-24T10:00:00Z"
-_BY_KEY = (
-    "consume has no filter for keys: kbroker consume TOPIC -e -o json | jq 'select(.key == \"KEY\")' prints the "
-    "records of one, and -K SEPARATOR prints keys"
-)
 _NEEDLESS = "leave it out"
 _LISTS = "say kbroker topic list, kbroker topic describe TOPIC, or kbroker cluster status"
 _OFFSETS = "kbroker consume TOPIC -p 0 --from @MILLISECONDS -e -n 1 -f '%o\\n' prints the offset at a time"
@@ -73,7 +69,7 @@ ELSEWHERE = {
         "--from-beginning": "consume begins there, unless --from says otherwise",
         "--offset": "--from OFFSET says where to begin",
         "--print-key": _KEYS,
-        **dict.fromkeys(("-k", "--record-key"), _BY_KEY),
+        **dict.fromkeys(("--grep", "--regex"), "--search TEXT finds a text, and --filter takes JMESPath"),
         "--since": _TIMES,
         "--offset-reset": "--from says where to begin",
         "--tail": "--from -N begins N records before the end",
@@ -117,7 +113,9 @@ _VERBS = {
     **dict.fromkeys(("status", "ping", "check", "health"), "say kbroker doctor, or kbroker cluster status"),
     **dict.fromkeys(("cat", "tail", "read", "subscribe"), "say kbroker consume"),
     **dict.fromkeys(("send", "publish", "write"), "say kbroker produce"),
-    **dict.fromkeys(("offsets", "lag"), "say kbroker group describe"),
+    "offsets": "say kbroker group describe",
+    "lag": "say kbroker group list, or kbroker group describe",
+    **dict.fromkeys(("top", "rates", "throughput"), "say kbroker topic rates"),
     **dict.fromkeys(("txn", "transactions"), "say kbroker transaction"),
     "help": "say kbroker --help",
     "version": "say kbroker --version",
@@ -131,6 +129,7 @@ _SUBVERBS = {
     **dict.fromkeys(("decommission", "unregister", "delete"), ("remove",)),
     **dict.fromkeys(("rebalance", "reassign"), ("balance",)),
     **dict.fromkeys(("du", "logdirs"), ("size", "status")),
+    **dict.fromkeys(("top", "analyze", "stats", "throughput"), ("rates",)),
     **dict.fromkeys(("add-partitions", "alter-config"), ("alter",)),
     **dict.fromkeys(("rm", "remove", "drop"), ("delete", "remove")),
     **dict.fromkeys(("offset-delete", "offsets-delete", "remove-offsets"), ("delete-offsets",)),
@@ -158,7 +157,7 @@ _OF_VALUES = {
 # By the verb: what a user may want who gives `--key`, the option for TLS, something that is no file.
 _OF_KEY = {
     "produce": "the key of a record is given by -k KEY, or stands in its line: echo k1:value | kbroker produce TOPIC -K :",
-    "consume": _BY_KEY,
+    "consume": "-k KEY prints only the records with this key, and -K SEPARATOR prints keys",
 }
 
 _OF_RECORDS = ("produce", "consume")

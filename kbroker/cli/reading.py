@@ -28,6 +28,7 @@ from kbroker.protocol.records import Record, RecordBatch
 
 if TYPE_CHECKING:
     from kbroker.cli.records.decoding import Decoding
+    from kbroker.client.record_search import Search
 
 # As Kafka's consumers: how often a group learns how far we came.
 COMMIT_EVERY_SECONDS = 5.0
@@ -36,7 +37,7 @@ ASK_AGAIN_SECONDS = 1.0
 
 
 class Reader:
-    """Writes records to a sink until there are enough. `decoding` stands before the sink."""
+    """Writes records to a sink until there are enough. `search` chooses them, and `decoding` makes them readable."""
 
     def __init__(
         self,
@@ -48,12 +49,13 @@ class Reader:
         progress: bool = True,
         until: Position | None = None,
         decoding: Decoding | None = None,
+        search: Search | None = None,
     ) -> None:
         self.cluster = cluster
         self._isolation, self._until = isolation, until
         self.left = max_records  # records still wanted; None: all
         self.written: dict[Place, int] = {}  # the offset after the last one written
-        self._sink, self._decoding = sink, decoding
+        self._sink, self._decoding, self._search = sink, decoding, search
         self.records = 0  # written so far
         self._bytes = 0
         # what is printed on the same terminal would go through the progress line
@@ -106,6 +108,8 @@ class Reader:
             raise
 
     async def _write(self, chunk: Chunk, end: int | None) -> None:
+        if self._search is not None:
+            self._search.begin(chunk.place)
         for batch in chunk.batches:
             if self.left == 0 or (end is not None and batch.base_offset >= end):
                 break
@@ -117,7 +121,8 @@ class Reader:
     async def _write_batch(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> None:
         self._bytes += batch.size
         whole = batch.base_offset >= chunk.start and (end is None or batch.next_offset <= end)
-        if whole and self._decoding is None and (self.left is None or self.left >= batch.count):
+        is_plain = self._decoding is None and self._search is None
+        if whole and is_plain and (self.left is None or self.left >= batch.count):
             with contextlib.suppress(Damaged):  # the records before the damage are written below
                 self._sink.batch(chunk.place, batch)
                 self.records += batch.count
@@ -125,7 +130,9 @@ class Reader:
                     self.left -= batch.count
                     self.written[chunk.place] = batch.next_offset
                 return
-        some, damage = _until_damage(batch, chunk.start, end)
+        some, damage = _until_damage(batch, chunk.start, end, self._search)
+        if self._search is not None:
+            some = await self._search.matching(some, self.left)
         if self.left is not None:
             some = some[: self.left]
             self.left -= len(some)
@@ -144,10 +151,15 @@ class Reader:
             )
 
 
-def _until_damage(batch: RecordBatch, start: int, end: int | None) -> tuple[list[Record], Damaged | None]:
+def _until_damage(
+    batch: RecordBatch, start: int, end: int | None, search: Search | None
+) -> tuple[list[Record], Damaged | None]:
     """Return a batch's records from `start` to below `end` or the first damage between the two, and that damage."""
     try:
-        records, damaged = records_and_damage(batch, body_of(batch))
+        body = body_of(batch)
+        if search is not None and not search.may_match(body):
+            return [], None
+        records, damaged = records_and_damage(batch, body)
     except Damaged as error:
         return [], error
     for each in damaged:

@@ -11,12 +11,13 @@ from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from kbroker.client.batches import Damaged, body_of, records_and_damage
 from kbroker.client.decoding.frames import NotFetched, with_schemas
 from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
 from kbroker.client.log_reader import Kind, LogReader, Stretch
+from kbroker.client.record_filters import Filter
 from kbroker.client.tasks import all_of, one_ahead
 from kbroker.protocol.compression import CODEC_NAMES
 from kbroker.protocol.markers import COMMIT, marker_in
@@ -35,16 +36,6 @@ TURN_SECONDS_MAX = 0.25
 SEARCH_SPAN = 256
 
 Cursor = dict[int, int]  # for each partition, the offset between the records before and after
-
-
-class Filter(Protocol):
-    """A choice of records."""
-
-    def may_match(self, body: bytes) -> bool:
-        """Tell whether the decompressed records of a batch are worth decoding."""
-
-    def matches(self, partition: int, record: Record) -> bool | None:
-        """Tell whether a record is wanted; None if that cannot be judged."""
 
 
 class BatchHeader(NamedTuple):

@@ -1,4 +1,4 @@
-"""Filters of records by text, key or JMESPath expression. None runs a program or a regular expression.
+"""Filters of records by text, key, header or JMESPath expression. None runs a program or a regular expression.
 
 A filter judges records as its `RecordDecoder` shows them. `matches` returns None for a record that it cannot judge.
 """
@@ -8,9 +8,9 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, Protocol
 from uuid import UUID
 
 from kbroker.client.decoding import json_text
@@ -34,11 +34,21 @@ _STRING_OR_SPACES = re.compile(r'("(?:[^"\\]|\\.)*+"?)|\s+')
 _NAME_AFTER_A_DOT = re.compile(r"\.([^\W\d]\w*(?:-\w+)*)")
 
 
-class ByText:
-    """Records that show a text in the key, the value or a header."""
+class Filter(Protocol):
+    """A choice of records."""
 
-    def __init__(self, text: str, decoder: RecordDecoder) -> None:
-        self._needle, self._decoder = Needle(text), decoder
+    def may_match(self, body: bytes) -> bool:
+        """Tell whether the decompressed records of a batch are worth decoding."""
+
+    def matches(self, partition: int, record: Record) -> bool | None:
+        """Tell whether a record is wanted; None if that cannot be judged."""
+
+
+class ByText:
+    """Records that show a text in the key, the value or a header; with `only_value`, in the value."""
+
+    def __init__(self, text: str, decoder: RecordDecoder, *, only_value: bool = False) -> None:
+        self._needle, self._decoder, self._only_value = Needle(text), decoder, only_value
 
     def may_match(self, body: bytes) -> bool:
         """Tell whether a record in these bytes may show the text."""
@@ -66,13 +76,15 @@ class ByText:
                 return True
             if part and part.form is Form.HEX and part.reason:
                 is_judged = False
-        return any(needle.is_in_text(name) for name, _ in record.headers) or (False if is_judged else None)
+        is_in_names = not self._only_value and any(needle.is_in_text(name) for name, _ in record.headers)
+        return is_in_names or (False if is_judged else None)
 
     def _parts_of(self, record: Record) -> Iterator[Decoded | None]:
         """Decode one part at a time, so that a record's parts are never in memory together."""
-        yield self._decoder.key(record)
         yield self._decoder.value(record)
-        yield from (self._decoder.header(data) for _, data in record.headers)
+        if not self._only_value:
+            yield self._decoder.key(record)
+            yield from (self._decoder.header(data) for _, data in record.headers)
 
 
 class ByKey:
@@ -139,6 +151,51 @@ def _encodings_of(text: str) -> set[bytes]:
     if re.fullmatch(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}", text):
         found.add(UUID(text).bytes)
     return found
+
+
+class ByHeader:
+    """Records with a header of this name, whose value is stored or shown as a text. Without a text, any value will do."""
+
+    def __init__(self, name: str, text: str | None) -> None:
+        self._name, self._text = name, text
+        self._stored = set() if text is None else _encodings_of(text)
+        self._header = RecordDecoder().header  # whatever the format of the value is
+
+    def may_match(self, body: bytes) -> bool:
+        """Tell whether the name is in these bytes."""
+        return self._name.encode() in body
+
+    def matches(self, partition: int, record: Record) -> bool:
+        """Tell whether the record has the header. Of several with its name, one suffices."""
+        return any(name == self._name and self._is_wanted(data) for name, data in record.headers)
+
+    def _is_wanted(self, data: bytes | None) -> bool:
+        if self._text is None or data in self._stored:
+            return True
+        shown = self._header(data)
+        return shown is not None and visible(shown.text) == self._text
+
+
+class Combined:
+    """Records that match all of several filters, or with `needs_all=False` any of them."""
+
+    def __init__(self, filters: Sequence[Filter], *, needs_all: bool = True) -> None:
+        self._filters, self._needs_all = filters, needs_all
+
+    def may_match(self, body: bytes) -> bool:
+        """Tell whether a record in these bytes may match."""
+        return (all if self._needs_all else any)(each.may_match(body) for each in self._filters)
+
+    def matches(self, partition: int, record: Record) -> bool | None:
+        """Combine the filters' results; None if that depends on one that cannot judge the record."""
+        result: bool | None = self._needs_all
+        for each in self._filters:
+            found = each.matches(partition, record)
+            if found is None:
+                result = None
+            elif found != self._needs_all:
+                return found
+        return result
 
 
 class ByExpression:

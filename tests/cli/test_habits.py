@@ -157,8 +157,7 @@ def test_a_record_key_given_as_the_tls_key_option_gets_a_hint(cli, topic):
 def test_the_hint_for_the_tls_key_option_fits_the_command(cli, topic):
     consuming = cli("consume", topic, "--key", "ann", code=1).err
 
-    assert "ann is none; consume has no filter for keys: kbroker consume TOPIC -e -o json | jq" in consuming
-    assert "-k KEY" not in consuming
+    assert "ann is none; -k KEY prints only the records with this key" in consuming
     assert cli("topic", "list", "--key", "ann", code=1).err.endswith("ann is none; check its path\n")
 
 

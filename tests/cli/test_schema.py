@@ -179,6 +179,21 @@ def test_an_address_in_the_environment_leaves_the_bytes_alone_unless_a_format_is
     assert f"{ORDER}\n" == cli("consume", topic, "-e", "--value-as", "auto", "-g", topic).out
 
 
+@pytest.mark.parametrize("in_header", long_except([False, True], False))
+def test_filters_see_decoded_records_and_leave_their_bytes_alone(
+    cli, registry, app, topic, nobody, in_header
+):
+    for customer, state in (("Ann", "NEW"), ("Zoë", "PAID")):
+        app.send(topic, order(customer, "12.5", state), key="k1", in_header=in_header)
+    paid = ("consume", topic, "-e", "--filter", "value.state == 'PAID'")
+
+    [stored] = cli("consume", topic, "-e", "-k", "k1", "--value", "paid", "-o", "json").lines
+
+    assert (1, True) == (stored["offset"], "value_base64" in stored)
+    assert f"{ORDER}\n" == cli(*paid, "--schema-registry", registry.url).out
+    assert "cannot be reached" in cli(*paid, "--schema-registry", nobody, code=1).err
+
+
 def test_a_registry_that_is_down_gives_hex_and_the_reason(cli, app, topic, nobody):
     app.send(topic, order("Zoë", "1"))
 

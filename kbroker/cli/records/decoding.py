@@ -20,7 +20,7 @@ from kbroker.client.decoding.records import RecordDecoder
 from kbroker.protocol.records import Record, RecordBatch
 
 if TYPE_CHECKING:
-    from kbroker.client.schemas.registry import Registry
+    from kbroker.client.schemas.catalog import Catalog
 
 # Records that are not decoded get so many lines on stderr. Later ones are hex without a word.
 NOTICES_MAX = 5
@@ -31,20 +31,11 @@ class Decoding:
     """Decodes keys and values; None leaves them as they are. JSON lines also say which format each had."""
 
     def __init__(
-        self, sink: Sink, *, key_as: str | None, value_as: str | None, registry: Registry | None
+        self, sink: Sink, *, key_as: str | None, value_as: str | None, catalog: Catalog | None
     ) -> None:
         self._sink, self._key_as, self._value_as = sink, key_as, value_as
-        self._catalog = None
-        if registry is not None:
-            from kbroker.client.schemas.catalog import Catalog
-
-            self._catalog = Catalog(registry)
+        self._catalog = catalog
         self._notices, self._has_hinted = 0, False
-
-    def close(self) -> None:
-        """Close the connections to the registry."""
-        if self._catalog is not None:
-            self._catalog.close()
 
     async def write(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
         """Write records of a batch, one at a time: each may unpack to megabytes."""

@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kbroker.client import position_text
-from kbroker.client.browsing import Browser, Cursor, Filter
+from kbroker.client.browsing import Browser, Cursor
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Bounds, LogReader
 from kbroker.client.positions import Position, offsets_of
-from kbroker.client.record_filters import ByExpression, ByKey, ByShownKey, ByText
+from kbroker.client.record_filters import ByExpression, ByKey, ByShownKey, ByText, Filter
 from kbroker.console.page import Page
 from kbroker.console.record_form import bytes_of_hex
 from kbroker.times import MILLISECONDS_FROM

@@ -1,0 +1,57 @@
+"""The filters of `consume` as a `Search`, and the notices about records that it cannot judge."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+import click
+
+from kbroker.cli.fixes import say
+from kbroker.cli.output import printable
+from kbroker.client.admin import Place
+from kbroker.client.consumer import name_of
+from kbroker.client.decoding.names import AUTO
+from kbroker.client.decoding.records import RecordDecoder
+from kbroker.client.errors import ClientError
+from kbroker.client.record_search import Criteria, Search
+from kbroker.protocol.record import Record
+from kbroker.sizes import counted
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.catalog import Catalog
+
+
+@contextmanager
+def searching(
+    criteria: Criteria, *, key_as: str | None, value_as: str | None, catalog: Catalog | None
+) -> Iterator[Search]:
+    """Provide a search. Stderr names the first record that it cannot judge at once, and their number at the end."""
+    unjudged = 0
+
+    def decoder_of(topic: str) -> RecordDecoder:
+        # Strict: a search must not miss records because the schema registry is down.
+        schemas = catalog.lookup(say, is_strict=True) if catalog else None
+        return RecordDecoder(topic, key_as=key_as or AUTO, value_as=value_as or AUTO, schemas=schemas)
+
+    def on_unjudged(place: Place, record: Record) -> None:
+        nonlocal unjudged
+        unjudged += 1
+        if unjudged == 1:
+            words = f"the record at offset {record.offset} is left out, because the filter cannot decode it"
+            hint = "" if catalog else "; Avro and Protobuf need --schema-registry URL"
+            click.echo(printable(f"{name_of(place)}: {words}{hint}"), err=True)
+
+    try:
+        search = Search(criteria, decoder_of, on_unjudged)
+    except ClientError as error:
+        raise click.BadParameter(printable(str(error)), param_hint="--filter") from None
+    try:
+        yield search
+    finally:
+        if unjudged > 1:
+            click.echo(
+                f"{counted(unjudged, 'record')} were left out, because the filter cannot decode them",
+                err=True,
+            )
