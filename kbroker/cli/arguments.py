@@ -1,4 +1,4 @@
-"""Arguments that name topics, groups and subjects, with their completion. Imports the client only when a shell asks."""
+"""Arguments that name topics, groups, subjects and configs, with completion. Only completing imports the client."""
 
 from __future__ import annotations
 
@@ -26,6 +26,18 @@ def complete_subjects(ctx: click.Context, param: click.Parameter, incomplete: st
     from kbroker.cli.completion import subjects_of
 
     return subjects_of(ctx.params, incomplete)
+
+
+def complete_topic_configs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Names of a topic's configs that begin so."""
+    from kbroker.cli.completion import configs_of
+
+    return configs_of("topic", incomplete)
+
+
+def complete_topic_settings(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """The beginnings of NAME=VALUE for a topic's configs."""
+    return [f"{name}=" for name in complete_topic_configs(ctx, param, incomplete)]
 
 
 group_argument = click.argument("group", shell_complete=complete_groups, callback=refuse_dashes)

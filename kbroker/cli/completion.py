@@ -27,6 +27,12 @@ INSTALL = {
     "zsh": 'eval "$(kbroker completion zsh)"     # in ~/.zshrc',
     "fish": "kbroker completion fish > ~/.config/fish/completions/kbroker.fish",
 }
+# Lines of click's scripts for bash and zsh, which put a space after the NAME= of a config. Fish puts none.
+_NO_SPACE_AFTER_EQUALS = {
+    "COMPREPLY+=($value)": "COMPREPLY+=($value); [[ $value == *= ]] && compopt -o nospace 2>/dev/null",
+    "compadd -U -V unsorted -a completions": "compadd -U -V unsorted -- ${completions:#*=}; "
+    "compadd -U -V unsorted -S '' -- ${(M)completions:#*=}",
+}
 
 
 @click.command(
@@ -36,7 +42,8 @@ INSTALL = {
 def completion(shell: str) -> None:
     """Print the Tab completion script for a shell.
 
-    It completes subcommands, options, and the names of topics, groups, subjects and profiles.
+    It completes subcommands, options, and the names of topics, groups, subjects, profiles, configs and ACL
+    operations.
 
     \b
     Examples:
@@ -46,8 +53,21 @@ def completion(shell: str) -> None:
 
     kind = get_completion_class(shell)
     assert kind is not None
+    script = kind(main, {}, "kbroker", VARIABLE).source()
+    for line, replacement in _NO_SPACE_AFTER_EQUALS.items():
+        script = script.replace(line, replacement)
     with stdout_written():
-        click.echo(kind(main, {}, "kbroker", VARIABLE).source())
+        click.echo(script)
+
+
+def configs_of(kind: str | None, incomplete: str) -> list[str]:
+    """Names of the configs of a "topic", "broker" or "group" that begin so. No cluster is asked."""
+    from kbroker.config.broker import BROKER_OPTIONS
+    from kbroker.config.groups import GROUP_OPTIONS
+    from kbroker.config.topics import TOPIC_OPTIONS
+
+    options = {"topic": TOPIC_OPTIONS, "broker": BROKER_OPTIONS, "group": GROUP_OPTIONS}.get(kind or "", {})
+    return sorted(name for name, each in options.items() if name.startswith(incomplete) and not each.internal)
 
 
 def topics_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
@@ -81,7 +101,7 @@ def _names(params: Mapping[str, Any], incomplete: str, ask: Any) -> list[str]:
     connection["by_variable"] = connection["bootstrap"] == os.environ.get("KBROKER_BOOTSTRAP", "")
     try:
         names = asyncio.run(ask(reach_of(connection)))
-    except (ClientError, KafkaError, TimeoutError, click.UsageError):
+    except (ClientError, KafkaError, TimeoutError, click.UsageError, KeyboardInterrupt):
         return []  # a half-typed line is no place for a sentence
     return sorted(name for name in names if name.startswith(incomplete))
 

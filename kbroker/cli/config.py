@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kbroker.cli.arguments import complete_topics
+from kbroker.cli.arguments import complete_groups, complete_topics
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
 from kbroker.cli.output import (
     PIPE,
@@ -64,7 +64,24 @@ CONFIGS = Table(
 )
 
 KIND = click.Choice(["topic", "broker", "group"])
-name_argument = click.argument("name", shell_complete=complete_topics, callback=refuse_dashes)
+
+
+def _complete_names(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    complete = {"topic": complete_topics, "group": complete_groups}.get(ctx.params.get("kind") or "")
+    return complete(ctx, param, incomplete) if complete else []
+
+
+def _complete_keys(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    from kbroker.cli.completion import configs_of
+
+    return configs_of(ctx.params.get("kind"), incomplete)
+
+
+def _complete_assignments(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    return [f"{key}=" for key in _complete_keys(ctx, param, incomplete)]
+
+
+name_argument = click.argument("name", shell_complete=_complete_names, callback=refuse_dashes)
 
 
 def pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
@@ -103,7 +120,7 @@ def config() -> None:
 @config.command("get")
 @click.argument("kind", type=KIND)
 @name_argument
-@click.argument("keys", nargs=-1, metavar="[KEY]...")
+@click.argument("keys", nargs=-1, metavar="[KEY]...", shell_complete=_complete_keys)
 @click.option(
     "-a", "--all", "everything", is_flag=True, help="Include configs that have their default value."
 )
@@ -145,12 +162,19 @@ async def get(
 @config.command("set")
 @click.argument("kind", type=KIND)
 @name_argument
-@click.argument("assignments", nargs=-1, metavar="KEY=VALUE...", callback=config_pairs)
+@click.argument(
+    "assignments",
+    nargs=-1,
+    metavar="KEY=VALUE...",
+    callback=config_pairs,
+    shell_complete=_complete_assignments,
+)
 @click.option(
     "-u",
     "--unset",
     multiple=True,
     metavar="KEY",
+    shell_complete=_complete_keys,
     help="Remove a config, so that its default applies. Repeatable.",
 )
 @yes_option

@@ -71,3 +71,20 @@ def test_completing_a_verb_imports_none():
     )
 
     assert "[]\n" == done.stdout
+
+
+def test_config_names_and_acl_operations_are_completed_without_a_cluster(monkeypatch, nobody):
+    monkeypatch.setenv("KBROKER_BOOTSTRAP", nobody)
+
+    assert ["retention.bytes=", "retention.ms="] == completed("topic", "create", "t", "-c", "retention.")
+    assert ["retention.ms"] == completed("topic", "alter", "t", "--unset", "retention.m")
+    assert ["log.retention.hours"] == completed("config", "get", "broker", "0", "log.retention.h")
+    assert ["share.auto.offset.reset="] == completed("config", "set", "group", "g", "share.auto")
+    assert ["cleanup.policy="] == completed("config", "set", "topic", "t", "segment.ms=1h", "clean")
+    assert ["alter", "alter-configs"] == completed("acl", "allow", "ann", "produce", "alt")
+    assert ["consume"] == completed("acl", "remove", "ann", "cons")
+
+
+@pytest.mark.parametrize(("shell", "words"), [("bash", "compopt -o nospace"), ("zsh", "-S ''")])
+def test_a_shell_puts_no_space_after_the_name_of_a_config(cli, shell, words):
+    assert words in cli("completion", shell).out
