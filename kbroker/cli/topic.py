@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from typing import TYPE_CHECKING, Any
+
 import click
 
-from kbroker.cli import topic_data
-from kbroker.cli.arguments import complete_topics, topic_argument
+from kbroker.cli import topic_data, topic_rates
+from kbroker.cli.arguments import (
+    complete_topic_configs,
+    complete_topic_settings,
+    complete_topics,
+    topic_argument,
+)
 from kbroker.cli.common import Failure, Session, name_silent_brokers, refuse_dashes, remote, yes_option
 from kbroker.cli.config import CONFIG_VALUE, change, config_pairs, must_be_known, refuse_set_and_unset
 from kbroker.cli.output import (
@@ -19,6 +27,9 @@ from kbroker.cli.output import (
     prints,
 )
 from kbroker.client.config_sources import OF_THE_TOPIC
+
+if TYPE_CHECKING:
+    from kbroker.client.cluster import Cluster
 
 # What requests have room for.
 PARTITIONS, REPLICAS = click.IntRange(1, (1 << 31) - 1), click.IntRange(1, (1 << 15) - 1)
@@ -53,17 +64,32 @@ config_option = click.option(
     multiple=True,
     metavar="NAME=VALUE",
     callback=config_pairs,
+    shell_complete=complete_topic_settings,
     help="Set a topic config, such as retention.ms=7d or retention.bytes=10GiB. Repeatable.",
 )
 
 
-@click.group(commands=[topic_data.size, topic_data.delete_records])
+@click.group(commands=[topic_data.size, topic_data.delete_records, topic_rates.rates])
 def topic() -> None:
     """Create, list, describe, delete and alter topics."""
 
 
+def _new_names(ctx: click.Context, param: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
+    """Refuse a further name that is rather the value of a forgotten option, before any topic is created."""
+    for name in refuse_dashes(ctx, param, names)[1:]:
+        if name.isdecimal() and not names[0].isdecimal():
+            raise click.UsageError(
+                f"{name} is not taken for a name: say --partitions {name}, or create it alone", ctx
+            )
+        if "=" in name or ":" in name:
+            raise click.UsageError(
+                f"{name!r} is no topic: a config is given by -c NAME=VALUE, the cluster by -b HOST:PORT", ctx
+            )
+    return tuple(dict.fromkeys(names))
+
+
 @topic.command()
-@topic_argument
+@click.argument("topics", nargs=-1, required=True, metavar="TOPIC...", callback=_new_names)
 @click.option(
     "-p", "--partitions", type=PARTITIONS, help="Number of partitions [default: the broker's num.partitions]."
 )
@@ -75,55 +101,79 @@ def topic() -> None:
     help="Number of replicas of each partition [default: the broker's default.replication.factor].",
 )
 @config_option
-@click.option("--if-not-exists", is_flag=True, help="Succeed without a change if the topic already exists.")
+@click.option("--if-not-exists", is_flag=True, help="Succeed without a change if a topic already exists.")
 @remote
 async def create(
     session: Session,
-    topic: str,
+    topics: tuple[str, ...],
     partitions: int | None,
     replicas: int | None,
     configs: dict[str, str],
     if_not_exists: bool,
 ) -> None:
-    """Create a topic.
+    """Create topics.
+
+    The options apply to each topic. One that is refused does not stop the others. JSON has each result in `topics`.
 
     \b
     Examples:
       kbroker topic create orders --partitions 6 --replication-factor 3
-      kbroker topic create clicks -c retention.ms=3d -c retention.bytes=10GiB
+      kbroker topic create clicks views -c retention.ms=3d -c retention.bytes=10GiB
       kbroker topic create customers -c cleanup.policy=compact
     """
+    from kbroker.cli.fixes import say
+    from kbroker.errors import KafkaError
+
+    results, refused = [], defaultdict(list)
+    async with session.cluster() as cluster:
+        for name in topics:
+            try:
+                results.append(await _create(cluster, name, partitions, replicas, configs, if_not_exists))
+            except KafkaError as error:
+                if len(topics) == 1:
+                    raise
+                refused[say(error)].append(name)
+                continue
+            if not session.json:
+                count = results[-1]["partitions"]
+                words = f"created {name} with {count} partition{'s' * (count != 1)}"
+                click.echo(words if results[-1]["created"] else f"{name} exists already")
+    if session.json:
+        session.document((results[0] if len(topics) == 1 else {}) | {"topics": results})
+    if refused:
+        raise Failure(printable("; ".join(f"{', '.join(names)}: {why}" for why, names in refused.items())))
+
+
+async def _create(
+    cluster: Cluster,
+    name: str,
+    partitions: int | None,
+    replicas: int | None,
+    configs: dict[str, str],
+    may_exist: bool,
+) -> dict[str, Any]:
     from kbroker.client import admin
     from kbroker.client.topics import id_of
     from kbroker.config.hints import with_cure
     from kbroker.errors import ErrorCode, KafkaError
 
-    async with session.cluster() as cluster:
-        try:
-            await admin.create_topic(
-                cluster,
-                topic,
-                partitions=partitions or admin.DEFAULTS,
-                replicas=replicas or admin.DEFAULTS,
-                configs=configs,
-            )
-            created = True
-        except KafkaError as error:
-            if not if_not_exists or error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
-                raise with_cure(
-                    error,
-                    configs,
-                    clearing="leave {} out, and it has the broker's default",
-                ) from None
-            created = False
-        there = await cluster.topic(topic)
-    count = len(there.partitions)
-    words = (
-        f"created {topic} with {count} partition{'s' * (count != 1)}"
-        if created
-        else f"{topic} exists already"
-    )
-    session.done(words, {"topic": topic, "created": created, "partitions": count, "id": id_of(there)})
+    try:
+        await admin.create_topic(
+            cluster,
+            name,
+            partitions=partitions or admin.DEFAULTS,
+            replicas=replicas or admin.DEFAULTS,
+            configs=configs,
+        )
+        created = True
+    except KafkaError as error:
+        if not may_exist or error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
+            raise with_cure(
+                error, configs, clearing="leave {} out, and it has the broker's default"
+            ) from None
+        created = False
+    there = await cluster.topic(name)
+    return {"topic": name, "created": created, "partitions": len(there.partitions), "id": id_of(there)}
 
 
 @topic.command("list")
@@ -258,6 +308,7 @@ async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> 
     "--unset",
     multiple=True,
     metavar="NAME",
+    shell_complete=complete_topic_configs,
     help="Remove a config, so that the broker's default applies. Repeatable.",
 )
 @yes_option

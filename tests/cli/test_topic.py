@@ -128,3 +128,22 @@ def test_a_refused_config_comes_with_the_cure(cli, topic, verb, given, cure):
 
 def test_fewer_partitions_are_refused(cli, topic):
     assert "INVALID_PARTITIONS" in cli("topic", "alter", topic, "-p", 2, code=1).err
+
+
+def test_several_topics_are_created_at_once_and_a_refused_one_does_not_stop_the_others(cli, broker):
+    made = cli("topic", "create", "several-a", "several-b", "-p", 2)
+    again = cli("topic", "create", "several-b", "several-c", "-o", "json", code=1)
+
+    assert "created several-a with 2 partitions\ncreated several-b with 2 partitions\n" == made.out
+    assert ["several-c"] == [each["topic"] for each in again.json["topics"]]
+    assert again.err.startswith("Error: several-b: ")
+    assert {"several-a", "several-b", "several-c"} <= set(broker.topics())
+
+
+@pytest.mark.parametrize(
+    ("word", "hint"),
+    [("6", "--partitions 6"), ("retention.ms=7d", "-c NAME=VALUE"), ("localhost:1", "-b HOST:PORT")],
+)
+def test_the_value_of_a_forgotten_option_creates_no_topic(cli, broker, word, hint):
+    assert hint in cli("topic", "create", "forgotten", word, code=2).err
+    assert "forgotten" not in broker.topics()

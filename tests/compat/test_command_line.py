@@ -5,6 +5,7 @@ Every verb is a process of its own, as a person uses it.
 
 from __future__ import annotations
 
+import itertools
 import json
 import signal
 import subprocess
@@ -273,3 +274,25 @@ def test_doctor_checks_the_advertised_address_too(kbroker: Callable[..., str], p
     assert [True] * len(peer.ports) == [
         each["status"] == "ok" for each in told["checks"] if each["check"].endswith(": cluster")
     ]
+
+
+def test_the_list_of_groups_has_their_lag_and_a_written_topic_has_a_rate(
+    kbroker: Callable[..., str], running: Callable[..., subprocess.Popen[str]], topic: str
+) -> None:
+    kbroker("topic", "create", topic, "-p", 2)
+    kbroker("group", "reset-offsets", topic, "--topic", topic, "--to", "beginning", "--execute")
+    watching = running("topic", "rates", topic, "--watch", "--interval", 1)
+    assert watching.stdout is not None
+    measurements = iter(watching.stdout)
+    assert [topic, "0.00", "0"] == next(measurements).split("\t")[:3]
+
+    kbroker("produce", topic, stdin="x\n" * 30)
+
+    grown: set[int] = set()  # records and bytes may show in successive measurements
+    for line in itertools.islice(measurements, LIMIT_S):
+        grown |= {column for column in (1, 2) if float(line.split("\t")[column]) > 0}
+        if len(grown) == 2:
+            break
+    assert {1, 2} == grown
+    [listed] = [each for each in json.loads(kbroker("group", "list", "-o", "json")) if each["group"] == topic]
+    assert (0, 30, 0) == (listed["members"], listed["lag"], listed["unknown_partitions"])
