@@ -17,6 +17,19 @@ T = TypeVar("T")
 Keys = dict[str, Callable[[Any], Any]]
 
 _AFTER_SEPARATORS = re.compile(r"(?<=[._/:,])(?=[^._/:,])")
+# The configs that people look for most, by the names that topics have for them. A broker's begin with "log.".
+_FIRST_CONFIGS = (
+    "retention.ms",
+    "retention.hours",
+    "retention.bytes",
+    "cleanup.policy",
+    "min.insync.replicas",
+    "max.message.bytes",
+    "message.max.bytes",
+    "compression.type",
+    "segment.bytes",
+    "segment.ms",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +61,12 @@ class Order:
         """Return the address of the first page by a column. For the present column the direction turns."""
         is_descending = not self.is_descending if column == self.column else greatest_first
         return self.page.here(sort="-" * is_descending + column, page=None)
+
+
+def config_rank(name: str) -> tuple[int, str]:
+    """Return a key that sorts the usual configs before the others, and those by their names."""
+    short = name.removeprefix("log.")
+    return _FIRST_CONFIGS.index(short) if short in _FIRST_CONFIGS else len(_FIRST_CONFIGS), name
 
 
 def breakable(name: str) -> Markup:

@@ -1,18 +1,23 @@
-"""Samples that pages take while they are open, and their lines in a chart. Pure: the time comes in."""
+"""Samples that pages take while they are open, and their lines in a chart. Pure: the time comes in.
+
+The console asks the brokers only for an open page, with its visitor's rights. So a chart has pauses, which a dashed
+line bridges: a lag's goes from one sample to the next, and a rate's is the average that the end offsets tell.
+"""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from kbroker.client.admin import Place
+from kbroker.client.rates import Rate, Sample, rate_between
 
 # A chart shows this time at most. Older samples go.
 WINDOW_SECONDS = 600.0
 # A sample that follows the last one sooner is dropped, which bounds their number.
 INTERVAL_SECONDS_MIN = 1.0
-# An open page takes a sample every 30 s at the slowest. Nothing was measured during a longer pause: the line has a gap.
+# An open page takes a sample every 30 s at the slowest. A longer time between two samples is a pause.
 INTERVAL_SECONDS_MAX = 40.0
 WIDTH, HEIGHT = 1000, 100
 
@@ -25,10 +30,18 @@ class Line(NamedTuple):
     right: float
 
 
+class _Pause(NamedTuple):
+    """The two ends of a dashed line, each as a time and a value."""
+
+    first: tuple[float, float]
+    last: tuple[float, float]
+
+
 class Chart(NamedTuple):
     """Lines in a box of WIDTH by HEIGHT, whose upper edge stands for `top`. None: not measured since the last gap."""
 
     lines: list[Line]
+    pauses: list[Line]
     top: float
     seconds: float
     latest: float | None
@@ -40,11 +53,14 @@ class Trend:
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, float | None]] = deque()  # None: a gap
+        self._pauses: deque[_Pause] = deque()
 
     def add(self, now: float, value: float | None) -> None:
         """Note a value, or by None that it is not known now."""
         while self._samples and (self._samples[0][0] < now - WINDOW_SECONDS or self._samples[0][1] is None):
             self._samples.popleft()
+        while self._pauses and self._pauses[0].first[0] < now - WINDOW_SECONDS:
+            self._pauses.popleft()
         if self._samples:
             at, last = self._samples[-1]
             pause = now - at
@@ -52,7 +68,14 @@ class Trend:
                 return
             if pause > INTERVAL_SECONDS_MAX:
                 self._samples.append((now, None))
+                if last is not None and value is not None:
+                    self._pauses.append(_Pause((at, last), (now, value)))
         self._samples.append((now, value))
+
+    def add_average(self, since: float, now: float, value: float) -> None:
+        """Note the average over a pause. The present value is not known."""
+        self._pauses.append(_Pause((since, value), (now, value)))
+        self.add(now, None)
 
     def chart(self) -> Chart | None:
         """Return the lines; None before the second value."""
@@ -62,13 +85,13 @@ class Trend:
                 runs.append([])
             else:
                 runs[-1].append((at, value))
-        known = [sample for run in runs for sample in run]
+        known = sorted(sample for run in (*runs, *self._pauses) for sample in run)
         if len(known) < 2:
             return None
         began, seconds = known[0][0], self._samples[-1][0] - known[0][0]
         top = _rounded_up(max(value for _, value in known))
 
-        def line_of(run: list[tuple[float, float]]) -> Line:
+        def line_of(run: Sequence[tuple[float, float]]) -> Line:
             points = [
                 (round(WIDTH * (at - began) / seconds, 1), HEIGHT * (1 - value / top)) for at, value in run
             ]
@@ -77,13 +100,12 @@ class Trend:
 
         last = runs[-1]
         change = (last[-1][1] - last[0][1]) / (last[-1][0] - last[0][0]) if len(last) > 1 else None
-        return Chart(
-            [line_of(run) for run in runs if run], top, seconds, last[-1][1] if last else None, change
-        )
+        lines, pauses = [line_of(run) for run in runs if run], list(map(line_of, self._pauses))
+        return Chart(lines, pauses, top, seconds, last[-1][1] if last else None, change)
 
 
-class Rate:
-    """The growth of partitions per second, from their end offsets."""
+class TotalRate:
+    """The growth of all partitions per second, from their end offsets."""
 
     def __init__(self) -> None:
         self._trend = Trend()
@@ -95,20 +117,43 @@ class Rate:
         """Note the ends. A partition counts only if the sample before had it too."""
         if self._at is not None and now - self._at < INTERVAL_SECONDS_MIN:
             return
-        if self._at is None or now - self._at > INTERVAL_SECONDS_MAX:
-            self._trend.add(now, None)
-            self._is_running = False
-        else:
-            grown = sum(max(end - self._ends.get(place, end), 0) for place, end in ends.items())
-            if not self._is_running:
-                self._trend.add(self._at, grown / (now - self._at))
-            self._trend.add(now, grown / (now - self._at))
-            self._is_running = True
+        if self._at is not None:
+            rate = sum(max(end - self._ends.get(place, end), 0) for place, end in ends.items()) / (
+                now - self._at
+            )
+            is_pause = now - self._at > INTERVAL_SECONDS_MAX
+            if is_pause:
+                self._trend.add_average(self._at, now, rate)
+            else:
+                if not self._is_running:
+                    self._trend.add(self._at, rate)
+                self._trend.add(now, rate)
+            self._is_running = not is_pause
         self._at, self._ends = now, ends
 
     def chart(self) -> Chart | None:
         """Return the lines; None before the second sample."""
         return self._trend.chart()
+
+
+class TopicRates:
+    """The latest sample and rate of each topic that a list has shown."""
+
+    def __init__(self) -> None:
+        self._latest: dict[str, tuple[Sample, Rate]] = {}
+
+    def add(self, now: float, samples: Mapping[str, Sample]) -> dict[str, Rate]:
+        """Note samples, and return their topics' rates. The first sample after a pause has none."""
+        self._latest = {
+            name: each
+            for name, each in self._latest.items()
+            if now - each[0].at_seconds <= INTERVAL_SECONDS_MAX
+        }
+        for name, sample in samples.items():
+            before = self._latest[name][0] if name in self._latest else None
+            if before is None or sample.at_seconds - before.at_seconds >= INTERVAL_SECONDS_MIN:
+                self._latest[name] = sample, rate_between(before, sample)
+        return {name: self._latest[name][1] for name in samples}
 
 
 class GroupWatch:

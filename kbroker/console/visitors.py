@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from kbroker.client.sasl import Credentials
-from kbroker.console.trends import GroupWatch, Rate
+from kbroker.console.trends import GroupWatch, TopicRates, TotalRate
 from kbroker.web.attempts import Attempts
 
 # A login ends after this time, and its password leaves the console's memory.
@@ -35,7 +35,8 @@ class Visitor:
     # None for those who have only the token. They act with the credentials of the console's command line.
     login: Credentials | None = None
     since: float = field(default_factory=time.monotonic)
-    rate: Rate = field(default_factory=Rate)
+    rate: TotalRate = field(default_factory=TotalRate)
+    topic_rates: TopicRates = field(default_factory=TopicRates)
     _watches: dict[str, GroupWatch] = field(default_factory=dict)
     _notices: dict[str, Notice] = field(default_factory=dict)
 

@@ -9,6 +9,7 @@ from playwright.sync_api import expect
 
 from kbroker.testing import Cluster
 from tests.support.console import LIMIT_S, console
+from tests.support.waiting import eventually
 
 MARKUP = '<img src=x id="injected"></pre></textarea>"\'&amp;'
 
@@ -194,3 +195,28 @@ def test_records_are_read_without_javascript_in_a_narrow_window(open_page, runni
     with page.expect_download() as download:
         press(page, "Download")
     assert 61 == len(download.value.path().read_bytes().splitlines())
+
+
+def test_the_list_of_topics_shows_rates_by_itself_and_sorts_by_them(page, broker, topic, send):
+    idle = broker.create_topic(f"a-{topic}")
+    page.goto(f"/topics?q={topic}")
+    rows = page.get_by_role("region", name="Topics").locator("tbody tr")
+    expect(rows.filter(has_text=idle).locator("td")).to_have_text([idle, "1", "1", "0", "0 B", "0", "0 B"])
+
+    press(page, "Records/s")
+    page.get_by_role("searchbox").fill("half typed")
+
+    def busiest():
+        send(*[b"x" * 1000] * 20)
+        return rows.first.inner_text().split("\t")
+
+    eventually(busiest, such_that=lambda cells: cells[0].strip() == topic and cells[-1].endswith("KiB"))
+    expect(page.get_by_role("searchbox")).to_have_value("half typed")
+
+
+def test_a_topics_configs_begin_with_its_own_and_then_retention(page, broker):
+    page.goto(f"/topics/{broker.create_topic('ordered', config={'flush.ms': 1000})}/configs")
+
+    names = page.locator("td.config > code").all_inner_texts()
+
+    assert ["flush.ms", "retention.ms", "retention.bytes", "cleanup.policy"] == names[:4]

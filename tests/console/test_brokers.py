@@ -6,7 +6,7 @@ import pytest
 
 from kbroker.testing import Broker, Cluster
 from tests.support import inside
-from tests.support.console import Visitor, console
+from tests.support.console import Visitor, commit, console
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
@@ -83,3 +83,13 @@ def test_the_overview_names_a_rack_that_the_cluster_cannot_lose():
 
         assert b"Without rack &lt;a&gt; there is no controller: it has 2 of 3 voters." in page.body
         cluster.kill()
+
+
+def test_a_broker_lists_internal_partitions_last_and_retention_before_other_defaults(broker, visitor, topic):
+    commit(broker.bootstrap_servers, "listing", topic, 0)
+    path = re.search(r'href="(/brokers/\d+)"', visitor.get("/").body.decode())[1]
+
+    partitions, configs = visitor.get(path).text, visitor.get(f"{path}/configs").text
+
+    assert partitions.index(f"{topic}-0") < partitions.index("consumer_offsets-0 internal")
+    assert configs.index("log.retention.bytes") < configs.index("log.flush.interval.messages")

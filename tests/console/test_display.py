@@ -9,10 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.client.decoding.records import RecordDecoder
+from kbroker.client.rates import LeaderLog, Sample
 from kbroker.console import record_display
 from kbroker.console.display import address, duration, moment
 from kbroker.console.record_display import SHOWN_BYTES_MAX
-from kbroker.console.trends import WINDOW_SECONDS, Rate, Trend
+from kbroker.console.trends import WINDOW_SECONDS, TopicRates, TotalRate, Trend
 from kbroker.protocol.record import Record
 
 
@@ -98,7 +99,7 @@ def test_an_address_keeps_slashes_and_dots_of_a_name():
 
 
 def test_a_rate_ignores_partitions_that_come_go_or_shrink():
-    rate = Rate()
+    rate = TotalRate()
     rate.add(0, {("a", 0): 100, ("gone", 0): 5, ("anew", 0): 900})
     assert rate.chart() is None
 
@@ -115,7 +116,7 @@ def test_a_trend_forgets_samples_outside_its_window():
     assert (WINDOW_SECONDS, 2) == (trend.chart().seconds, trend.chart().change_per_second)
 
 
-def test_a_line_has_a_gap_where_no_page_was_open():
+def test_a_dashed_line_bridges_the_time_in_which_no_page_was_open():
     trend = Trend()
     for second, value in [(0, 10), (20, 10), (100, 40), (180, 0), (200, 40)]:
         trend.add(second, value)
@@ -125,16 +126,37 @@ def test_a_line_has_a_gap_where_no_page_was_open():
     assert ["0.0,80.0 100.0,80.0", "500.0,20.0 500.0,20.0", "900.0,100.0 1000.0,20.0"] == [
         line.points for line in chart.lines
     ]
+    assert ["100.0,80.0 500.0,20.0", "500.0,20.0 900.0,100.0"] == [line.points for line in chart.pauses]
     assert 2 == chart.change_per_second
 
 
-def test_a_rate_is_not_known_over_a_pause_nor_at_the_first_sample_after_it():
-    rate = Rate()
-    for second, end in [(0, 0), (2, 20), (198, 90_000)]:
+def test_a_rate_has_its_average_over_a_pause_and_is_not_known_at_the_first_sample_after_it():
+    rate = TotalRate()
+    for second, end in [(0, 0), (2, 20), (198, 49_020)]:
         rate.add(second, {("a", 0): end})
     assert (None, 198) == (rate.chart().latest, rate.chart().seconds)
 
-    rate.add(200, {("a", 0): 90_002})
+    rate.add(200, {("a", 0): 49_022})
 
     assert [(0, 10), (990, 1000)] == [(line.left, line.right) for line in rate.chart().lines]
-    assert (1, 20) == (rate.chart().latest, rate.chart().top)
+    assert ["10.0,50.0 990.0,50.0"] == [line.points for line in rate.chart().pauses]
+    assert (1, 500) == (rate.chart().latest, rate.chart().top)
+
+
+def test_a_pause_that_began_before_the_window_is_not_drawn():
+    rate = TotalRate()
+    for second in (0, 2, 700, 702):
+        rate.add(second, {("a", 0): second})
+
+    assert ([], 2) == (rate.chart().pauses, rate.chart().seconds)
+
+
+def test_a_topics_rate_outlasts_a_quick_reload_and_a_page_of_other_topics_but_no_pause():
+    rates = TopicRates()
+
+    def rate(second, topic, end):
+        sample = Sample(second, b"id", {0: LeaderLog(1, end, None)})
+        return rates.add(second, {topic: sample})[topic].records_per_second
+
+    assert [None, None, 5, 5] == [rate(0, "a", 0), rate(1, "b", 0), rate(2, "a", 10), rate(2.1, "a", 99)]
+    assert None is rate(100, "a", 500)

@@ -12,7 +12,7 @@ from kbroker.client.errors import Disconnected, Unreachable
 from kbroker.client.health import BrokerHealth, Condition, Health, PartitionHealth
 from kbroker.client.survey import survey
 from kbroker.console.page import Missing, Page
-from kbroker.console.tables import Keys, Order
+from kbroker.console.tables import Keys, Order, config_rank
 from kbroker.errors import KafkaError
 
 LISTENER_CONFIGS = ["listeners", "advertised.listeners"]
@@ -24,10 +24,11 @@ class Replica(NamedTuple):
     health: PartitionHealth
     leads: bool
     size_bytes: int | None
+    is_internal: bool
 
 
 REPLICA_KEYS: Keys = {
-    "partition": lambda replica: (replica.health.topic, replica.health.partition),
+    "partition": lambda replica: (replica.is_internal, replica.health.topic, replica.health.partition),
     "role": lambda replica: not replica.leads,
     "condition": lambda replica: list(Condition).index(replica.health.condition),
     "size": lambda replica: replica.size_bytes,
@@ -41,8 +42,11 @@ async def show(page: Page) -> Response:
     health = Health(found)
     broker = _named(page, health)
     sizes = found.disks[broker.id].sizes if broker.id in found.disks else {}
+    internal = {topic.name for topic in found.topics if topic.is_internal}
     replicas = [
-        Replica(each, each.leader == broker.id, sizes.get((each.topic, each.partition)))
+        Replica(
+            each, each.leader == broker.id, sizes.get((each.topic, each.partition)), each.topic in internal
+        )
         for each in health.partitions
         if broker.id in each.replicas
     ]
@@ -57,7 +61,7 @@ async def show(page: Page) -> Response:
 
 
 async def configs(page: Page) -> Response:
-    """Show a broker's configs, those that somebody has set first."""
+    """Show a broker's configs, those that somebody has set first, and then the usual ones."""
     found = await survey(page.cluster)
     broker, described = _named(page, Health(found)), []
     with page.attempt():
@@ -68,7 +72,7 @@ async def configs(page: Page) -> Response:
         "broker_configs.html",
         broker=broker,
         is_controller=broker.id == found.controller,
-        configs=sorted(described, key=lambda each: (each.config_source == DEFAULT, each.name)),
+        configs=sorted(described, key=lambda each: (each.config_source == DEFAULT, config_rank(each.name))),
         sources=SOURCES,
         own=OF_THE_BROKER,
     )

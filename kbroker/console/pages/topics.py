@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+import time
 from collections.abc import Mapping, Sequence
 from operator import itemgetter
 from typing import NamedTuple
@@ -12,14 +12,14 @@ from starlette.responses import Response
 from kbroker.client import admin, maintenance
 from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
 from kbroker.client.errors import ClientError, Unreachable, raise_error
-from kbroker.client.log_dirs import disk_use
+from kbroker.client.rates import Rate, take_samples
 from kbroker.client.retention import losses_of
 from kbroker.client.topics import id_of, mirroring_of, partitions_of
 from kbroker.config.hints import with_cure
 from kbroker.config.units import with_amount, without_units
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Missing, Page
-from kbroker.console.tables import Keys, Order
+from kbroker.console.tables import Keys, Order, config_rank
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
@@ -37,6 +37,7 @@ class TopicRow(NamedTuple):
     replicas: int
     records: int | None  # at most: from the first offset to the end
     size_bytes: int | None  # of all replicas
+    rate: Rate
     without_leader: int
     under_replicated: int
 
@@ -46,7 +47,12 @@ TOPIC_KEYS: Keys = {
     "partitions": lambda topic: len(topic.partitions),
     "replicas": lambda topic: len(topic.partitions[0].replica_nodes) if topic.partitions else 0,
 }
-MEASURED_KEYS: Keys = {"records": lambda row: row.records, "size": lambda row: row.size_bytes}
+MEASURED_KEYS: Keys = {
+    "records": lambda row: row.records,
+    "size": lambda row: row.size_bytes,
+    "rate": lambda row: row.rate.records_per_second,
+    "bytes": lambda row: row.rate.bytes_per_second,
+}
 PARTITION_KEYS: Keys = {
     "partition": itemgetter("partition"),
     "leader": itemgetter("leader"),
@@ -60,7 +66,7 @@ PARTITION_KEYS: Keys = {
 
 
 async def list_all(page: Page) -> Response:
-    """List topics. Records and sizes are asked for the shown rows alone, unless the order depends on them."""
+    """List topics. Records, sizes and rates are asked for the shown rows alone, unless the order depends on them."""
     wanted, with_internal = page.text("q").lower(), bool(page.text("internal"))
     order = Order.of(page, TOPIC_KEYS | MEASURED_KEYS)
     topics = [
@@ -79,28 +85,29 @@ async def list_all(page: Page) -> Response:
 
 
 async def _measured(page: Page, topics: Sequence[MetadataResponseTopic]) -> list[TopicRow]:
-    indexes = {topic.name or "": [part.partition_index for part in topic.partitions] for topic in topics}
-    places = [(name, index) for name, some in indexes.items() for index in some]
-    starts = await admin.known_offsets(page.cluster, places, admin.EARLIEST)
-    ends = await admin.known_offsets(page.cluster, starts, admin.LATEST)
-    disks = await disk_use(page.cluster, or_nothing=True, topics=indexes) if indexes else {}
-    sizes: Counter[str] = Counter()
-    for disk in disks.values():
-        for (name, _), size in disk.sizes.items():
-            sizes[name] += size
+    samples = await take_samples(page.cluster, topics, time.monotonic)
+    rates = page.visitor.topic_rates.add(time.monotonic(), samples)
+    ends = {
+        (name, index): log.end
+        for name, each in samples.items()
+        for index, log in each.logs.items()
+        if log.end is not None
+    }
+    starts = await admin.known_offsets(page.cluster, ends, admin.EARLIEST)
 
     def row_of(topic: MetadataResponseTopic) -> TopicRow:
         name, parts = topic.name or "", topic.partitions
-        own = [(name, index) for index in indexes[name]]
+        own = [(name, part.partition_index) for part in parts]
         return TopicRow(
             name,
             topic.is_internal,
             len(parts),
             TOPIC_KEYS["replicas"](topic),
-            sum(ends[place] - starts[place] for place in own)
-            if all(place in ends for place in own)
+            sum(max(ends[place] - starts[place], 0) for place in own)
+            if all(place in starts for place in own)
             else None,
-            sizes[name] if disks else None,
+            samples[name].disk_bytes,
+            rates[name],
             sum(part.leader_id < 0 for part in parts),
             sum(len(part.isr_nodes) < len(part.replica_nodes) for part in parts),
         )
@@ -179,10 +186,10 @@ async def add_partitions(page: Page) -> Response:
 
 
 async def configs(page: Page) -> Response:
-    """Show a topic's configs, its own ones first."""
+    """Show a topic's configs, its own ones first, and then those that people change most."""
     topic = await page.cluster.topic(page.name)
     found = await admin.describe_configs(page.cluster, admin.TOPIC, page.name)
-    found.sort(key=lambda each: (each.config_source != OF_THE_TOPIC, each.name))
+    found.sort(key=lambda each: (each.config_source != OF_THE_TOPIC, config_rank(each.name)))
     return page.render("configs.html", topic=topic, configs=found, sources=SOURCES, own=OF_THE_TOPIC)
 
 
