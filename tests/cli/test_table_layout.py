@@ -210,6 +210,7 @@ SET_UP = [
 TABLES = [
     "topic list",
     "topic describe NAME --all-configs",
+    "topic rates --interval 1",
     "topic size",
     "topic size --by-partition",
     "topic delete-records NAME --before end --dry-run",
