@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition
 from kbroker.replication.partition import Partition, Watcher
@@ -251,12 +252,11 @@ class ReadResult:
         self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
         self.is_full = False  # a partition can add no more records to this response: answer without waiting
         self.sifted_headers = 0
-        # If there are any, the result is not complete.
-        self.not_cached: dict[SessionPartition, NotCached] = {}
+        self.not_cached: list[NotCached] = []  # if there are any, the result is not complete
 
-    def take_not_cached(self) -> dict[SessionPartition, NotCached]:
-        """Return the partitions that must be read again, and forget them."""
-        taken, self.not_cached = self.not_cached, {}
+    def take_not_cached(self) -> list[NotCached]:
+        """Return the batch headers that must be loaded, and forget them: their errors refer to the reader's frames."""
+        taken, self.not_cached = self.not_cached, []
         return taken
 
 
@@ -335,21 +335,7 @@ class FetchSession:
             self.ready.pop(entry, None)
             self.unsent_changes.pop(entry, None)
 
-    def read_ready(
-        self, partitions: Replicas, max_bytes: int, *, incremental: bool, wait: bool = True
-    ) -> ReadResult:
-        """Read the ready partitions, at most `max_bytes` beyond the first batch.
-
-        An incremental response names only partitions with records, an error, or another watermark or start than before.
-        """
-        found = ReadResult()
-        entries = list(self.ready)
-        self.read_some(entries, found, partitions, max_bytes, incremental=incremental, wait=wait)
-        if found.not_cached:  # all are read again, and none has had its turn
-            self.ready = dict.fromkeys(entries)
-        return found
-
-    def read_some(
+    def read(
         self,
         entries: list[SessionPartition],
         found: ReadResult,
@@ -357,9 +343,12 @@ class FetchSession:
         max_bytes: int,
         *,
         incremental: bool,
-        wait: bool = True,
+        wait: bool,
     ) -> None:
-        """Read `entries`, some of the ready partitions, and add the results to `found`."""
+        """Add `entries`, which are ready, to `found`: at most `max_bytes` in all, beyond the first batch.
+
+        An incremental response names only partitions with records, an error, or another watermark or start than before.
+        """
         ready = self.ready
         for entry in entries:
             room = max_bytes - found.size if found.sifted_headers < SIFTED_HEADERS_MAX else 0
@@ -371,7 +360,7 @@ class FetchSession:
             try:
                 data = entry.read(partitions, max(room, 0), at_least_one=not found.size, wait=wait)
             except NotCached as headers:
-                found.not_cached[entry] = headers.with_traceback(None)
+                found.not_cached.append(headers.with_traceback(None))
                 continue
             if data.size:
                 entry.size_read = data.size
@@ -398,6 +387,17 @@ class FetchSession:
                     self.unsent_changes[entry] = None
                     found.answers.append((entry, data))
 
+    def undo_read(
+        self, entries: list[SessionPartition], found: ReadResult, answers_before: int
+    ) -> list[NotCached]:
+        """Take `entries` out of `found`, and give them back their turns. Return the batch headers that were not cached."""
+        self.ready = dict.fromkeys(entries) | self.ready
+        while len(found.answers) > answers_before:
+            entry, data = found.answers.pop()
+            found.size -= data.size
+            found.sifted_headers -= entry.sifted_headers if data.size else 0
+        return found.take_not_cached()
+
     def split_ready(self) -> tuple[ReadResult, list[SessionPartition]]:
         """Sum up the last reads of the partitions that have not moved. Return that size as a result, and the others."""
         found = ReadResult()
@@ -409,32 +409,21 @@ class FetchSession:
                 moved.append(entry)
         return found, moved
 
-    def add_unsent_changes(self, found: ReadResult, partitions: Replicas) -> None:
+    def add_unsent_changes(self, found: ReadResult, partitions: Replicas) -> Work[None]:
         """Add partitions whose offsets changed while the request waited: KIP-227 wants every change in the response."""
-        if not self.unsent_changes:
-            return
         for entry, _ in found.answers:
             self.unsent_changes.pop(entry, None)
-        self.add_changed(list(self.unsent_changes), found, partitions)
-        self.unsent_changes.clear()
-
-    def add_changed(
-        self, unsent_changes: list[SessionPartition], found: ReadResult, partitions: Replicas
-    ) -> None:
-        """Add the offsets of these partitions, where they differ from the last response."""
-        for entry in unsent_changes:
+            yield 1
+        for entry in list(self.unsent_changes):
             data = entry.read(partitions, 0, at_least_one=False)
             if data.error_code or entry.is_changed(data):
                 found.answers.append((entry, data))
+            yield 1
+        self.unsent_changes.clear()
 
     def mark_all_ready(self) -> None:
         """Mark all partitions as ready, in the order in which the reader named them."""
         self.ready = dict.fromkeys(self.entries.values())
-
-    def watch_ready(self) -> None:
-        """Watch the ready partitions, which have too little for an answer."""
-        for entry in self.ready:
-            entry.watch()
 
     def mark_sent(self, answers: list[tuple[SessionPartition, PartitionAnswer]]) -> None:
         """Remember the watermarks and log starts of a response, and count its records."""

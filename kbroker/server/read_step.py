@@ -38,7 +38,7 @@ class ReadStep(Settler):
     """Calls `look` of one request until `end`."""
 
     __slots__ = (
-        "_loading",
+        "_is_hurried",
         "_loads",
         "_over_at",
         "_reader",
@@ -46,6 +46,7 @@ class ReadStep(Settler):
         "_settle_requested",
         "_timer",
         "_wait_ms",
+        "is_loading",
         "is_over",
     )
 
@@ -56,18 +57,19 @@ class ReadStep(Settler):
         self._timer: Timer | None = None
         self._over_at = 0.0  # the timer's time
         self._settle_requested = False
-        self._loading = False
+        self.is_loading = False
         self._loads = 0
+        self._is_hurried = False
         self.is_over = wait_ms <= 0  # the request is answered with whatever it finds
 
     @property
     def waits(self) -> bool:
         """Whether the next read may wait for the disk on the loop."""
-        return self._loads >= LOADS_MAX
+        return self._loads >= LOADS_MAX or self._is_hurried
 
     def load(self, not_cached: Iterable[NotCached]) -> None:
         """Have a thread load batch headers, and look again then."""
-        self._loading = True
+        self.is_loading = True
         self._loads += 1
         threads = read_threads(self._services.directory.threads)
         threads.run(partial(_load_headers, list(not_cached)), self._loaded)
@@ -104,11 +106,17 @@ class ReadStep(Settler):
         self.is_over = True
         self._look()
 
+    def hurry(self) -> None:
+        """Look for the last time now, even during a load. The loop reads what is not cached."""
+        self._is_hurried, self.is_loading = True, False
+        self.time_over()
+
     def end(self) -> None:
         """Look no more."""
         self._reader = None
         if self._timer is not None:
             self._timer.cancel()
+            self._timer = None
 
     def settle(self) -> None:
         """Look, now that all partitions have settled."""
@@ -121,14 +129,14 @@ class ReadStep(Settler):
             self._reader.failed(error)
 
     def _loaded(self, _: None, error: BaseException | None) -> None:
-        self._loading = False
+        self.is_loading = False
         if error is not None:  # the loop reads by itself, so that the log reports it
             self._loads = LOADS_MAX
         self._look()
 
     def _look(self) -> None:
         reader = self._reader
-        if reader is None or self._loading:
+        if reader is None or self.is_loading:
             return
         try:
             reader.look()

@@ -9,8 +9,10 @@ from kbroker.cooperative import SLICE
 from kbroker.errors import ErrorCode
 from kbroker.protocol.frames import decode_response
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from kbroker.server.handlers.fetch import READ_AT_ONCE
 from kbroker.storage.segments.segment import RECENT_BATCHES
 from tests.node.test_slow_logs import SLOW, SMALL, VERSION, WAIT_S, serve, until
+from tests.support.cycles import cyclic_garbage
 from tests.support.memory_disk import MemoryFile
 
 WARM = SLOW + 1
@@ -63,7 +65,8 @@ async def fetched(client):
     """Return a response's session id, and its partitions by number."""
     frame = await client.reader.readexactly(int.from_bytes(await client.reader.readexactly(4)))
     response = decode_response(FetchResponse, VERSION, memoryview(frame))[1]
-    return response.session_id, {each.partition_index: each for each in response.responses[0].partitions}
+    partitions = [each for topic in response.responses for each in topic.partitions]
+    return response.session_id, {each.partition_index: each for each in partitions}
 
 
 @pytest.mark.parametrize("size", [SMALL, 30_000])
@@ -95,6 +98,45 @@ def test_a_fetch_of_very_many_partitions_loads_cold_headers_in_a_thread(cache):
         _, answers = await fetched(clients[SLOW])
         assert clients[SLOW].values[0] in bytes(answers[SLOW].records)
         assert 0 == disk.slow_on_the_loop
+
+    serve(story)
+
+
+@pytest.mark.parametrize("others", [0, READ_AT_ONCE, SLICE])
+def test_a_cold_partition_keeps_its_turn_in_a_fetch_of_any_size_and_leaves_no_garbage(cache, others):
+    async def story(node, disk, clients):
+        for each in SLOW, WARM:
+            await fill(clients[each])
+
+        with cyclic_garbage() as garbage:
+            fetch(clients[SLOW], SLOW, WARM, *range(100, 100 + others))
+            _, answers = await fetched(clients[SLOW])
+
+        assert [SLOW] == [number for number, data in answers.items() if data.records]
+        assert 2 + others == len(answers)
+        assert set() == garbage & {"_Fetch", "ReadResult", "NotCached"}
+
+    serve(story)
+
+
+@pytest.mark.parametrize("epoch", [2, -1], ids=["goes on", "ends"])
+def test_a_fetch_whose_session_is_taken_during_a_load_is_answered(cache, epoch):
+    async def story(node, disk, clients):
+        await fill(clients[SLOW])
+        fetch(clients[SLOW], WARM, session_epoch=0)
+        session, _ = await fetched(clients[SLOW])
+        disk.slow = "read"
+        fetch(clients[SLOW], SLOW, session_id=session, session_epoch=1)
+        await until(disk.hangs.is_set)
+        disk.slow = None  # only the thread's read hangs
+
+        fetch(clients[WARM], WARM + 1, session_id=session, session_epoch=epoch)
+        await fetched(clients[WARM])
+
+        if epoch == -1:
+            disk.released.set()
+        _, answers = await fetched(clients[SLOW])
+        assert ([] if epoch == -1 else [SLOW]) == [number for number, data in answers.items() if data.records]
 
     serve(story)
 

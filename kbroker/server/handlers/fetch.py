@@ -1,4 +1,46 @@
-"""Fetch: records out, as regions of files, at once or when something arrives."""
+"""Fetch: reads a consumer's partitions, and waits for records if they have too few. Records leave as regions of files.
+
+When a Fetch is answered
+------------------------
+A request reads when it arrives, and again whenever one of its partitions moves: its high watermark, log start or role
+changes. It is answered after the first read for which one of these holds (`_Fetch.is_enough`):
+
+- The read has found `min_bytes` of records.
+- Waiting would add nothing, because a partition's records end at a size limit or with a closed segment.
+- The client must act: a partition has an error, a diverging epoch, or a replica nearer to the client.
+- The time is over. `max_wait_ms` counts from the first read that found too little, and is cut to a minute.
+  A request without partitions does not wait.
+
+Three cases differ:
+
+- A read that needs batch headers from the disk is repeated when a thread has loaded them, even after `max_wait_ms`.
+- When the session's next request arrives on another connection, the waiting one is answered at once with what is there.
+- When over 1,000 partitions of a session move at once, a small request is answered without records, because it cannot
+  pause while it reads. The client's next request counts as large, and reads them.
+
+A client beyond its quota is answered at the same moment, but without records. It finds them with its next request.
+
+Stages
+------
+1. Follow: the request's partitions and offsets enter its `FetchSession`, where they are *ready*, which means to be read.
+2. Read the ready partitions. One that has nothing is watched, and is ready again when it moves.
+3. Wait for a move or for the end of the time, and go back to 2. `ReadStep` has the timer, and calls `look`.
+4. Respond: charge the quota, and add the partitions that the response must name although they have no records.
+
+A request is *large* if it names, or has to read, more partitions than one step of `cooperative` allows.
+The usual request finds enough in a few partitions, and `handle_fetch` calls stages 1, 2 and 4 directly. Any other runs
+the generator `_Fetch.serve`, which yields counts of items, and negative numbers where it waits. It has two runners:
+
+- `begin` and `look` run it from one wait to the next without a pause, because a `Job` would slow every waiting consumer.
+- `as_job` runs it with pauses, if the request is large or its first read takes longer than a step.
+
+Invariants
+----------
+- One request at a time uses a session. A job reserves it, so that another request finds none and opens a new one.
+- While a request waits for records, each of its partitions is watched, or has moved and will be read in this turn.
+- A partition counts as sent only when it is in a response, so a read can be dropped and repeated.
+- Every request ends in `_Fetch.end`, which leaves no timer and no reference cycle.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +58,7 @@ from kbroker.protocol.messages.fetch import (
     FetchTopic,
     ForgottenTopic,
 )
+from kbroker.protocol.wire import compile_builder
 from kbroker.server.call import Call, Pause
 from kbroker.server.fetch_answers import FIRST_WITH_TOPIC_IDS, PartitionAnswer, TopicKey, plain_frame
 from kbroker.server.fetch_sessions import (
@@ -40,9 +83,15 @@ WAITING_PARTITIONS_MAX: Final = 100
 READ_AT_ONCE: Final = 50
 READ_COMMITTED: Final = 1
 
+# The waits that `_Fetch.serve` yields in place of a count of items. Resumed too early, it yields the same wait again.
+_FOR_RECORDS: Final = -1
+_FOR_HEADERS: Final = -2
 
 Topics = dict[TopicKey, FetchableTopicResponse]
-Begun = tuple[ReadResult, list[SessionPartition]]  # what is found, and the partitions that are not read yet
+
+_response_of: Final = compile_builder(FetchResponse, "session_id", "responses")
+_topic_by_name: Final = compile_builder(FetchableTopicResponse, "topic", "partitions")
+_topic_by_id: Final = compile_builder(FetchableTopicResponse, "topic_id", "partitions")
 
 
 def handle_fetch(
@@ -50,10 +99,8 @@ def handle_fetch(
 ) -> FetchResponse | Slot | Steps[FetchResponse]:
     """Fetch: v4-18.
 
-    Whole batches below the high watermark, at once if there are `min_bytes` or an error, else when they arrive or
-    after `max_wait_ms`, a minute at most. The first batch goes out even if it is larger than the limits (KIP-74).
-    A request does not wait for `min_bytes` once a partition's records end at a size limit or with a closed segment.
-    A client beyond its quota gets an empty answer with the time to wait, and the same records afterwards (KIP-219).
+    Whole batches below the high watermark. The first batch goes out even if it is larger than the limits (KIP-74).
+    A client beyond its quota gets an empty response with the time to wait (KIP-219).
     read_committed: up to the last stable offset, with the aborted transactions in what is sent.
     v7 sessions (KIP-227) · v9 leader epochs (KIP-320) · v11 reads at followers (KIP-392) · v12 flexible,
     divergence (KIP-595) · v13 topic ids (KIP-516) · v15 replica state · v16 node endpoints (KIP-951)
@@ -69,25 +116,23 @@ def handle_fetch(
     for forgotten in request.forgotten_topics_data:
         items += 1 + len(forgotten.partitions)
     if is_large(items):
-        return fetch.in_slices(request)
+        return fetch.as_job(fetch.serve(None), request)
     try:
         for topic in request.topics:
             fetch.follow(topic, topic.partitions)
         for forgotten in request.forgotten_topics_data:
             fetch.forget(forgotten, forgotten.partitions)
         fetch.admit()
-        if len(session.ready) <= READ_AT_ONCE:
-            found = fetch.read_ready(wait=False)
-        else:
-            found, unread = fetch.read_for_a_step()
-            if unread or found.not_cached:
-                return fetch.in_slices(None, (found, unread))
-        if found.not_cached or not fetch.is_enough(found):
-            return fetch.wait(found)
-        return fetch.answer(found)
+        found = fetch.read_at_once()
+        if found is None or not fetch.is_enough(found):
+            return fetch.begin(fetch.serve(found))
+        for _ in fetch.respond(found):
+            pass
     except BaseException:
-        fetch.abandon()
+        fetch.end()
         raise
+    fetch.end()
+    return fetch.take_response()
 
 
 def _session_of(services: Services, call: Call, request: FetchRequest) -> FetchSession:
@@ -109,24 +154,25 @@ def _session_of(services: Services, call: Call, request: FetchRequest) -> FetchS
 
 
 class _Fetch(WaitingRequest, Reader):
-    """One request while it is looked at and, perhaps, waits. Keeps nothing of the request but a few numbers: it may be
-    large, and name a partition many times.
-
-    Each decision is one method. A small request takes the short way through them, `in_slices` the one with pauses.
-    """
+    """One request until its response. Keeps only a few numbers of the request, which may be large."""
 
     __slots__ = (
         "_by_id",
         "_call",
+        "_frame",
+        "_has_moved",
         "_incremental",
         "_max_bytes",
         "_min_bytes",
         "_pause",
+        "_response",
         "_services",
         "_session",
         "_slot",
         "_step",
         "_wait_ms",
+        "_waiting",
+        "_woken",
     )
 
     def __init__(self, services: Services, call: Call, request: FetchRequest, session: FetchSession) -> None:
@@ -145,11 +191,43 @@ class _Fetch(WaitingRequest, Reader):
         replica = request.replica_state
         session.set_reader(request.rack_id, request.replica_id if replica is None else replica.replica_id)
         session.set_isolation(decided_only=request.isolation_level == READ_COMMITTED)
+        self._step: ReadStep | None = None  # from the start of `serve` to `end`
+        self._has_moved = False  # a partition has moved since the last read began
+        # The result of `respond` is one of these two:
+        self._response: FetchResponse | None = None
+        self._frame: Encoded | None = None
+        # Only for a request that waits and is no job:
         self._slot: Slot | None = None
-        self._step: ReadStep | None = None  # while a small request waits
-        self._pause: Pause | None = None  # its connection is not read from meanwhile
+        self._waiting: Work[None] | None = None  # `serve`, while it stands at a wait
+        self._pause: Pause | None = None  # of a connection whose request follows many partitions
+        # Only for a job: its latest wait.
+        self._woken: Awaited[None] | None = None
 
-    # -- what is followed
+    def serve(self, found: ReadResult | None) -> Work[None]:
+        """Read and wait until there is enough, and respond. `found` is the first read, if that is done."""
+        step = self._step = ReadStep(self._services, self, self._wait_ms)
+        self._session.set_waiting(self)
+        if found is None:
+            found = yield from self._read_in_steps(step)
+        while not (step.is_over or self.is_enough(found)):
+            found = None  # it may hold copies of records
+            step.wait_for_records()
+            while not step.is_over and (not self._has_moved or self._still_lacks_bytes()):
+                yield _FOR_RECORDS
+            if step.is_over and not self._incremental:
+                self._session.mark_all_ready()
+            found = self.read_at_once() or (yield from self._read_in_steps(step))
+        # The response to a full request names all partitions, also those that have not moved.
+        if not self._incremental and len(found.answers) < len(self._session.entries):
+            self._session.mark_all_ready()
+            found = self.read_at_once() or (yield from self._read_in_steps(step))
+        yield from self.respond(found)
+
+    def is_enough(self, found: ReadResult) -> bool:
+        """Tell whether the request is answered with this read, although its timer has not fired."""
+        return found.size >= self._min_bytes or found.is_full or found.failed or self._wait_ms <= 0
+
+    # -- following
 
     def follow(self, topic: FetchTopic, partitions: list[FetchPartition]) -> None:
         """Follow these partitions of a topic, or go on in them."""
@@ -169,244 +247,7 @@ class _Fetch(WaitingRequest, Reader):
             self._wait_ms = 0
         self._services.sessions.admit(self._session)
 
-    # -- what is found, and whether it is an answer
-
-    def read_ready(self, *, wait: bool) -> ReadResult:
-        """Look at what the ready partitions have now."""
-        return self._session.read_ready(
-            self._services.partitions, self._max_bytes, incremental=self._incremental, wait=wait
-        )
-
-    def read_for_a_step(self) -> Begun:
-        """Read ready partitions until a step's time is over. Return what they have, and those that are left."""
-        found, ready, clock = ReadResult(), list(self._session.ready), self._services.clock
-        until = clock.monotonic() + STEP_SECONDS
-        for at in range(0, len(ready), READ_AT_ONCE):
-            if clock.monotonic() > until:
-                return found, ready[at:]
-            self._read_some(ready[at : at + READ_AT_ONCE], found, wait=False)
-        return found, []
-
-    def is_enough(self, found: ReadResult) -> bool:
-        """Tell whether the request is answered with this, and does not wait, or no longer."""
-        return found.size >= self._min_bytes or found.failed or found.is_full or self._wait_ms <= 0
-
-    def _still_lacks_bytes(self) -> bool:
-        """Read only the partitions that have moved, and watch them again if the request surely has to wait on.
-
-        Else each small Produce would cost a read of every partition that has records below `min_bytes`.
-        """
-        if self._min_bytes <= 1:
-            return False
-        found, moved = self._session.split_ready()
-        if not found.size or len(moved) > READ_AT_ONCE:
-            return False
-        self._read_some(moved, found, wait=False)
-        if found.not_cached or self.is_enough(found):
-            return False
-        for entry in moved:
-            entry.watch()
-        return True
-
-    def _is_partial(self, found: ReadResult) -> bool:
-        """Tell whether partitions are missing: a full answer names all of them, not only the ready ones."""
-        return not self._incremental and len(found.answers) < len(self._session.entries)
-
-    def _mark_all_ready(self) -> None:
-        """Look next at whatever goes into the answer."""
-        if not self._incremental:
-            self._session.mark_all_ready()
-
-    # -- the answer
-
-    def answer(self, found: ReadResult) -> FetchResponse:
-        """Return the response with what was found."""
-        return self._message(found) if self._complete(found) else self._throttled_response()
-
-    def _complete(self, found: ReadResult) -> bool:
-        """Charge the quota, and add the partitions that have only new offsets. False: the client is beyond its quota."""
-        quotas = self._services.quotas
-        if quotas.active and not quotas.fetched(self._call, found.size):
-            return False
-        self._session.add_unsent_changes(found, self._services.partitions)
-        return True
-
-    def _message(self, found: ReadResult) -> FetchResponse:
-        topics: Topics = {}
-        self._add(topics, found.answers)
-        return self._response(topics, found)
-
-    def _plain_frame(self, found: ReadResult) -> Encoded | None:
-        """Return the encoded response to a request that has waited. None: that takes a message."""
-        slot, session = self._slot, self._session
-        if slot is None or not self._by_id or not slot.takes_encoded():
-            return None
-        frame = plain_frame([data for _, data in found.answers], session.id, slot.correlation_id)
-        if frame is not None:
-            session.mark_sent(found.answers)
-            if session.id == NO_SESSION:
-                session.end()
-        return frame
-
-    def _add(self, topics: Topics, answers: list[tuple[SessionPartition, PartitionAnswer]]) -> None:
-        """Put these answers into the response, and remember what the reader knows then."""
-        for entry, data in answers:
-            key = entry.topic
-            topic = topics.get(key)
-            if topic is None:
-                topic = topics[key] = (
-                    FetchableTopicResponse(topic=key, partitions=[])
-                    if isinstance(key, str)
-                    else FetchableTopicResponse(topic_id=key, partitions=[])
-                )
-            topic.partitions.append(data.message())
-        self._session.mark_sent(answers)
-
-    def _response(self, topics: Topics, found: ReadResult) -> FetchResponse:
-        session = self._session
-        if session.id == NO_SESSION:
-            session.end()
-        response = FetchResponse(session_id=session.id, responses=list(topics.values()))
-        if found.failed:
-            LeaderHints(self._services, self._call.listener).add_to_fetch(response, self._call.version)
-        return response
-
-    def _throttled_response(self) -> FetchResponse:
-        """Return an empty response: the client has to wait, and everything stays to be found.
-
-        A session goes on, but one that would have begun with this answer; the client asks for it again.
-        """
-        session = self._session
-        if not self._incremental or session.id == NO_SESSION:
-            self._services.sessions.close(session.id)
-            session.end()
-            session.detach()
-        return FetchResponse(session_id=session.id, responses=[])
-
-    # -- waiting
-
-    def wait(self, found: ReadResult) -> Slot:
-        """Answer when the partitions have enough, one of them fails, or the time is over."""
-        slot = self._slot = Slot(self.abandon)
-        step = self._step = ReadStep(self._services, self, self._wait_ms)
-        self._session.set_waiting(self)
-        if len(self._session.entries) > WAITING_PARTITIONS_MAX:
-            self._pause = Pause(self._call.connection, times=0)
-        self._go_on_waiting(step, found)
-        return slot
-
-    def _go_on_waiting(self, step: ReadStep, found: ReadResult) -> None:
-        if found.not_cached:
-            step.load(found.not_cached.values())
-        else:
-            self._session.watch_ready()
-            step.wait_for_records()
-
-    def ready(self) -> None:
-        """Look again: a partition moved."""
-        if self._step is not None:
-            self._step.ready()
-
-    def look(self) -> None:
-        """Read again, and answer if that is enough."""
-        step = self._step
-        assert step is not None
-        if is_large(len(self._session.ready)):  # they stay ready, and the next request reads them with pauses
-            return self._finish(ReadResult())
-        if step.is_over:
-            self._mark_all_ready()
-        elif self._still_lacks_bytes():
-            return step.wait_for_records()
-        found = self.read_ready(wait=step.waits)
-        is_enough = step.is_over or self.is_enough(found)
-        if is_enough and not found.not_cached and self._is_partial(found):
-            self._mark_all_ready()
-            found = self.read_ready(wait=step.waits)
-        if is_enough and not found.not_cached:
-            self._finish(found)
-        else:
-            self._go_on_waiting(step, found)
-
-    def answer_now(self) -> None:
-        """Answer with what is there, even from the disk: the next request needs the session."""
-        if self._slot is None:
-            return
-        try:
-            self._mark_all_ready()
-            self._finish(ReadResult() if is_large(len(self._session.ready)) else self.read_ready(wait=True))
-        except Exception as error:  # noqa: BLE001 - a door: another connection's request calls this
-            self.failed(error)
-
-    def _finish(self, found: ReadResult) -> None:
-        response: FetchResponse | Encoded
-        if self._complete(found):
-            response = self._plain_frame(found) or self._message(found)
-        else:
-            response = self._throttled_response()
-        later = self._stop_waiting()
-        if later is not None:
-            if isinstance(response, FetchResponse):
-                later.fill(response)
-            else:
-                later.fill_encoded(response)
-        self._resume_connection()
-
-    def _stop_waiting(self) -> Slot | None:
-        later, self._slot = self._slot, None
-        self._session.set_waiting(None)
-        if self._step is not None:
-            self._step.end()
-            self._step = None
-        return later
-
-    def abandon(self) -> None:
-        """Let go of the session: the connection ended, or looking broke, and nobody gets an answer."""
-        self._stop_waiting()
-        if self._session.id == NO_SESSION:
-            self._session.end()
-        self._resume_connection()
-
-    def _resume_connection(self) -> None:
-        if self._pause is not None:
-            self._pause.end()
-
-    def failed(self, error: BaseException) -> None:
-        """End the connection, which would wait for ever: looking broke. The turn goes on."""
-        later = self._slot
-        self.abandon()
-        if later is not None:
-            logger.exception("fetch failed", error)
-            later.fail(error)
-
-    # -- of very many partitions: with pauses, between which nobody else has the session
-
-    def in_slices(self, request: FetchRequest | None, begun: Begun | None = None) -> Steps[FetchResponse]:
-        """Do all of a request, or the rest of one that has begun to read.
-
-        A request that comes with the same session meanwhile finds none, and begins anew.
-        """
-        services, session = self._services, self._session
-        session_id = session.id
-        services.sessions.reserve(session)
-        waiter = _SessionWaiter(services, self._wait_ms)
-        try:
-            if request is not None:
-                yield from self._follow_many(request)
-            found = yield from self._read_many(waiter, begun)
-            request = None  # it is large, and this may wait
-            if not self.is_enough(found):
-                self._call.pause().drop_frame()
-                found = yield from self._wait_for_many(waiter)
-            return (yield from self._answer_many(found))
-        except BaseException:
-            session.end()
-            session.detach()
-            raise
-        finally:
-            waiter.step.end()
-            services.sessions.release(session_id, session)
-
-    def _follow_many(self, request: FetchRequest) -> Work[None]:
+    def _follow_in_steps(self, request: FetchRequest) -> Work[None]:
         for topic in request.topics:
             for partitions in slices(topic.partitions):
                 self.follow(topic, partitions)
@@ -419,109 +260,201 @@ class _Fetch(WaitingRequest, Reader):
             yield 1
         self.admit()
 
-    def _read_many(self, waiter: _SessionWaiter, begun: Begun | None = None) -> Steps[ReadResult]:
-        found, unread = begun or (ReadResult(), list(self._session.ready))
-        step = waiter.step
-        for ready in list(slices(unread)) or [unread]:
-            for at in range(0, len(ready), READ_AT_ONCE):
-                some = ready[at : at + READ_AT_ONCE]
-                self._read_some(some, found, wait=False)
-                yield len(some)
-            while found.not_cached:
-                cold = found.take_not_cached()
-                waiter.looked = Awaited()
-                step.load(cold.values())
-                yield from waiter.looked
-                for entry in cold:
-                    self._read_some([entry], found, wait=step.waits)
-                    yield 0
+    # -- reading
+
+    def read_at_once(self) -> ReadResult | None:
+        """Read the ready partitions. None: they are too many, or batch headers must be loaded first."""
+        session = self._session
+        if len(session.ready) > READ_AT_ONCE:
+            return None
+        self._has_moved = False
+        found, entries = ReadResult(), list(session.ready)
+        self._read(entries, found, wait=False)
+        if found.not_cached:
+            session.undo_read(entries, found, 0)
+            return None
+        return found
+
+    def _read_in_steps(self, step: ReadStep) -> Work[ReadResult]:
+        """Read the ready partitions. A slice in which batch headers were not cached is read again after their load."""
+        session, found = self._session, ReadResult()
+        self._has_moved = False
+        for entries in slices(list(session.ready)):
+            answers_before = len(found.answers)
+            while True:
+                count = 1 if step.waits else READ_AT_ONCE
+                for at in range(0, len(entries), count):
+                    some = entries[at : at + count]
+                    self._read(some, found, wait=step.waits)
+                    yield len(some)
+                if not found.not_cached:
+                    break
+                step.load(session.undo_read(entries, found, answers_before))
+                while step.is_loading:
+                    yield _FOR_HEADERS
+                entries = [entry for entry in entries if entry in session.ready]  # the session may have ended
             step.read_whole()
         return found
 
-    def _read_some(self, entries: list[SessionPartition], found: ReadResult, *, wait: bool) -> None:
+    def _read(self, entries: list[SessionPartition], found: ReadResult, *, wait: bool) -> None:
+        """Add these partitions to `found`. If the request may have to wait, watch them before they can move."""
         partitions = self._services.partitions
-        self._session.read_some(
+        self._session.read(
             entries, found, partitions, self._max_bytes, incremental=self._incremental, wait=wait
         )
+        if self._session.ready and not self.is_enough(found):
+            for entry in entries:
+                entry.watch()
 
-    def _wait_for_many(self, waiter: _SessionWaiter) -> Steps[ReadResult]:
-        session, step = self._session, waiter.step
-        step.wait_for_records()
-        session.set_waiting(waiter)
-        try:
-            while True:
-                waiter.moved = Awaited()
-                for ready in slices(list(session.ready)):
-                    for entry in ready:
-                        entry.watch()
-                    yield len(ready)
-                # behind that: what moved in between was not watched
-                found = yield from self._read_many(waiter)
-                if self.is_enough(found):
-                    break
-                if not step.is_over:
-                    yield from waiter.moved
-                while not step.is_over and self._still_lacks_bytes():
-                    waiter.moved = Awaited()
-                    yield from waiter.moved
-                if step.is_over:
-                    break
-        finally:
-            session.set_waiting(None)
-        if step.is_over or self._is_partial(found):
-            self._mark_all_ready()
-            found = yield from self._read_many(waiter)
-        return found
+    def _still_lacks_bytes(self) -> bool:
+        """Read only the partitions that have moved, and tell whether the request surely has to wait on.
 
-    def _answer_many(self, found: ReadResult) -> Work[FetchResponse]:
-        session, services = self._session, self._services
+        Else each small Produce would cost a read of every partition that has records below `min_bytes`.
+        """
+        if self._min_bytes <= 1:
+            return False
+        found, moved = self._session.split_ready()
+        if not found.size or len(moved) > READ_AT_ONCE:
+            return False
+        self._has_moved = False
+        self._read(moved, found, wait=False)
+        return not (found.take_not_cached() or self.is_enough(found))
+
+    # -- responding
+
+    def respond(self, found: ReadResult) -> Work[None]:
+        """Make the response from a complete read: a frame if the slot takes one, else a message."""
+        services, session, slot = self._services, self._session, self._slot
         if services.quotas.active and not services.quotas.fetched(self._call, found.size):
-            return self._throttled_response()
-        if session.unsent_changes:  # as `add_unsent_changes`
-            for answers in slices(found.answers):
-                for entry, _ in answers:
-                    session.unsent_changes.pop(entry, None)
-                yield len(answers)
-            for unsent in slices(list(session.unsent_changes)):
-                session.add_changed(unsent, found, services.partitions)
-                yield len(unsent)
-            session.unsent_changes.clear()
+            if (
+                not self._incremental
+            ):  # a session does not begin with an empty response: the client asks again
+                services.sessions.close(session.id)
+                session.detach()
+            self._response = _response_of(session.id, [])
+            return
+        if session.unsent_changes:
+            yield from session.add_unsent_changes(found, services.partitions)
+        if slot is not None and self._by_id and slot.takes_encoded():
+            self._frame = plain_frame([data for _, data in found.answers], session.id, slot.correlation_id)
+            if self._frame is not None:
+                session.mark_sent(found.answers)
+                return
         topics: Topics = {}
-        for answers in slices(found.answers):
+        for answers in slices(found.answers) if len(found.answers) > READ_AT_ONCE else (found.answers,):
             self._add(topics, answers)
             yield len(answers)
-        if session.id == NO_SESSION:
-            for entries in slices(list(session.entries.values())):
-                for entry in entries:
-                    entry.unwatch()
-                yield len(entries)
-        return self._response(topics, found)
+        response = self._response = _response_of(session.id, list(topics.values()))
+        if found.failed:
+            LeaderHints(services, self._call.listener).add_to_fetch(response, self._call.version)
 
+    def _add(self, topics: Topics, answers: list[tuple[SessionPartition, PartitionAnswer]]) -> None:
+        """Put these answers into the response, and remember what the reader knows then."""
+        for entry, data in answers:
+            key = entry.topic
+            topic = topics.get(key)
+            if topic is None:
+                topic = topics[key] = (_topic_by_id if self._by_id else _topic_by_name)(key, [])
+            topic.partitions.append(data.message())
+        self._session.mark_sent(answers)
 
-class _SessionWaiter:
-    """A large request that waits. It awaits `moved` for records, and `looked` for a load of batch headers."""
+    def take_response(self) -> FetchResponse:
+        """Return the message that `respond` has made, and let go of it."""
+        response, self._response = self._response, None
+        assert response is not None
+        return response
 
-    __slots__ = ("looked", "moved", "step")
+    # -- running `serve`
 
-    def __init__(self, services: Services, wait_ms: int) -> None:
-        self.moved: Awaited[None] = Awaited()
-        self.looked: Awaited[None] = Awaited()
-        self.step = ReadStep(services, self, wait_ms)
-
-    def ready(self) -> None:
-        """Look again: a partition moved."""
-        self.moved(None)
-
-    def answer_now(self) -> None:
-        """Look for the last time."""
-        self.step.time_over()
+    def begin(self, serving: Work[None]) -> FetchResponse | Slot | Steps[FetchResponse]:
+        """Run `serve` to its end or to its first wait. Leave it to a job if it needs pauses."""
+        session, clock = self._session, self._services.clock
+        until = clock.monotonic() + STEP_SECONDS
+        for items in serving:
+            if items == _FOR_RECORDS or (items == _FOR_HEADERS and len(session.ready) <= READ_AT_ONCE):
+                self._waiting = serving
+                if len(session.entries) > WAITING_PARTITIONS_MAX:
+                    self._pause = Pause(self._call.connection, times=0)
+                slot = self._slot = Slot(self.end)
+                return slot
+            if items == _FOR_HEADERS or clock.monotonic() > until:
+                return self.as_job(serving, None)
+        self.end()
+        return self.take_response()
 
     def look(self) -> None:
-        """Let the request's work go on."""
-        self.looked(None)
-        if self.step.is_over:
-            self.moved(None)
+        """Resume `serve`: a partition has moved, batch headers are loaded, or the time is over."""
+        serving, slot = self._waiting, self._slot
+        if serving is None or slot is None:
+            return None if self._woken is None else self._woken(None)
+        self._waiting = None
+        if len(self._session.ready) > READ_AT_ONCE and is_large(len(self._session.ready)):
+            serving = self.respond(ReadResult())
+        for items in serving:
+            if items < 0:
+                self._waiting = serving
+                return None
+        frame, self._frame = self._frame, None
+        self.end()
+        return slot.fill(self.take_response()) if frame is None else slot.fill_encoded(frame)
+
+    def as_job(self, serving: Work[None], request: FetchRequest | None) -> Steps[FetchResponse]:
+        """Run `serve` with pauses. `request` is followed first, unless that is done."""
+        sessions, session = self._services.sessions, self._session
+        session_id = session.id
+        sessions.reserve(session)
+        try:
+            if request is not None:
+                yield from self._follow_in_steps(request)
+                request = None  # it is large, and this may wait
+            for items in serving:
+                if items >= 0:
+                    yield items
+                    continue
+                if items == _FOR_RECORDS:
+                    self._call.pause().drop_frame()
+                self._woken = Awaited()
+                yield from self._woken
+            if session.id == NO_SESSION:  # the slow part of `end`
+                for entries in slices(list(session.entries.values())):
+                    for entry in entries:
+                        entry.unwatch()
+                    yield len(entries)
+            return self.take_response()
+        except BaseException:
+            session.detach()
+            raise
+        finally:
+            self.end()
+            sessions.release(session_id, session)
+
+    def ready(self) -> None:
+        """Read again at the end of this turn: a partition has moved."""
+        self._has_moved = True
+        if self._step is not None:
+            self._step.ready()
+
+    def answer_now(self) -> None:
+        """Respond with what is there, even from the disk: the next request needs the session."""
+        if self._step is not None:
+            self._step.hurry()
 
     def failed(self, error: BaseException) -> None:
-        """Log an error of `look`."""
+        """Close the connection after `look` has raised: its client would wait for ever."""
         logger.exception("fetch failed", error)
+        slot = self._slot
+        if slot is not None:
+            self.end()
+            slot.fail(error)
+
+    def end(self) -> None:
+        """Let go of the session and the connection, with or without a response."""
+        session, step = self._session, self._step
+        if step is not None:
+            step.end()
+            session.set_waiting(None)
+            self._step = self._slot = self._waiting = self._woken = None
+        if session.id == NO_SESSION:
+            session.end()
+        if self._pause is not None:
+            self._pause.end()

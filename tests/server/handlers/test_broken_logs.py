@@ -144,7 +144,7 @@ async def test_a_fetch_that_raises_leaves_no_watcher_and_no_timer(house, monkeyp
         assert isinstance(error, RuntimeError)
 
     assert not partition._watchers
-    assert [] == [call for _, call in house.broker.clock.timers if call.__name__ == "answer_now"]
+    assert [] == [call for _, call in house.broker.clock.timers if call.__name__ == "time_over"]
 
 
 def test_a_partition_is_opened_once_its_disk_works_again(house, monkeypatch):

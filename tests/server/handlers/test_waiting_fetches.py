@@ -20,6 +20,7 @@ from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.handlers.fetch import WAITING_PARTITIONS_MAX, handle_fetch
 from kbroker.server.read_step import WAIT_MS_MAX
 from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
+from tests.support.cycles import cyclic_garbage
 from tests.support.fake_net import Wire
 from tests.support.in_memory_broker import CALLER, NODE, FakeConnection, InMemoryBroker
 from tests.support.storage import region_bytes
@@ -211,3 +212,34 @@ def test_a_response_is_full_after_many_batches_of_compacted_logs_and_the_next_ha
     session_id, first = fetch(0, 1, 2, offset=0, session_epoch=0, min_bytes=1 << 20, max_wait_ms=WAIT_MS)
 
     assert ([0, 1], [2]) == (first, fetch(0, 1, offset=3, session_id=session_id, session_epoch=1)[1])
+
+
+@pytest.mark.parametrize("size", ["small", "large"])
+@pytest.mark.parametrize("end", ["records", "time", "lost"])
+def test_a_fetch_that_has_waited_is_freed_without_the_garbage_collector(house, monkeypatch, size, end):
+    if size == "large":
+        monkeypatch.setattr("kbroker.cooperative.SLICE", 1)
+    asked = [FetchPartition(partition=index, fetch_offset=0, partition_max_bytes=1000) for index in range(3)]
+    request = FetchRequest(
+        max_wait_ms=WAIT_MS, min_bytes=1, topics=[FetchTopic(topic="topic", partitions=asked)]
+    )
+    driver = house.loop.driver
+
+    with cyclic_garbage() as garbage:
+        call = Call(12, SimpleNamespace(**CALLER), FakeConnection())
+        later = handle_fetch(house.services, call, request)
+        if size == "large":
+            later = driver.start(call, later)
+        house.settle()
+        assert later.response is None
+        if end == "records":
+            house.produce("topic", b"a")
+        elif end == "time":
+            house.clock.advance(WAIT_MS)
+        else:
+            (driver.cancel_all if size == "large" else later.on_lost)()
+        house.settle()
+        assert (end != "lost") == (later.response is not None)
+        del later
+
+    assert set() == garbage & {"_Fetch", "ReadStep", "FetchSession", "SessionPartition"}
