@@ -270,7 +270,7 @@ def _answer_duplicates_at_once(when, partition, appended, durability, deadline, 
     return when(partition, appended, durability, deadline, waiter)
 
 
-@_wraps("22", Following, "take")
+@_wraps("22", Following, "on_records")
 def _take_batches_of_the_next_epoch(take, following, records, epoch, *arguments):
     with patch.object(following.partition, "leader_epoch", following.partition.leader_epoch + 1):
         take(following, records, -1, *arguments)

@@ -98,7 +98,7 @@ class Fetcher(Fetching, LinkUser, Settler):
         self._ask_turn()
 
     def forget(self, following: Following) -> None:
-        """End a fetch. Answers to it that are on their way are dropped, since its number is never used again."""
+        """Take a role out of all queues, and end its fetch. Late answers are dropped: no number is used twice."""
         self._to_fetch.pop(following, None)
         self._to_report.pop(following, None)
         self._to_retry.pop(following, None)
@@ -126,7 +126,7 @@ class Fetcher(Fetching, LinkUser, Settler):
         self._taken = 0
         self._to_forget, self._invited, self._congested = [], {}, []
         for following in list(self._fetching.values()):
-            following.fetch_again()
+            following.disconnected()
 
     def tick(self, *, silent: bool) -> None:
         """Try again what has failed, and ask a silent leader for a sign of life."""
@@ -195,11 +195,11 @@ class Fetcher(Fetching, LinkUser, Settler):
             if following is None:  # rule 14: the epoch or the log has changed since that fetch
                 continue
             if kind == DIVERGED:
-                following.diverged(epoch, offset)
+                following.on_diverged(epoch, offset)
             elif kind == RESTART:
-                following.restart(offset)
+                following.on_restart(offset)
             else:
-                following.take(
+                following.on_records(
                     frame[at - size : at] if size else _NO_RECORDS, epoch, offset, watermark, start
                 )
                 if following.is_congested:
@@ -300,8 +300,7 @@ class Fetcher(Fetching, LinkUser, Settler):
         before = len(pieces)
         for following in list(islice(self._to_fetch, ENTRIES_MAX)):
             self._next_number += 1
-            entry = following.begin_fetch(self._next_number)
-            del self._to_fetch[following]
+            entry = following.begin_fetch(self._next_number)  # takes it out of `_to_fetch`, by `forget`
             if entry is not None:
                 self._fetching[self._next_number] = following
                 pieces.append(entry)

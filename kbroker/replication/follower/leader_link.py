@@ -43,14 +43,14 @@ class LeaderLink:
         self, leader: BrokerId, user: LinkUser, *, connections: PeerConnections, clock: Clock
     ) -> None:
         self._leader = leader
-        self._user = user
+        self._user: LinkUser | None = user  # None: stopped
         self._connections = connections
         self._clock = clock
         self._connection: Connection | None = None
         self._timer: Timer | None = None  # of the next tick, or of the next try
         self._backoff = BACKOFF_SECONDS_MIN
         self._silent_ticks = 0
-        self._stopped = self._logged = self._is_paused = False
+        self._logged = self._is_paused = False
         self._heard_at = clock.monotonic()  # to within a tick
 
     @property
@@ -68,11 +68,13 @@ class LeaderLink:
 
     def stop(self) -> None:
         """Close the connection, and open no other."""
-        self._stopped = True
+        user, self._user = self._user, None
         if self._timer is not None:
             self._timer.cancel()
-        if self._connection is not None:
+            self._timer = None
+        if self._connection is not None and user is not None:
             self._connection.close()
+            user.disconnected()
 
     def pause(self) -> None:
         """Stop reading until `resume`, or until the connection ends. The leader does not count as silent meanwhile."""
@@ -89,7 +91,7 @@ class LeaderLink:
     def _on_open(self, connection: Connection | None, why: str) -> None:
         if connection is None:
             return self._try_again(why)
-        if self._stopped:
+        if self._user is None:
             return connection.close()
         self._connection, self._silent_ticks = connection, 1
         connection.has_received()  # the handshake does not show that the leader serves
@@ -98,10 +100,12 @@ class LeaderLink:
 
     def _on_frame(self, connection: Connection, buffer: memoryview, start: int, end: int) -> None:
         self._silent_ticks = 0
-        self._user.handle(buffer, start, end)
+        if self._user is not None:
+            self._user.handle(buffer, start, end)
 
     def _tick(self) -> None:
         assert self._connection is not None
+        assert self._user is not None
         if self._connection.has_received() or self._is_paused:  # on a slow link, one frame takes many ticks
             self._silent_ticks = 0
         if not self._silent_ticks:
@@ -117,11 +121,12 @@ class LeaderLink:
         if error is not None and not isinstance(error, (OSError, ProtocolError)):
             logger.exception("fetching failed", error, leader=self._leader)
         self._connection, self._is_paused = None, False
-        self._user.disconnected()
+        if self._user is not None:
+            self._user.disconnected()
         self._try_again(str(error or "it has closed the connection"))
 
     def _try_again(self, why: str) -> None:
-        if self._stopped:
+        if self._user is None:
             return
         if self._backoff == BACKOFF_SECONDS_MAX and not self._logged:
             self._logged = True

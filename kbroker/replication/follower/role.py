@@ -1,4 +1,42 @@
-"""`Following`: the role of a partition that another broker leads. Appends, truncates and deletes as that leader says."""
+"""`Following`: a follower's state machine for one partition and one leader epoch. Keeps the log a prefix of the leader's.
+
+A follower asks once, with a *fetch* that names its log end and the epoch of its last record. The leader then streams
+batches, and the follower reports how far it has flushed them. A `Fetcher` carries the fetches of all partitions of one
+leader. The numbers of rules are those of docs/rules.md.
+
+When a follower truncates
+-------------------------
+Only when its leader ends the fetch with one of two responses. It never truncates just because the leader has changed,
+and never to its high watermark, which may lag what is committed (rule 13).
+
+- DIVERGED: the follower has records that the leader lacks. The leader names the newest epoch that both logs may share,
+  and where it ends there. The follower truncates to that offset, or to its own end of that epoch if this is lower.
+- RESTART: the logs cannot be continued or compared, mostly because the leader has deleted what the follower needs next.
+  The follower drops its whole log, and begins at the leader's first batch.
+
+Then it fetches again, and may be told to truncate further. Records that may have been committed, as after an unclean
+election, are copied into a `-stray` folder before they go. Apart from that, the follower deletes only at the front of
+its log, up to the leader's log start. Recovery after a crash and the repair of damage also remove records, but not here.
+
+States
+------
+    QUEUED, BACKING_OFF   the fetcher takes the fetch     -> STREAMING, or first SYNCING or SAVING_START
+    STREAMING             DIVERGED or RESTART             -> TRUNCATING, or first SALVAGING
+    STREAMING             the connection ends             -> QUEUED
+    SALVAGING             the copy is durable             -> TRUNCATING
+    TRUNCATING            the log is truncated            -> QUEUED
+    SYNCING, SAVING_START the disk has it                 -> QUEUED
+    any                   a bad batch, or a disk's error  -> BACKING_OFF
+    any                   the epoch ends                  -> STOPPED
+
+Invariants
+----------
+- Records are appended only while STREAMING, and only at the end that the leader knows. Each fetch has a new number, so
+  responses to an earlier one find no role (rule 14).
+- No fetch begins before the last truncation is on the disk (rule 15a), even one of an earlier epoch.
+- The leader is told only what is on the disk: the flushed end (rule 1a), and the saved log start.
+- Consumers read only what is both committed and flushed here (rule 23).
+"""
 
 from __future__ import annotations
 
@@ -23,6 +61,15 @@ if TYPE_CHECKING:
 
 logger = logs.get_logger("replication")
 
+QUEUED: Final = "queued"  # the fetch leaves with the fetcher's next request
+BACKING_OFF: Final = "backing off"  # as QUEUED, but seconds later; the leader drops this replica meanwhile
+STREAMING: Final = "streaming"  # the leader has the fetch, and sends batches as they come
+SALVAGING: Final = "salvaging"  # a thread copies committed records that the truncation will remove
+TRUNCATING: Final = "truncating"  # the `Truncation` runs; the log is unchanged until its last step
+SYNCING: Final = "syncing"  # the log is truncated, and its next flush makes that durable
+SAVING_START: Final = "saving the start"  # the log was dropped, and its new start is being written
+STOPPED: Final = "stopped"  # the epoch has ended, or has no leader; no other state follows
+
 NO_FETCH: Final = -1
 # A log start that could not be saved, on a full disk mostly, is saved again after this time.
 SAVE_AGAIN_SECONDS: Final = 5.0
@@ -45,46 +92,91 @@ class Fetching(Protocol):
 
 
 class Following(FollowerRole):
-    """One leader epoch of a follower. Without a fetcher the partition has no leader."""
+    """The role of a partition that this broker does not lead. `fetcher` is None if nobody leads it."""
 
     __slots__ = (
         "_catch_up_start",
         "_context",
-        "_end",
-        "_failing",
+        "_fetch_end",
         "_fetcher",
+        "_has_logged_failure",
         "_has_readers",
         "_leader_start",
         "_paced_to",
-        "_reported",
+        "_reported_flushed",
         "_saved_start",
         "_truncation",
-        "_waits_for_sync",
         "in_sync",
         "leader_watermark",
         "number",
         "partition",
+        "state",
     )
 
     def __init__(self, partition: Partition, fetcher: Fetching | None, context: ReplicationContext) -> None:
         self.partition = partition
-        self._fetcher = fetcher
         self._context = context
-        self.in_sync = False  # a member of the set on an unfenced broker: consumers may read here
-        self.number = NO_FETCH
-        self._end = 0  # of the log, as the leader knows it
-        self._reported = 0  # the flushed end, likewise
-        self._paced_to = 0  # the leader is to send more only once the log is flushed up to here
-        self._catch_up_start: tuple[int, int] | None = None  # the log's end and the leader's watermark then
-        self._saved_start = partition.log.start
-        # Both are known only once the leader has found that this log agrees with its own.
-        self.leader_watermark = self._leader_start = 0
+        self.state = STOPPED if fetcher is None else QUEUED
+        self._fetcher = fetcher  # None exactly when STOPPED
+        self.in_sync = False  # a member of the in-sync set on an unfenced broker: consumers may read here
+        self._has_readers = False  # a consumer has read here, so the leader sends each new watermark at once
+        self._has_logged_failure = False  # since the last records that were flushed
+
+        # While STREAMING. Every change of state ends the fetch.
+        self.number = NO_FETCH  # the fetch's name in all frames; NO_FETCH in every other state
+        self._fetch_end = 0  # the log end as the leader knows it: its next batches begin there
+        self._reported_flushed = 0  # as the leader knows it; _reported_flushed <= log.flushed
+        # A replica that catches up is paced: the leader sends more only when the log is flushed up to here.
+        self._paced_to = 0
+        self._catch_up_start: tuple[int, int] | None = None  # log end and leader's watermark when that began
+
+        # Prepared while SALVAGING, and running while TRUNCATING. None in every other state.
         self._truncation: Truncation | None = None
-        self._waits_for_sync = False  # of a truncation
-        self._has_readers = False
-        self._failing = False  # the broker's log has said so
+
+        # From the leader's last response with records. Both are 0 until it has found that this log agrees with its own,
+        # and again after a truncation: they say nothing about records that it lacks.
+        self.leader_watermark = self._leader_start = 0
+        self._saved_start = partition.log.start  # the log start on the disk; _saved_start <= log.start
         if fetcher is not None:
             fetcher.fetch(self)
+
+    # -- changes of state
+
+    def _become(self, state: str) -> None:
+        """Leave the present state with all that belongs to it. A role that is STOPPED stays so."""
+        fetcher = self._fetcher
+        if fetcher is None:
+            return
+        fetcher.forget(self)
+        self.state, self.number, self._paced_to = state, NO_FETCH, 0
+        self._catch_up_start = self._truncation = None
+        if state == QUEUED:
+            fetcher.fetch(self)
+        elif state == BACKING_OFF:
+            fetcher.fetch_later(self)
+        elif state == STOPPED:
+            self._fetcher, self._leader_start = None, 0
+
+    def _go_on(self, error: BaseException | None) -> None:
+        """Fetch again after work on the disk, or back off if that has failed."""
+        if error is None:
+            self._become(QUEUED)
+        else:
+            self._back_off(error)
+
+    def _back_off(self, error: BaseException) -> None:
+        if not self._has_logged_failure:
+            self._has_logged_failure = True
+            partition = self.partition
+            logger.error(
+                "records of the leader not copied",
+                partition=str(partition.tp),
+                leader=partition.leader,
+                why=str(error),
+            )
+        self._become(BACKING_OFF)
+
+    # -- calls from the partition
 
     def update(self, *, in_sync: bool) -> bool:
         """Follow the cluster state within the epoch. Return whether anything has changed."""
@@ -95,11 +187,10 @@ class Following(FollowerRole):
         return before != in_sync
 
     def end(self) -> None:
-        """End the role with its epoch: no answer of its leader is applied any more (rule 14)."""
+        """Stop: the epoch has ended. A truncation that has not changed the log yet is cancelled."""
         if self._truncation is not None:
             self._truncation.cancel()
-        self._end_fetch()
-        self._fetcher, self._leader_start = None, 0
+        self._become(STOPPED)
 
     def note_reader(self) -> None:
         """Ask the leader for each new watermark at once: a consumer reads here."""
@@ -107,22 +198,62 @@ class Following(FollowerRole):
             self._has_readers = True
             self._report()
 
+    def log_cut(self, error: BaseException) -> None:
+        """Fetch again what a failed write took back."""
+        if self.state == STREAMING:
+            self._back_off(error)
+
+    def settle(self) -> int:
+        """Report what is flushed, and follow the leader's log start. Return the offset that consumers may read to."""
+        log, fetcher = self.partition.log, self._fetcher
+        if self.state == STREAMING:
+            if log.flushed > self._reported_flushed:
+                self._has_logged_failure = False
+                self._report()
+        elif self.state == SYNCING and not log.is_syncing_truncation:
+            self._become(QUEUED)
+        if fetcher is not None:
+            fetcher.log_moved()
+        start = min(self._leader_start, log.flushed)
+        if start > log.start:
+            log.delete_before(start, partial(self._start_saved, start))
+        return min(self.leader_watermark, log.flushed)  # rule 23
+
+    def _start_saved(self, start: int, error: BaseException | None) -> None:
+        if error is None:
+            self._saved_start = min(start, self.partition.log.start)
+            self._report()
+        else:  # the log has said why
+            clock = self._context.clock
+            clock.call_at(clock.monotonic() + SAVE_AGAIN_SECONDS, self._save_start_again)
+
+    def _save_start_again(self) -> None:
+        log = self.partition.log
+        if self._fetcher is not None and self._saved_start < log.start:
+            log.delete_before(log.start, partial(self._start_saved, log.start))
+
+    def _report(self) -> None:
+        if self._fetcher is not None and self.state == STREAMING:
+            self._fetcher.report(self)
+
     # -- requests
 
     def begin_fetch(self, number: int) -> bytes | None:
-        """Return the FETCH entry for the log as it is now; None while a truncation is not on the disk."""
+        """Return the FETCH entry for the log as it is now. None: the disk must first have the last truncation."""
         partition = self.partition
         log = partition.log
         if log.is_syncing_truncation:
-            self._waits_for_sync = True
+            self._become(SYNCING)
             return None
         if log.truncations and not log.size and log.saved_start < log.start:
-            # The log has begun anew. Records above an older start on the disk would look like a lost first segment.
+            # Records above an older start on the disk would look like a lost first segment.
+            self._become(SAVING_START)
             clock = self._context.clock
             clock.call_at(clock.monotonic(), self._save_new_start)
             return None
         last_epoch = log.epochs.epoch_at(log.end - 1) if log.end > log.start else -1
-        self.number, self._end, self._reported = number, log.end, log.flushed
+        self._become(STREAMING)
+        self.number, self._fetch_end, self._reported_flushed = number, log.end, log.flushed
         return FETCH.pack(
             number,
             partition.topic_id.bytes,
@@ -135,58 +266,25 @@ class Following(FollowerRole):
         )
 
     def _save_new_start(self) -> None:
-        if self._fetcher is not None:
-            self.partition.log.delete_before(self.partition.log.start, self._new_start_saved)
-
-    def _new_start_saved(self, error: BaseException | None) -> None:
-        if error is None:
-            self.fetch_again()
-        else:
-            self._fail(error)
+        if self.state == SAVING_START:
+            self.partition.log.delete_before(self.partition.log.start, self._go_on)
 
     def progress(self) -> bytes:
         """Return the PROGRESS entry: the flushed end, never the appended one (rule 1a)."""
-        self._reported = self.partition.log.flushed
-        return pack_progress(self.number, self._reported, self._saved_start, self._has_readers)
+        self._reported_flushed = self.partition.log.flushed
+        return pack_progress(self.number, self._reported_flushed, self._saved_start, self._has_readers)
 
-    def _report(self) -> None:
-        if self._fetcher is not None and self.number != NO_FETCH:
-            self._fetcher.report(self)
+    def disconnected(self) -> None:
+        """Fetch again on the next connection."""
+        self._become(QUEUED)
 
-    def fetch_again(self) -> None:
-        """End the fetch, and begin a new one."""
-        self._end_fetch()
-        if self._fetcher is not None:
-            self._fetcher.fetch(self)
+    # -- records
 
-    def _end_fetch(self) -> None:
-        if self._fetcher is not None:
-            self._fetcher.forget(self)
-        self.number, self._paced_to = NO_FETCH, 0
-        self._catch_up_start = None
-
-    def _fail(self, error: BaseException) -> None:
-        """End the fetch, and try again after a while. The leader takes this replica out of the set meanwhile."""
-        if not self._failing:
-            self._failing = True
-            partition = self.partition
-            logger.error(
-                "records of the leader not copied",
-                partition=str(partition.tp),
-                leader=partition.leader,
-                why=str(error),
-            )
-        self._end_fetch()
-        if self._fetcher is not None:
-            self._fetcher.fetch_later(self)
-
-    # -- answers
-
-    def take(self, records: memoryview, epoch: int, below: int, watermark: int, start: int) -> None:
+    def on_records(self, records: memoryview, epoch: int, below: int, watermark: int, start: int) -> None:
         """Append the leader's batches of `epoch` below offset `below`, and take its watermark and log start."""
         partition = self.partition
-        if partition.log.end != self._end:  # rule 14: the answer was made for another end
-            return self.fetch_again()
+        if partition.log.end != self._fetch_end:  # rule 14: the response was made for another end
+            return self._become(QUEUED)
         if not self.in_sync and len(records) >= LARGE_BYTES_MIN and self._can_be_paced(below, watermark):
             self._paced_to = below
         self.leader_watermark, self._leader_start = watermark, start
@@ -195,13 +293,13 @@ class Following(FollowerRole):
             try:
                 self._append(records, epoch, below)
             except (KafkaError, ProtocolError) as error:
-                self._fail(error)
+                self._back_off(error)
 
     def _can_be_paced(self, below: int, watermark: int) -> bool:
         """Tell whether this replica catches up much faster than its leader's log grows, beside producers that wait."""
-        # One answer says nothing about the growth: those that the leader sends together have the same watermark.
+        # One response says nothing about the growth: those that the leader sends together have the same watermark.
         if self._catch_up_start is None:
-            self._catch_up_start = self._end, watermark
+            self._catch_up_start = self._fetch_end, watermark
         first_end, first_watermark = self._catch_up_start
         gains = below < watermark and below - first_end >= RATE_TIMES * (watermark - first_watermark)
         return gains and self._context.replicas.directory.pacer.paces_bulk()
@@ -229,9 +327,11 @@ class Following(FollowerRole):
             epoch, end = batch.epoch, batch.next_offset
         for batch in batches:
             log.append_fetched(batch)
-        self._end = log.end
+        self._fetch_end = log.end
 
-    def diverged(self, epoch: int, leader_end: int) -> None:
+    # -- truncation
+
+    def on_diverged(self, epoch: int, leader_end: int) -> None:
         """Truncate to where `epoch` ends in both logs: to the point that the leader names, and to no other (rule 13)."""
         log = self.partition.log
         own_end = log.epochs.end_of(epoch, log.end)[1]
@@ -239,12 +339,12 @@ class Following(FollowerRole):
             if not self._is_damaged(self.partition.leader):
                 check_epochs(log, own_end, log.end - 1)
         except KafkaError as error:
-            return self._fail(error)
+            return self._back_off(error)
         self._context.counters.truncated()
         offset = min(leader_end, own_end)
-        self._cut(offset, restart=False, lost_from=offset)
+        self._truncate(offset, restart=False, lost_from=offset)
 
-    def restart(self, offset: int) -> None:
+    def on_restart(self, offset: int) -> None:
         """Drop the log, and copy the leader's from its first batch at `offset`."""
         partition = self.partition
         # Any other leader holds these records too, or has deleted them on purpose.
@@ -254,20 +354,20 @@ class Following(FollowerRole):
             or last_epoch > partition.leader_epoch
             or is_before_gap(last_epoch, partition.leader_epoch)
         )
-        self._cut(offset, restart=True, lost_from=0 if doubtful else partition.log.end)
+        self._truncate(offset, restart=True, lost_from=0 if doubtful else partition.log.end)
 
     def _is_damaged(self, replica: int) -> bool:
         view = self._context.replicas.view_of(self.partition.topic_id.bytes, self.partition.tp.partition)
         return view is not None and view.condition is not None and view.condition.is_damaged(replica)
 
-    def _cut(self, offset: int, *, restart: bool, lost_from: int) -> None:
+    def _truncate(self, offset: int, *, restart: bool, lost_from: int) -> None:
         """Truncate or drop the log. Committed records from `lost_from` on are copied into a `-stray` folder first."""
         partition = self.partition
         log = partition.log
-        self._end_fetch()
         self.leader_watermark = self._leader_start = 0
         lost_from = max(lost_from, log.start)
         committed = self._may_be_committed_to(lost_from)
+        self._become(SALVAGING if lost_from < committed else TRUNCATING)
         if log.size:
             event = (
                 "log dropped: it is copied anew" if restart else "log truncated to agree with the leader's"
@@ -282,9 +382,9 @@ class Following(FollowerRole):
                 high_watermark=partition.high_watermark,
             )
         self._truncation = Truncation(
-            log, offset, restart=restart, cuts=self._context.cuts, done=self._was_cut
+            log, offset, restart=restart, cuts=self._context.cuts, done=self._truncation_ended
         )
-        if lost_from < committed:
+        if self.state == SALVAGING:
             salvage(log, lost_from, partial(self._salvaged, lost_from, committed))
         else:
             self._truncation.begin()
@@ -312,55 +412,17 @@ class Following(FollowerRole):
                 folder=folder,
                 cure="read them with kbroker dump-log, produce again what is needed, then remove the folder",
             )
-        if self._fetcher is None or self._truncation is None:  # the role has ended
+        truncation = self._truncation
+        if truncation is None:  # STOPPED meanwhile
             return
         if error is None:
-            self._truncation.begin()
+            self.state = TRUNCATING
+            truncation.begin()
         else:
-            self._was_cut(error)
+            truncation.cancel()
+            self._truncation_ended(error)
 
-    def _was_cut(self, error: BaseException | None) -> None:
-        self._truncation = None
+    def _truncation_ended(self, error: BaseException | None) -> None:
         self._saved_start = self.partition.log.start
         self.partition.truncated()
-        if error is None:
-            self.fetch_again()
-        else:
-            self._fail(error)
-
-    # -- calls from the partition
-
-    def settle(self) -> int:
-        """Report what is flushed, and follow the leader's log start. Return the offset that consumers may read to."""
-        log, fetcher = self.partition.log, self._fetcher
-        if self.number != NO_FETCH:
-            if log.flushed > self._reported:
-                self._failing = False
-                self._report()
-        elif self._waits_for_sync and not log.is_syncing_truncation:
-            self._waits_for_sync = False
-            self.fetch_again()
-        if fetcher is not None:
-            fetcher.log_moved()
-        start = min(self._leader_start, log.flushed)
-        if start > log.start:
-            log.delete_before(start, partial(self._start_saved, start))
-        return min(self.leader_watermark, log.flushed)  # rule 23
-
-    def _start_saved(self, start: int, error: BaseException | None) -> None:
-        if error is None:
-            self._saved_start = min(start, self.partition.log.start)
-            self._report()
-        else:  # the log has said why
-            clock = self._context.clock
-            clock.call_at(clock.monotonic() + SAVE_AGAIN_SECONDS, self._save_start_again)
-
-    def _save_start_again(self) -> None:
-        log = self.partition.log
-        if self._fetcher is not None and self._saved_start < log.start:
-            log.delete_before(log.start, partial(self._start_saved, log.start))
-
-    def log_cut(self, error: BaseException) -> None:
-        """Fetch again what a failed write took back."""
-        if self.number != NO_FETCH:
-            self._fail(error)
+        self._go_on(error)
