@@ -17,6 +17,8 @@ FROM debian AS wheel
 COPY pyproject.toml LICENSE NOTICE ./
 COPY packaging packaging
 COPY kbroker kbroker
+# The package has symbolic links to the chart's alerts and dashboard.
+COPY helm/kbroker/files helm/kbroker/files
 ARG COMPILE=true
 # README.md is only the wheel's description: a change to it must not compile everything again.
 RUN touch README.md && HATCH_BUILD_HOOK_ENABLE_CUSTOM=$COMPILE /venv/bin/python -m hatchling build -t wheel -d /wheel

@@ -81,6 +81,9 @@ def try_command(kbroker: Path, folder: Path, *, compiled: bool) -> None:
     """Exit unless this command is the expected build, returns a record and stops cleanly."""
     kind = "compiled" if compiled else "not compiled"
     _expect("--version", f"kbroker {version.current()} ({kind})\n", _run(kbroker, "--version", cwd=folder))
+    for what, name in ("alerts", "alerts.yaml"), ("dashboard", "dashboard.json"):
+        of_chart = (ROOT / "helm/kbroker/files" / name).read_text()
+        _expect(f"monitoring {what}", of_chart, _run(kbroker, "monitoring", what, cwd=folder))
     start = [kbroker, "start", "--port", "0", "--data-dir", "data"]
     environment = {**_environment(), "KBROKER_LOG_LEVEL": "warning"}
     with subprocess.Popen(start, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True) as broker:

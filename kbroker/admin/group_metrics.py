@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from math import ceil, inf
 
 from kbroker.admin.http import Parts
@@ -35,6 +36,8 @@ class GroupMetrics:
         self._retries = SeriesTable((m.RETRIES_WAITING, m.RETRIES_NEXT_DUE), rows_max)
         self._expired_locks = SeriesTable((m.EXPIRED_LOCKS,), rows_max)
         self._letters = SeriesTable((m.DEAD_LETTERS_WAITING,), rows_max)
+        self._letters_written = SeriesTable((m.GROUP_DEAD_LETTERS,), rows_max)
+        self._letter_ages = SeriesTable((m.GROUP_DEAD_LETTER_AGE,), rows_max)
         self._by_state = Counter(dict.fromkeys(STATES, 0))
 
     @property
@@ -49,10 +52,14 @@ class GroupMetrics:
         yield from self._read_groups()
         yield from self._read_share_states()
         yield from self._read_retries()
-        yield from self._read_expired_locks()
+        yield from self._add_groups(self._expired_locks, self._shares.expired_locks_by_group())
+        yield from self._add_groups(self._letters_written, self._shares.letters_by_group())
+        yield from self._add_groups(self._letter_ages, self._shares.letter_ages())
         yield from self._read_dead_letters()
         yield render_labelled(m.GROUPS, self._by_state)
         yield render(m.DEAD_LETTERS, self._shares.letters_written)
+        yield from self._letters_written.render()
+        yield from self._letter_ages.render()
         yield from self._letters.render()
         yield from self._retries.render()
         yield from self._expired_locks.render()
@@ -106,9 +113,9 @@ class GroupMetrics:
         for group_id, count in records.items():
             self._retries.add((label_value(group_id),), count, ceil(next_due[group_id]))
 
-    def _read_expired_locks(self) -> Work[None]:
-        for group_id, records in self._shares.expired_locks_by_group().items():
-            self._expired_locks.add((label_value(group_id),), records)
+    def _add_groups(self, table: SeriesTable, values: Mapping[str, float]) -> Work[None]:
+        for group_id, value in values.items():
+            table.add((label_value(group_id),), int(value))
             yield OFFSET_WEIGHT
 
     def _read_dead_letters(self) -> Work[None]:

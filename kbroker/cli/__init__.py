@@ -93,6 +93,9 @@ VERBS = {
         "doctor",
         "Diagnose the connection to a cluster.",
     ),
+    "monitoring": Verb(
+        "kbroker.cli.monitoring", "monitoring", "Print the alerts for Prometheus or the dashboard for Grafana."
+    ),
     "completion": Verb(
         "kbroker.cli.completion",
         "completion",

@@ -339,6 +339,14 @@ DEAD_LETTERS = _groups.add(
     Counter, "kbroker_dead_letters_total",
     help="Dead letters that share groups have written for the partitions that this broker leads.",
 )
+GROUP_DEAD_LETTERS = _groups.add(
+    Counter, "kbroker_group_dead_letters_total", "group",
+    help="Those dead letters, by share group. Begins anew after an hour without one.",
+)
+GROUP_DEAD_LETTER_AGE = _groups.add(
+    Gauge, "kbroker_group_dead_letter_age_seconds", "group",
+    help="Time since this broker wrote the group's last dead letter. Only for an hour after it.",
+)
 DEAD_LETTERS_WAITING = _groups.add(
     Gauge, "kbroker_dead_letters_waiting", "group", "reason",
     help="Records of led partitions whose dead letters cannot be written. Only while there are some. "

@@ -20,7 +20,7 @@ from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock, Random
 from kbroker.share import reading
 from kbroker.share.backoff import Backoff
-from kbroker.share.expired_locks import ExpiredLocks
+from kbroker.share.recent_counts import RecentCounts
 from kbroker.share.methods import Action, StateAnswer, StateRequest
 from kbroker.share.state_client import StateClient
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
@@ -49,7 +49,7 @@ class PartitionContext(NamedTuple):
     alarms: Alarms
     states: StateClient
     searches: TimeSearches
-    expired_locks: ExpiredLocks
+    expired_locks: RecentCounts
     ask_assigned: Callable[[ShareKey, Callable[[StateAnswer], None]], None]
     forget: Callable[[ShareKey], None]
     new_copier: Callable[[Source], Copier]

@@ -32,7 +32,7 @@ from kbroker.turn import Turn
 if TYPE_CHECKING:
     from kbroker.share.dead_letters.copier import Copiers, Waiting
     from kbroker.share.dead_letters.reminders import Reminders
-    from kbroker.share.expired_locks import ExpiredLocks
+    from kbroker.share.recent_counts import RecentCounts
     from kbroker.share.partition import PartitionContext, Retries, SharePartition
     from kbroker.share.state_client import StateClient
     from kbroker.share.state_shard import StateShard
@@ -208,11 +208,11 @@ class Shares:
     # -- expired locks
 
     @cached_property
-    def expired_locks(self) -> ExpiredLocks:
+    def expired_locks(self) -> RecentCounts:
         """The counts of the locks that have expired here."""
-        from kbroker.share.expired_locks import ExpiredLocks
+        from kbroker.share.recent_counts import RecentCounts
 
-        return ExpiredLocks(self._clock)
+        return RecentCounts(self._clock)
 
     def expired_locks_by_group(self) -> dict[str, int]:
         """Return those counts, and 0 for the other groups that read here: Prometheus sees no increase in a first value."""
@@ -246,6 +246,15 @@ class Shares:
     def letters_written(self) -> int:
         """The dead letters that the share partitions of this broker have written since its start."""
         return self._copiers.written if "_copiers" in vars(self) else 0
+
+    def letters_by_group(self) -> dict[str, int]:
+        """Return the recent dead letters of each group, and then 0 for the other groups that read here."""
+        counts = self._copiers.recent.by_group() if "_copiers" in vars(self) else {}
+        return counts | {group_id: 0 for group_id in self._led if group_id not in counts}
+
+    def letter_ages(self) -> dict[str, float]:
+        """Return the seconds since the last dead letter of each group that has recent ones."""
+        return self._copiers.recent.ages_by_group() if "_copiers" in vars(self) else {}
 
     def waiting_letters(self, group_id: str | None = None) -> Iterator[Waiting | None]:
         """Yield for each share partition, of one group or of all, its letters that cannot be written, or None.

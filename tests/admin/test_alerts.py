@@ -21,7 +21,7 @@ from confluent_kafka import Producer
 from kbroker.cli import main
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.cluster import ElectLeadersRequest
-from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol
+from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol, LeaveGroupRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Cluster
 from tests.admin.conftest import LIMIT_S, OPTIONS, connect, exchange, fetch, port_of, produce, tls_options
@@ -301,7 +301,24 @@ def test_a_group_with_lag_is_stalled_until_it_commits_and_its_name_stays_text(wa
     assert prometheus.is_quiet("KbrokerConsumerStalled")
 
 
-def test_dead_letters_wait_until_their_topic_exists(watched):
+def test_a_group_that_has_lost_its_member_is_gone_once_its_lag_grows(watched):
+    _, client, prometheus = watched()
+    produce(client, "orders")
+    joined = raw_groups.join(client, "billing")
+    raw_groups.commit(client, "billing", {("orders", 0): 0}, joined)
+    raw_groups.commit(client, "abandoned", {("orders", 0): 0})
+    prometheus.wait_for('kbroker_group_lag{group="billing"} and on (group) kbroker_group_members > 0')
+    client.ask(LeaveGroupRequest(group_id="billing", member_id=joined.member_id), 1)
+    prometheus.wait_for("count by (instance) (kbroker_group_members == 0) == 2")
+    assert prometheus.is_quiet("KbrokerConsumerGone")
+
+    produce(client, "orders")
+
+    assert 'Group "billing" has no members' in prometheus.fired("KbrokerConsumerGone", of_cluster=True)
+    assert [] == prometheus.query('ALERTS{group="abandoned"}')
+
+
+def test_dead_letters_wait_until_their_topic_exists_and_then_name_their_group(watched):
     broker, _, prometheus = watched()
     with Queue(Endpoint(broker.bootstrap_servers), "jobs", **letters_to("dlq.jobs")) as queue:
         queue.produce(2)
@@ -310,9 +327,12 @@ def test_dead_letters_wait_until_their_topic_exists(watched):
         worker.acknowledge((0, 1, REJECT))
 
         assert '2 records of group "jobs" wait' in prometheus.fired("KbrokerDeadLettersWait")
+        assert prometheus.is_quiet("KbrokerDeadLettersWritten")
         broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
         prometheus.wait_for("kbroker_dead_letters_total == 2")
         assert prometheus.is_quiet("KbrokerDeadLettersWait")
+        assert prometheus.query('kbroker_group_dead_letters_total{group="jobs"} == 2')
+        assert 'Group "jobs" got its last' in prometheus.fired("KbrokerDeadLettersWritten", of_cluster=True)
 
 
 def test_a_group_is_stalled_in_a_partition_of_another_broker_than_its_coordinator(watched_cluster):

@@ -13,7 +13,9 @@ import pytest
 from tests.admin.conftest import OPTIONS, connect, fetch, produce, tls_options
 from tests.support import raw_groups
 from tests.support.inside import Broker
+from tests.support.peers import Endpoint
 from tests.support.prometheus import FILES, scraping
+from tests.support.raw_share import Queue
 
 pytestmark = pytest.mark.slow
 
@@ -39,10 +41,13 @@ def test_each_query_returns_data_with_the_labels_of_its_legend(tmp_path):
         scraping(1, tmp_path) as [prometheus],
         Broker(options | {"kbroker.admin.port": prometheus.admin_port}) as broker,
         connect(broker) as client,
+        Queue(Endpoint(broker.bootstrap_servers), "jobs") as queue,
     ):
         client.create("orders")
         produce(client, "orders")
         raw_groups.commit(client, "billing", {("orders", 0): 1}, raw_groups.join(client, "billing"))
+        queue.produce(1)
+        queue.worker().take()
         prometheus.wait_for_scrapes()
         produce(client, "orders")
         fetch(client, "orders")

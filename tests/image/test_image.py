@@ -38,6 +38,10 @@ def test_the_version_says_whether_the_broker_is_compiled(docker):
     assert version.endswith("(compiled)" if extension else "(not compiled)")
 
 
+def test_the_image_prints_the_alerts_of_the_chart(docker):
+    XXX
+
+
 def test_every_module_that_the_source_imports_is_in_the_image(docker):
     """Imports inside functions count: a part of Python that was left out would fail long after the start."""
     source = "\n".join(path.read_text() for path in (ROOT / "kbroker").rglob("*.py"))

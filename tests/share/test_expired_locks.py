@@ -4,14 +4,14 @@ from kbroker.client.retries import summed
 from kbroker.model import TopicPartition
 from kbroker.protocol.messages.own import PartitionExpiredLocks
 from kbroker.share import expired_locks
-from kbroker.share.expired_locks import ExpiredLocks
+from kbroker.share.recent_counts import RecentCounts
 from tests.support.storage import ManualClock
 
 FIRST, SECOND = TopicPartition("jobs", 0), TopicPartition("jobs", 1)
 
 
 def test_a_groups_counts_stay_until_none_of_its_locks_has_expired_for_an_hour():
-    locks = ExpiredLocks(clock := ManualClock())
+    locks = RecentCounts(clock := ManualClock())
     locks.count("slow", FIRST, 2)
     locks.count("slow", SECOND, 3)
     locks.count("mended", FIRST, 1)
@@ -25,7 +25,7 @@ def test_a_groups_counts_stay_until_none_of_its_locks_has_expired_for_an_hour():
 
 def test_the_group_with_the_oldest_expiry_makes_room(monkeypatch):
     monkeypatch.setattr(expired_locks, "GROUPS_MAX", 2)
-    locks = ExpiredLocks(ManualClock())
+    locks = RecentCounts(ManualClock())
 
     for group_id in "abac":
         locks.count(group_id, FIRST, 1)

@@ -56,15 +56,15 @@ class Prometheus:
         [rule] = [rule for rule in RULES if rule["alert"] == alert]
         return not self.query(rule["expr"])
 
-    def fired(self, alert: str) -> str:
-        """Wait until an alert fires for the broker, and return its description."""
+    def fired(self, alert: str, *, of_cluster: bool = False) -> str:
+        """Wait until an alert fires for the broker, or for no single one, and return its description."""
 
         def firing() -> list[str]:
             return [
                 each["annotations"]["description"]
                 for each in self._get("alerts")["alerts"]
                 if (alert, "firing") == (each["labels"]["alertname"], each["state"])
-                and self._instance == each["labels"].get("instance")
+                and self._instance == each["labels"].get("instance", self._instance if of_cluster else None)
             ]
 
         description = eventually(firing, alert)[0]

@@ -365,6 +365,45 @@ groups:
             `kbroker group describe` names each partition's member, whose log says why. If the group no longer reads the
             topic, delete these offsets. See docs/stuck-group.md.
 
+      # A group is silent while it commits without members, while its lag has not grown for an hour, and as an abandoned
+      # one from 6 hours after its last member. The coordinator may move meanwhile, so no part matches by instance.
+      - alert: KbrokerConsumerGone
+        expr: |-
+          sum by (job, namespace, service, group, topic) (
+            (
+              kbroker_group_lag > min_over_time(kbroker_group_lag[1h]) or
+              -(kbroker_group_committed_offset unless kbroker_group_lag) + on (job, namespace, service, topic, partition) group_left ()
+              max by (job, namespace, service, topic, partition) (
+                kbroker_partition_high_watermark > min_over_time(kbroker_partition_high_watermark[1h])
+              ) > 0
+            ) and changes(kbroker_group_committed_offset[5m]) == 0
+          )
+          and on (job, namespace, service, group) kbroker_group_members == 0
+          and on (job, namespace, service, group) max_over_time(kbroker_group_members[6h]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A group has lost all its members, and its lag grows
+          description: >-
+            Group {{ $labels.group | printf "%q" }} has no members, and a lag of {{ $value | humanize }} in {{ $labels.topic }}.
+          runbook: >-
+            Start the group's consumers, or read their logs. If the group is retired, delete it. See docs/stuck-group.md.
+
+      # The age, unlike an increase of the counter, also shows letters that were written before a series' first scrape.
+      - alert: KbrokerDeadLettersWritten
+        expr: min by (job, namespace, service, group) (kbroker_group_dead_letter_age_seconds) < 30 * 60
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Jobs of a share group have failed within the last 30 minutes
+          description: >-
+            Group {{ $labels.group | printf "%q" }} got its last dead letter {{ $value | humanizeDuration }} ago.
+          runbook: >-
+            The workers' logs say why. Fix the cause, and send the jobs again by `kbroker group resend`. See
+            docs/dead-letters.md.
+
       - alert: KbrokerDeadLettersWait
         expr: kbroker_dead_letters_waiting > 0
         for: 5m

@@ -21,6 +21,7 @@ from kbroker.seams import Clock
 from kbroker.share.dead_letters.letters import Letters, Obstacle, Reason
 from kbroker.share.dead_letters.originals import KeyAndValue, Malformed, Originals
 from kbroker.share.dead_letters.topics import LetterTopics
+from kbroker.share.recent_counts import RecentCounts
 from kbroker.share.stored import ShareKey
 from kbroker.share.window import Discarded
 
@@ -84,6 +85,7 @@ class Copiers:
         self.reading = Places(READING_MAX, queue)
         self._copying: WeakValueDictionary[str, Places] = WeakValueDictionary()
         self.written = 0  # letters, since the start
+        self.recent = RecentCounts(clock)  # letters, by group
         self._blocked: Counter[tuple[str, Reason]] = Counter()  # share partitions, by group and reason
 
     def new(self, source: Source) -> Copier:
@@ -239,6 +241,7 @@ class Copier:
             return
         yield from copiers.topics.send(topic, source.key.partition, letters.records)
         copiers.written += len(letters.records)
+        copiers.recent.count(source.key.group_id, source.partition.tp, len(letters.records))
         source.copied([each.offset for each in discarded[: len(letters.records)]])
 
     def _add_with_records(self, letters: Letters, discarded: list[Discarded]) -> Steps[None]:

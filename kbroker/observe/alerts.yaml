@@ -1,0 +1,1 @@
+../../helm/kbroker/files/alerts.yaml
