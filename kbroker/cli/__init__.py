@@ -94,7 +94,9 @@ VERBS = {
         "Diagnose the connection to a cluster.",
     ),
     "monitoring": Verb(
-        "kbroker.cli.monitoring", "monitoring", "Print the alerts for Prometheus or the dashboard for Grafana."
+        "kbroker.cli.monitoring",
+        "monitoring",
+        "Print the alerts for Prometheus or the dashboard for Grafana.",
     ),
     "completion": Verb(
         "kbroker.cli.completion",

@@ -7,7 +7,7 @@ from collections import defaultdict
 
 import click
 
-from kbroker.cli import group_offsets, group_progress
+from kbroker.cli import group_offsets, group_progress, resend
 from kbroker.cli.arguments import complete_groups
 from kbroker.cli.common import Failure, Session, name_silent_brokers, refuse_dashes, remote, yes_option
 from kbroker.cli.output import JSON, NUMBER, PIPE, Column, Format, Row, Table, printable, prints
@@ -38,7 +38,14 @@ GROUPS = Table(
 )
 
 
-@click.group(commands=[group_progress.describe, group_offsets.reset_offsets, group_offsets.delete_offsets])
+@click.group(
+    commands=[
+        group_progress.describe,
+        group_offsets.reset_offsets,
+        group_offsets.delete_offsets,
+        resend.resend,
+    ]
+)
 def group() -> None:
     """List and describe consumer groups, reset their offsets, and delete them."""
 

@@ -175,6 +175,10 @@ class Browser:
                         await asyncio.sleep(0)
                         pause_at = time.monotonic() + TURN_SECONDS
 
+    def entries_of(self, partition: int, stretch: Stretch) -> Iterator[Entry]:
+        """Yield the entries of one response with their whole records. Not for a filter that needs schemas."""
+        return (entry for _, entry, _ in self._judged(partition, stretch) if entry)
+
     def _rank(self, lane: _Lane) -> tuple[float, int]:
         """Return a lane's place in the merge: by its next entry, else by the time up to which it was read."""
         time_ms = lane.waiting[0].record.timestamp if lane.waiting else lane.time_ms

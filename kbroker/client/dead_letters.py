@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 from kbroker.client.admin import Place
 from kbroker.client.browsing import Browser, Entry
 from kbroker.client.cluster import Cluster
+from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import raise_error
 from kbroker.client.log_reader import LogReader
 from kbroker.protocol import dead_letter_headers as names
@@ -16,6 +18,28 @@ from kbroker.protocol.messages.own import (
     WaitingLetters,
 )
 from kbroker.protocol.record import Record
+
+_TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
+_NUMBER = re.compile(r"[0-9]{1,19}")
+
+
+class Original(NamedTuple):
+    """The place of a failed record. People write it as TOPIC:PARTITION:OFFSET."""
+
+    topic: str
+    partition: int
+    offset: int
+
+    def __str__(self) -> str:
+        return f"{self.topic}:{self.partition}:{self.offset}"
+
+    @classmethod
+    def parse(cls, text: str) -> Original:
+        """Read a place as people write it. Raises ValueError."""
+        topic, *numbers = text.strip().split(":")
+        if not (_TOPIC.fullmatch(topic) and len(numbers) == 2 and all(map(_NUMBER.fullmatch, numbers))):
+            raise ValueError(f"{text!r} names no record: write TOPIC:PARTITION:OFFSET, such as jobs:0:17")
+        return cls(topic, *map(int, numbers))
 
 
 class DeadLetters(NamedTuple):
@@ -34,6 +58,14 @@ class Letter(NamedTuple):
     offset: int | None
     deliveries: int | None
     message: str
+    group: str
+
+    @property
+    def original(self) -> Original | None:
+        """The failed record's place; None if the headers name none."""
+        if self.partition is None or self.offset is None or not _TOPIC.fullmatch(self.topic):
+            return None
+        return Original(self.topic, self.partition, self.offset)
 
 
 async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
@@ -56,36 +88,41 @@ async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
 
 
 async def newest_letters(
-    cluster: Cluster, topic: str, group: str, count: int, seconds: float
+    cluster: Cluster, topic: str, group: str, count: int, seconds: float, decoder: RecordDecoder
 ) -> tuple[list[Letter], bool]:
     """Return a group's newest letters that are found within a time, and whether the topic may have more."""
     partitions = range(len((await cluster.topic(topic)).partitions))
     reader = await LogReader.open(cluster, topic, partitions)
-    browser = Browser(reader, backwards=True, wanted=_OfGroup(group))
+    browser = Browser(reader, backwards=True, wanted=OfGroup(group), decoder=decoder)
     found = await browser.page({index: each.end for index, each in reader.bounds.items()}, count, seconds)
     has_more = bool(browser.offsets_left(found.cursor)) or len(reader.bounds) < len(partitions)
-    return [_letter(entry) for entry in found.entries], has_more
+    return [letter_of(entry) for entry in found.entries], has_more
 
 
-class _OfGroup:
+class OfGroup:
     """The filter for the letters of one group: several may share a topic."""
 
     def __init__(self, group: str) -> None:
         self._group = group.encode()
 
     def may_match(self, body: bytes) -> bool:
+        """Tell whether a batch has the group's name."""
         return self._group in body
 
     def matches(self, partition: int, record: Record) -> bool:
-        return (names.GROUP, self._group) in record.headers
+        """Tell whether a record is a letter of the group. Of a repeated header the last counts, as in `letter_of`."""
+        return dict(record.headers).get(names.GROUP) == self._group
 
 
-def _letter(entry: Entry) -> Letter:
+def letter_of(entry: Entry) -> Letter:
+    """Read a letter's headers."""
     texts = {name: (value or b"").decode(errors="replace") for name, value in entry.record.headers}
 
     def number(name: str) -> int | None:
         text = texts.get(name, "")
-        return int(text) if text.isascii() and text.isdigit() else None
+        return int(text) if _NUMBER.fullmatch(text) else None
 
     numbers = number(names.PARTITION), number(names.OFFSET), number(names.DELIVERY_COUNT)
-    return Letter(entry, texts.get(names.TOPIC, ""), *numbers, texts.get(names.MESSAGE, ""))
+    return Letter(
+        entry, texts.get(names.TOPIC, ""), *numbers, texts.get(names.MESSAGE, ""), texts.get(names.GROUP, "")
+    )

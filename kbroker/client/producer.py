@@ -25,6 +25,7 @@ from kbroker.protocol.records import (
     NO_PRODUCER_EPOCH,
     NO_PRODUCER_ID,
     NO_SEQUENCE,
+    TRANSACTIONAL,
     Record,
     RecordBatch,
     decode_records,
@@ -70,12 +71,14 @@ class Body(NamedTuple):
         codec: int = compression.NONE,
         producer: tuple[int, int] = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH),
         sequence: int = NO_SEQUENCE,
+        *,
+        transactional: bool = False,
     ) -> bytes:
         """Return the batch of these records. `producer` is an id and its epoch."""
         return seal_batch(
             compression.compress(codec, self.encoded),
             self.records,
-            attributes=codec,
+            attributes=codec | TRANSACTIONAL * transactional,
             base_timestamp=self.times[0],
             max_timestamp=self.times[1],
             producer_id=producer[0],

@@ -21,6 +21,7 @@ from kbroker.console import display, record_display
 from kbroker.console.page import Console, Missing, Page, status_of
 from kbroker.console.pages import (
     brokers,
+    failed_jobs,
     forwarding,
     group_changes,
     groups,
@@ -81,6 +82,7 @@ PAGES: list[tuple[str, Handler, Use]] = [
     ("/groups", groups.list_all, Use.READ),
     ("/groups/{name}", groups.show, Use.READ),
     ("/groups/{name}/reset", group_changes.reset, Use.CHANGE),
+    ("/groups/{name}/resend", failed_jobs.resend, Use.CHANGE),
     ("/groups/{name}/delete", group_changes.delete, Use.CHANGE),
     ("/schemas", schemas.list_all, Use.READ),
     ("/schemas/{name}", schemas.show, Use.READ),

@@ -20,8 +20,8 @@ from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock, Random
 from kbroker.share import reading
 from kbroker.share.backoff import Backoff
-from kbroker.share.recent_counts import RecentCounts
 from kbroker.share.methods import Action, StateAnswer, StateRequest
+from kbroker.share.recent_counts import RecentCounts
 from kbroker.share.state_client import StateClient
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
 from kbroker.share.window import RENEW, Acknowledgement, Acquired, Discarded, Window

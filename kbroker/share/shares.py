@@ -32,8 +32,8 @@ from kbroker.turn import Turn
 if TYPE_CHECKING:
     from kbroker.share.dead_letters.copier import Copiers, Waiting
     from kbroker.share.dead_letters.reminders import Reminders
-    from kbroker.share.recent_counts import RecentCounts
     from kbroker.share.partition import PartitionContext, Retries, SharePartition
+    from kbroker.share.recent_counts import RecentCounts
     from kbroker.share.state_client import StateClient
     from kbroker.share.state_shard import StateShard
 

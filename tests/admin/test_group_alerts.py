@@ -61,7 +61,9 @@ def test_other_groups_without_members_stay_silent(tmp_path, series):
 
 
 def test_a_dead_consumer_is_still_reported_after_its_coordinator_has_moved(tmp_path):
-    series = billing(members="1x29 0x9 stale", committed="0+60x29 1800x9 stale", lag=None, end="0+60x30 1900x99")
+    series = billing(
+        members="1x29 0x9 stale", committed="0+60x29 1800x9 stale", lag=None, end="0+60x30 1900x99"
+    )
     series[on(1, "group_members", GROUP)] = "_x40 0x90"
     series[on(1, "group_committed_offset", GROUP, PLACE)] = "_x40 1800x90"
 

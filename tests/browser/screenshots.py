@@ -12,7 +12,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from kbroker.testing import Cluster, SchemaRegistry
 from tests.browser.chromium import chromium
-from tests.support.console import console
+from tests.support.console import commit, console
+from tests.support.failed_jobs import FailedJobs
 
 README_IMAGE = Path(__file__).parents[2] / "docs" / "console.png"
 LIMIT_S = 60
@@ -38,6 +39,8 @@ PAGES = {
     "groups": "/groups",
     "group": "/groups/billing",
     "reset": "/groups/shipping/reset?to=beginning",
+    "share-group": "/groups/jobs",
+    "failed-jobs": "/groups/jobs/resend",
     "users": "/users",
     "acls": "/acls",
     "error": "/topics/missing",
@@ -92,6 +95,14 @@ def fill(cluster):
     return producer, (consumer, payer)
 
 
+def fail_jobs(cluster):
+    with FailedJobs(cluster, "jobs") as queue:
+        queue.fail(*(json.dumps({"id": number, "text": "hello"}) for number in range(3)), key="customer-7")
+        queue.forge(90, '{"id": 90}')
+        queue.forge(91, None)
+    commit(cluster.bootstrap_servers, "audit", "jobs", 0)
+
+
 def shoot_all(browser, running, producer, folder, names):
     for look, (width, height, scheme) in LOOKS.items():
         page = browser.new_page(viewport={"width": width, "height": height}, color_scheme=scheme)
@@ -120,6 +131,7 @@ def main():
     ):
         producer, (consumer, _payer) = fill(cluster)
         if arguments.all:
+            fail_jobs(cluster)
             shoot_all(browser, running, producer, arguments.all, arguments.pages)
         else:
             page = browser.new_page(viewport={"width": 1200, "height": 880})

@@ -23,7 +23,7 @@ ONLY_SHORT_WAITS = {
     "client.connection:ANSWER_SECONDS_MAX": NEVER_S,
 }
 PATHS = [path.format(name="orders", partition=0, offset=0) for path, _, _ in PAGES]
-GROUP_PATHS = {"/groups/orders", "/groups/orders/reset", "/groups/orders/delete"}
+GROUP_PATHS = {"/groups/orders", "/groups/orders/reset", "/groups/orders/resend", "/groups/orders/delete"}
 # The pages that Metadata alone answers, and those that ask no broker.
 WITHOUT_OTHER_REQUESTS = {
     "/login",

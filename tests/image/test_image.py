@@ -38,8 +38,10 @@ def test_the_version_says_whether_the_broker_is_compiled(docker):
     assert version.endswith("(compiled)" if extension else "(not compiled)")
 
 
-def test_the_image_prints_the_alerts_of_the_chart(docker):
-    XXX
+def test_the_image_prints_the_alerts_and_the_dashboard_of_the_chart(docker):
+    files = [(ROOT / "helm/kbroker/files" / name).read_text() for name in ("alerts.yaml", "dashboard.json")]
+
+    assert "".join(files) == shell(docker, "kbroker monitoring alerts; kbroker monitoring dashboard")
 
 
 def test_every_module_that_the_source_imports_is_in_the_image(docker):

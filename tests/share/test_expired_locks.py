@@ -3,7 +3,7 @@
 from kbroker.client.retries import summed
 from kbroker.model import TopicPartition
 from kbroker.protocol.messages.own import PartitionExpiredLocks
-from kbroker.share import expired_locks
+from kbroker.share import recent_counts
 from kbroker.share.recent_counts import RecentCounts
 from tests.support.storage import ManualClock
 
@@ -24,7 +24,7 @@ def test_a_groups_counts_stay_until_none_of_its_locks_has_expired_for_an_hour():
 
 
 def test_the_group_with_the_oldest_expiry_makes_room(monkeypatch):
-    monkeypatch.setattr(expired_locks, "GROUPS_MAX", 2)
+    monkeypatch.setattr(recent_counts, "GROUPS_MAX", 2)
     locks = RecentCounts(ManualClock())
 
     for group_id in "abac":

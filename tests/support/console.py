@@ -27,6 +27,8 @@ PATIENT = {
     "console.app:PAGE_SECONDS_MAX": 40,
     "console.clusters:CONNECT_SECONDS": 15,
     "console.clusters:SHORT_WAIT_SECONDS": 9,
+    "console.pages.failed_jobs:WORK_SECONDS_MAX": 30,
+    "console.pages.failed_jobs:GROUPS_SECONDS": 20,
     "console.pages.groups:LAGS_SECONDS": 30,
     "console.pages.groups:ALL_LAGS_SECONDS": 30,
     "console.pages.groups:RECORDS_SECONDS": 15,

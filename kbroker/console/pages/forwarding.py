@@ -1,4 +1,4 @@
-"""Sending the records that a topic's page selects to another topic, such as dead letters back to their source.
+"""Sending the records that a topic's page selects to another topic.
 
 A preview names a stretch of each partition by two cursors, and exactly that stretch is sent. More records take more rounds.
 """

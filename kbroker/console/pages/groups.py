@@ -22,6 +22,7 @@ from kbroker.client.open_transactions import Hold, holds
 from kbroker.client.retries import Retries, retries_of
 from kbroker.client.unread import Spot, Unread, first_unread
 from kbroker.console.page import Missing, Page
+from kbroker.console.pages.selection import decoder_of
 from kbroker.console.tables import Keys, Order
 from kbroker.errors import KafkaError
 from kbroker.protocol.dead_letter_headers import GROUP as GROUP_HEADER
@@ -227,8 +228,9 @@ async def _discards(page: Page) -> Discards | None:
                 discards = Discards(told)
                 if not told.topic:
                     return discards
+                decoder = decoder_of(page, topic=told.topic)
                 found = await newest_letters(
-                    page.cluster, told.topic, page.name, LETTERS_SHOWN, LETTERS_SECONDS
+                    page.cluster, told.topic, page.name, LETTERS_SHOWN, LETTERS_SECONDS, decoder
                 )
                 name = json.dumps(page.name, ensure_ascii=False).replace("`", "\\u0060")
                 discards = Discards(told, *found, f'to_string(headers."{GROUP_HEADER}") == `{name}`')

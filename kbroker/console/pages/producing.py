@@ -18,6 +18,7 @@ from kbroker.client.record_filters import ByKey
 from kbroker.console import record_form
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Page
+from kbroker.console.pages.failed_jobs import address_for_letter
 from kbroker.console.pages.partitioning import choices, partitioner_of, question_about_hash
 from kbroker.console.pages.records import entry_of
 from kbroker.console.pages.schemas import suggestions
@@ -45,8 +46,13 @@ async def produce(page: Page) -> Response:
 
 
 async def resend(page: Page) -> Response:
-    """Send a record's key, value and headers again, byte for byte, to its topic or another one."""
+    """Send a record's key, value and headers again, byte for byte, to its topic or another one.
+
+    A dead letter leads to the sending of its original, unless the address names a topic.
+    """
     entry = await _record_at(page)
+    if "topic" not in page.fields and (of_original := await address_for_letter(page, entry)):
+        return page.redirect(of_original)
     if page.is_post:
         with page.attempt():
             return await _send_again(page, entry, entry.record._replace(timestamp=page.now_ms), {})

@@ -98,14 +98,14 @@ def end_at(reader: LogReader, ends: Mapping[int, int]) -> None:
         reader.bounds[partition] = Bounds(start, min(stable, end), end)
 
 
-def decoder_of(page: Page, *, is_whole: bool = False) -> RecordDecoder:
+def decoder_of(page: Page, *, is_whole: bool = False, topic: str | None = None) -> RecordDecoder:
     """Read the parameters as and key_as. Without key_as, text and hex apply to the key too."""
     value_as = page.text("as") if page.text("as") in FORMATS else AUTO
     key_as = page.text("key_as") or (value_as if value_as in ("text", "hex") else AUTO)
     seconds, catalog = math.inf if is_whole else SCHEMA_SECONDS, page.catalog
     schemas = catalog.lookup(page.console.explain, seconds=seconds, is_strict=is_whole) if catalog else None
     return RecordDecoder(
-        page.name, key_as=key_as if key_as in FORMATS else AUTO, value_as=value_as, schemas=schemas
+        topic or page.name, key_as=key_as if key_as in FORMATS else AUTO, value_as=value_as, schemas=schemas
     )
 
 

@@ -1,0 +1,153 @@
+"""`kbroker group resend`: preview or send a share group's failed jobs again. `client/resending` does the work."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kbroker.cli.arguments import group_argument
+from kbroker.cli.common import Failure, Session, remote
+from kbroker.cli.output import NUMBER, PROSE, Column, Table, json_field, printable, prints
+from kbroker.sizes import counted
+from kbroker.times import parse_time
+
+if TYPE_CHECKING:
+    from kbroker.client.dead_letters import Original
+    from kbroker.client.resending.report import Report
+
+OUTCOMES = Table(
+    "One row for each topic and outcome. The JSON document also has `group`, `letter_topic`, `executed`, `sent`, "
+    "`left_out` and `notices`.",
+    Column("topic", "topic", "The topic of the failed jobs."),
+    Column(
+        "outcome",
+        "outcome",
+        "`original` and `copy` are sent, and `sent-before` needs nothing. The others are left out: `gone`, `only-copy`, "
+        "`newer`, `uncommitted`, `not-read`, `malformed` and `refused`.",
+    ),
+    Column("jobs", "jobs", "The number of jobs.", NUMBER),
+    Column("other_groups", "also read by", "In a preview, the other groups that will get these jobs.", PROSE),
+    json_field("first", "The first of these jobs, as `--record` takes it."),
+    under="outcomes",
+)
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def _time(ctx: click.Context, param: click.Parameter, value: str | None) -> int | None:
+    try:
+        return None if value is None else parse_time(value, _now_ms())
+    except ValueError as error:
+        raise click.BadParameter(str(error), ctx, param) from None
+
+
+def _originals(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> frozenset[Original]:
+    from kbroker.client.dead_letters import Original
+
+    try:
+        return frozenset(map(Original.parse, values))
+    except ValueError as error:
+        raise click.BadParameter(str(error), ctx, param) from None
+
+
+@click.command()
+@group_argument
+@click.option(
+    "--from",
+    "from_ms",
+    metavar="TIME",
+    callback=_time,
+    help="Only jobs that failed from then on: 2026-11-24T10:00:00Z, @SECONDS, or 15m (ago; s m h d w).",
+)
+@click.option(
+    "--until", "until_ms", metavar="TIME", callback=_time, help="Only jobs that failed before then."
+)
+@click.option(
+    "--cause",
+    type=click.Choice(["rejected", "exhausted"], case_sensitive=False),
+    help="Only jobs that a worker rejected, or only those that used up their deliveries.",
+)
+@click.option(
+    "--record",
+    "records",
+    multiple=True,
+    metavar="TOPIC:PARTITION:OFFSET",
+    callback=_originals,
+    help="Only the job at this place. Repeatable.",
+)
+@click.option("--originals-only", is_flag=True, help="Never send a letter's copy in place of its original.")
+@click.option(
+    "--force", is_flag=True, help="Also send originals that are newer than their letters, or not committed."
+)
+@click.option("--execute", is_flag=True, help="Send the jobs. Without it, only preview them.")
+@remote
+@prints(OUTCOMES)
+async def resend(session: Session, group: str, execute: bool, **chosen: Any) -> None:
+    """Send a share group's failed jobs again, each once.
+
+    Each job that has a dead letter goes to its partition again, with its key, value and headers. The cluster stores
+    which jobs were sent, so the command may be repeated or interrupted. With --execute it ends with 1 if a job is left
+    out. docs/dead-letters.md has the details.
+
+    \b
+    Examples:
+      kbroker group resend workers
+      kbroker group resend workers --from 2h --cause exhausted --execute
+      kbroker group resend workers --record jobs:0:17 --execute
+    """
+    from kbroker.cli.fixes import say
+    from kbroker.cli.progress import Progress
+    from kbroker.client.errors import ClientError
+    from kbroker.client.resending.jobs import Choice
+    from kbroker.client.resending.run import Run
+    from kbroker.errors import KafkaError
+
+    async with session.cluster() as cluster:
+        run = Run(cluster, group, Choice(**chosen), now_ms=_now_ms)
+        report = run.report
+        if execute:
+            try:
+                with Progress("sending") as progress:
+                    await run.send(on_round=lambda: progress.tell(counted(report.sent, "job")))
+            except (KafkaError, ClientError) as error:
+                if not report.sent:
+                    raise
+                so_far = f"sent {counted(report.sent, 'job')} before that; the same command sends the rest"
+                raise Failure(f"{printable(say(error))}\n{so_far}") from None
+        else:
+            await run.preview()
+            await run.find_other_groups()
+    _show(session, group, report, execute=execute)
+    if execute and report.left_out:
+        raise Failure(f"{counted(report.left_out, 'job')} could not be sent")
+
+
+def _show(session: Session, group: str, report: Report, *, execute: bool) -> None:
+    rows = [
+        {
+            "topic": row.topic,
+            "outcome": row.outcome.value,
+            "jobs": row.jobs,
+            "other_groups": report.other_groups.get(row.first.topic) if row.outcome.is_sent else None,
+            "first": str(row.first),
+        }
+        for row in report.rows
+    ]
+    notices = [*(row.notice for row in report.rows if row.explanation), *report.notices]
+    beside = {"group": group, "letter_topic": report.letter_topic, "executed": execute}
+    beside |= {"sent": report.sent, "left_out": report.left_out, "notices": notices}
+    if rows or session.json:
+        session.show(OUTCOMES, rows, beside=beside)
+    if session.json:
+        return
+    jobs = f"{counted(report.sent, 'job')} to {', '.join(report.topics)}"
+    if not report.sent:
+        result = "no job is left to send" if rows else f"{report.letter_topic} has no such letter of {group}"
+    else:
+        result = f"sent {jobs}" if execute else f"nothing is sent yet: add --execute to send {jobs}"
+    for words in (*notices, result):
+        click.echo(printable(words), err=True)

@@ -1,0 +1,1 @@
+"""Sending a share group's failed jobs again, each once. `run` explains the stages."""

@@ -1,0 +1,60 @@
+"""Questions of a run to the cluster: the record at an offset, and the groups that read a topic."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import aclosing
+
+from kbroker.client.browsing import Browser, Entry
+from kbroker.client.cluster import Cluster
+from kbroker.client.groups import list_groups
+from kbroker.client.lag import lags_of
+from kbroker.client.log_reader import Kind, LogReader
+from kbroker.client.resending.receipts import open_reader
+
+# Failed jobs may lie far apart, and each then costs a response of this size.
+FETCH_BYTES = 64 << 10
+
+
+class Records:
+    """Reads single records. It keeps the last response, so ascending offsets are cheap."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._readers: dict[tuple[str, int], LogReader] = {}
+        self._kept: tuple[str, int, range] = ("", 0, range(0))
+        self._entries: dict[int, Entry] = {}
+
+    async def at(self, topic: str, partition: int, offset: int) -> Entry | None:
+        """Return a whole record, also an aborted one; None if the partition has no readable one at this offset."""
+        if (topic, partition) != self._kept[:2] or offset not in self._kept[2]:
+            await self._fetch(topic, partition, offset)
+        return self._entries.get(offset)
+
+    async def _fetch(self, topic: str, partition: int, offset: int) -> None:
+        reader = self._readers.get((topic, partition))
+        if reader is None:
+            reader = await open_reader(self._cluster, topic, [partition], fetch_bytes=FETCH_BYTES)
+            self._readers[topic, partition] = reader
+        self._kept, self._entries = (topic, partition, range(0)), {}
+        start, _, end = reader.bounds[partition]
+        if start <= offset < end:
+            async with aclosing(reader.forwards(partition, range(offset, end))) as stretches:
+                stretch = await anext(stretches)
+            self._kept = topic, partition, stretch.offsets
+            for entry in Browser(reader, as_stored=True).entries_of(partition, stretch):
+                if entry.kind is not Kind.MARKER and not entry.note:
+                    self._entries[entry.record.offset] = entry
+
+
+async def groups_reading(
+    cluster: Cluster, topics: Iterable[str], seconds: float | None
+) -> tuple[dict[str, set[str]], bool]:
+    """Return the groups with offsets or assigned partitions in each topic, and whether all groups have told in time."""
+    found: dict[str, set[str]] = {topic: set() for topic in topics}
+    listed = await list_groups(cluster)
+    told = (await lags_of(cluster, listed, seconds=seconds)).found
+    for group, (_, rows) in told.items():
+        for topic in found.keys() & {row.topic or "" for row in rows}:
+            found[topic].add(group)
+    return found, len(told) == len(listed) and not cluster.silent

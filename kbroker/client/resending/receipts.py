@@ -1,0 +1,226 @@
+"""Receipts: the cluster's record of the jobs that were sent again for a group, in a compacted topic of that group.
+
+A receipt is written in the transaction of its job, and before it. So a committed receipt means a committed job.
+
+An interrupted transaction is aborted, but a share group reads aborted records unless it is set to read_committed. For such
+a group an aborted job has been sent. Its aborted receipt names the producer and the offset from which to look for the
+job, and `delivered` looks. The topic's `min.compaction.lag.ms` keeps aborted receipts for that purpose.
+
+A receipt's key names the original by topic, partition and offset, and also by its timestamp and a digest: a recreated
+topic has other records at the same offsets. It has no topic id, which a mirror or a restore would change. Key and value
+are JSON objects. Later versions may add fields, and must keep these.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from contextlib import aclosing
+from hashlib import blake2b
+from typing import NamedTuple
+
+import msgspec
+
+from kbroker.client import admin
+from kbroker.client.batches import body_of, records_of
+from kbroker.client.browsing import Browser
+from kbroker.client.cluster import Cluster
+from kbroker.client.dead_letters import Original
+from kbroker.client.errors import ClientError, TopicError, Unreachable
+from kbroker.client.log_reader import Kind, LogReader
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.record import Record
+
+PREFIX = "_resent."
+# A receipt is kept at least so long, aborted or not, and also if its letters are gone: a letter may be written twice.
+KEPT_MS = 7 * 86_400_000
+
+_PLAIN_NAME = re.compile(r"[A-Za-z0-9._-]{1,200}")
+_CONFIGS = {
+    "cleanup.policy": "compact",
+    "min.compaction.lag.ms": str(KEPT_MS),
+    "segment.bytes": str(16 << 20),
+}
+
+
+class Key(msgspec.Struct, frozen=True):
+    """The identity of a failed job."""
+
+    topic: str
+    partition: int
+    offset: int
+    timestamp: int | None  # of the original; None: it was gone, and its letter's copy was sent
+    digest: str  # of key and value
+
+    @property
+    def original(self) -> Original:
+        """The job's place in its topic."""
+        return Original(self.topic, self.partition, self.offset)
+
+
+class Sending(msgspec.Struct, frozen=True):
+    """The value of a receipt."""
+
+    letter_topic: str
+    letter_timestamp: int
+    sent_timestamp: int
+    partition: int  # that the job was sent to
+    offset_min: int  # that partition's end before the transaction
+    producer_id: int
+    producer_epoch: int
+
+
+class Receipts(NamedTuple):
+    """The content of a topic of receipts."""
+
+    committed: dict[Key, Sending]
+    uncommitted: dict[Key, Sending]  # aborted or open, of jobs without a committed receipt
+    end: int = 0
+
+
+def topic_of(group: str) -> str:
+    """Return the name of a group's topic of receipts, which is also the transactional id that writes it."""
+    if _PLAIN_NAME.fullmatch(group):
+        return PREFIX + group
+    plain = re.sub(r"[^A-Za-z0-9._-]", "-", group[:200])
+    return f"{PREFIX}{plain}-{blake2b(group.encode(), digest_size=8).hexdigest()}"
+
+
+def digest_of(record: Record) -> str:
+    """Return a hash of a record's key and value."""
+    return blake2b(msgspec.msgpack.encode((record.key, record.value)), digest_size=12).hexdigest()
+
+
+def as_record(key: Key, sending: Sending | None, now_ms: int) -> Record:
+    """Return a receipt as it is stored, or its tombstone."""
+    return Record(
+        -1, now_ms, msgspec.json.encode(key), None if sending is None else msgspec.json.encode(sending)
+    )
+
+
+async def count_partitions(cluster: Cluster, topic: str) -> int:
+    """Return the number of a topic's partitions; 0 if there is no such topic."""
+    try:
+        return len((await cluster.retry(lambda: cluster.topic(topic))).partitions)
+    except TopicError as error:
+        if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise
+        return 0
+
+
+async def open_reader(cluster: Cluster, topic: str, partitions: Iterable[int], **options: int) -> LogReader:
+    """Open a reader of all these partitions. One without a leader must not look like an empty one."""
+    wanted = set(partitions)
+    reader = await LogReader.open(cluster, topic, wanted, **options)
+    if silent := wanted - reader.bounds.keys():
+        raise Unreachable(f"{topic}-{min(silent)} has no leader that answers: see kbroker cluster status")
+    return reader
+
+
+async def prepare(cluster: Cluster, topic: str, replicas: int) -> None:
+    """Create the topic unless it exists, and refuse one whose retention would delete receipts."""
+    if not await count_partitions(cluster, topic):
+        try:
+            await admin.create_topic(cluster, topic, partitions=1, replicas=replicas, configs=_CONFIGS)
+        except KafkaError as error:
+            if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                why = (error.message or "you may not").rstrip(".")
+                raise KafkaError(error.code, f"{topic}, for the receipts, cannot be created: {why}") from None
+        return
+    try:
+        [policy] = await admin.describe_configs(cluster, admin.TOPIC, topic, ["cleanup.policy"])
+    except KafkaError as error:
+        if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise
+        return
+    if policy.value != "compact":
+        raise ClientError(
+            f"retention would delete the receipts in {topic}, and their jobs would be sent twice: run kbroker topic "
+            f"alter {topic} --config cleanup.policy=compact"
+        )
+
+
+async def read(cluster: Cluster, topic: str, *, start: int = 0, is_settled: bool = False) -> Receipts:
+    """Read receipts from an offset on. `is_settled`: wait for the markers of all that are written by now."""
+    found, end = Receipts({}, {}), None
+
+    async def opened() -> LogReader:
+        nonlocal end
+        await cluster.topic(topic)
+        reader = await open_reader(cluster, topic, [0])
+        end = reader.bounds[0].end if end is None else end
+        if is_settled and reader.bounds[0].stable < end:
+            why = f"a transaction in {topic} does not end: see kbroker transaction find-hanging"
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, why)
+        return reader
+
+    reader = await cluster.retry(opened, also=frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}))
+    assert end is not None
+    offsets = range(max(start, reader.bounds[0].start), end)
+    if not offsets:  # a user who may not read receipts must learn that before the first job is sent
+        async with aclosing(reader.forwards(0, range(end, end + 1))) as stretches:
+            await anext(stretches)
+    async with aclosing(Browser(reader, as_stored=True).whole(0, offsets)) as entries:
+        async for entry in entries:
+            if entry.kind is Kind.MARKER:
+                continue
+            if entry.note:
+                raise ClientError(f"{topic} does not tell which jobs were sent: {entry.note}")
+            _apply(found, entry.record, is_committed=entry.kind is Kind.DATA)
+    return found._replace(end=end)
+
+
+def _apply(found: Receipts, record: Record, *, is_committed: bool) -> None:
+    try:
+        key = msgspec.json.decode(record.key or b"", type=Key)
+        sending = None if record.value is None else msgspec.json.decode(record.value, type=Sending)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return  # no receipt
+    found.uncommitted.pop(key, None)
+    if sending is None:
+        if is_committed:
+            found.committed.pop(key, None)
+    elif is_committed:
+        found.committed[key] = sending
+    elif key not in found.committed:
+        found.uncommitted[key] = sending
+
+
+async def delivered(cluster: Cluster, uncommitted: dict[Key, Sending]) -> dict[Key, Sending]:
+    """Return those of the receipts whose jobs are in their partitions all the same."""
+    transactions: dict[tuple[str, int, int, int, int], list[Key]] = defaultdict(list)
+    for key, each in uncommitted.items():
+        transactions[
+            key.topic, each.partition, each.offset_min, each.producer_id, each.producer_epoch
+        ].append(key)
+    found = {}
+    for transaction, keys in transactions.items():
+        written = await _digests_written(cluster, *transaction)
+        for key in keys:
+            if written[key.digest]:
+                written[key.digest] -= 1
+                found[key] = uncommitted[key]
+    return found
+
+
+async def _digests_written(
+    cluster: Cluster, topic: str, partition: int, offset_min: int, producer_id: int, epoch: int
+) -> Counter[str]:
+    """Count a producer's records from an offset on, up to the marker that has aborted them with a later epoch."""
+    written: Counter[str] = Counter()
+    if partition >= await count_partitions(cluster, topic):
+        return written
+    reader = await open_reader(cluster, topic, [partition])
+    start, _, end = reader.bounds[partition]
+    async with aclosing(reader.forwards(partition, range(max(start, offset_min), end))) as stretches:
+        async for stretch in stretches:
+            for batch, kind in stretch.batches:
+                if batch.producer_id == producer_id and batch.producer_epoch > epoch:
+                    return written
+                if (batch.producer_id, batch.producer_epoch) == (
+                    producer_id,
+                    epoch,
+                ) and kind is not Kind.MARKER:
+                    written.update(map(digest_of, records_of(batch, body_of(batch))))
+    return written

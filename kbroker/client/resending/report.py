@@ -1,0 +1,90 @@
+"""`Report`: the outcomes of a preview or a run, counted by topic, and the sentences that explain them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from kbroker.client.dead_letters import Original
+from kbroker.client.resending.jobs import Outcome
+from kbroker.sizes import counted
+
+# Letters can name any number of topics that the group does not read. Further ones share the row without a topic.
+ROWS_MAX = 1000
+
+_EXPLANATIONS = {
+    Outcome.COPY: "the original is gone, so the letter's copy takes its place, without the job's headers",
+    Outcome.GONE: "the original is gone or damaged, and the letter has no copy. Future letters get one by the group's "
+    "errors.deadletterqueue.copy.record.enable=true",
+    Outcome.ONLY_COPY: "the original is gone, and only originals were asked for",
+    Outcome.NEWER: "the record at this offset is newer than its letter, so the topic may have been recreated. If the "
+    "producer's clock is ahead instead, send it with --force",
+    Outcome.UNCOMMITTED: "the original's transaction is aborted, or an open one hides its result. --force sends it as a "
+    "committed record",
+    Outcome.NOT_READ: "the group does not read this partition, or you may not describe its topic. After a topic was "
+    "recreated, start a worker first",
+    Outcome.MALFORMED: "the letter is damaged, or its headers name no record",
+}
+
+
+class Row(NamedTuple):
+    """The jobs of one topic that have one outcome."""
+
+    topic: str | None
+    outcome: Outcome
+    jobs: int
+    first: Original  # for a malformed letter, its own place
+    refusal: str = ""  # of the first
+
+    @property
+    def explanation(self) -> str:
+        """The cause of the outcome, and its fix; empty for the usual ones."""
+        return _EXPLANATIONS.get(self.outcome, self.refusal)
+
+    @property
+    def notice(self) -> str:
+        """The explanation, with the jobs that it is about."""
+        jobs = str(self.first) + (f" and {counted(self.jobs - 1, 'other job')}" if self.jobs > 1 else "")
+        return f"{jobs}{', left out' * self.outcome.is_left_out}: {self.explanation}"
+
+
+@dataclass(slots=True)
+class Report:
+    """The result so far. A run counts a job as sent once its transaction is committed."""
+
+    letter_topic: str = ""
+    ends: dict[int, int] = field(default_factory=dict)  # of that topic's partitions
+    other_groups: dict[str, list[str]] = field(default_factory=dict)  # of a preview, by topic
+    notices: list[str] = field(default_factory=list)  # beside those of the rows
+    is_complete: bool = True  # False: the run's time was up
+    _rows: dict[tuple[str | None, Outcome], Row] = field(default_factory=dict)
+
+    @property
+    def rows(self) -> list[Row]:
+        """The rows by topic, those that are sent first."""
+        order = list(Outcome)
+        return sorted(
+            self._rows.values(), key=lambda row: (not row.topic, row.topic, order.index(row.outcome))
+        )
+
+    @property
+    def sent(self) -> int:
+        """The number of jobs that were sent, or in a preview will be."""
+        return sum(row.jobs for row in self._rows.values() if row.outcome.is_sent)
+
+    @property
+    def left_out(self) -> int:
+        """The number of jobs that remain failed."""
+        return sum(row.jobs for row in self._rows.values() if row.outcome.is_left_out)
+
+    @property
+    def topics(self) -> list[str]:
+        """The topics that get jobs."""
+        return sorted({row.first.topic for row in self._rows.values() if row.outcome.is_sent})
+
+    def count(self, original: Original, outcome: Outcome, refusal: str = "") -> None:
+        """Count one job."""
+        is_crowded = outcome is Outcome.NOT_READ and len(self._rows) >= ROWS_MAX
+        topic = None if outcome is Outcome.MALFORMED or is_crowded else original.topic
+        row = self._rows.get((topic, outcome)) or Row(topic, outcome, 0, original, refusal)
+        self._rows[topic, outcome] = row._replace(jobs=row.jobs + 1)

@@ -1,0 +1,315 @@
+"""`Run`: previews or sends the failed jobs of a share group again, as an ordinary client.
+
+Stages
+------
+1. Read the group's letters up to the present end of its dead-letter topic, and keep a stub of each chosen one. A job that
+   fails again gets its letter behind that end, under its new offset, so it waits for the next run.
+2. Take the group's transactional id. That fences a run that is under way, and aborts its open transaction.
+3. Read the receipts. Commit those of an interrupted run whose jobs the group has got, and delete those that no letter
+   needs any more.
+4. Read the originals in the order of their offsets, and let the `Judge` decide on each letter.
+5. Send the jobs in rounds. A round is one transaction: first the receipts, then the jobs.
+6. Read this run's receipts back.
+
+A preview has only the reading of stages 1, 3 and 4.
+
+Invariants
+----------
+- A job is written only after its receipt, and only by the one producer that has read all earlier receipts.
+- Only partitions that the group reads are read or written, whatever a letter says.
+- A record counts as gone only if its partition's leader has answered.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import defaultdict
+from collections.abc import AsyncGenerator, Callable, Mapping
+from contextlib import aclosing
+from typing import NamedTuple
+
+from kbroker.client import admin
+from kbroker.client.admin import LATEST, Place
+from kbroker.client.browsing import Browser, Entry
+from kbroker.client.cluster import Cluster
+from kbroker.client.dead_letters import OfGroup, Original, dead_letters_of, letter_of
+from kbroker.client.errors import ClientError
+from kbroker.client.group_kinds import SHARE
+from kbroker.client.groups import describe_group
+from kbroker.client.log_reader import Kind
+from kbroker.client.resending import receipts
+from kbroker.client.resending.jobs import Choice, Judge, Outcome, Stub
+from kbroker.client.resending.lookups import Records, groups_reading
+from kbroker.client.resending.receipts import Key, Receipts, Sending
+from kbroker.client.resending.report import Report
+from kbroker.client.share_offsets import start_offsets
+from kbroker.client.tasks import all_of
+from kbroker.client.transactional_producer import Fenced, TransactionalProducer
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol import compression
+from kbroker.sizes import counted
+
+# A round ends at either limit. Its jobs are in memory, and read_committed consumers wait for its end.
+ROUND_JOBS_MAX, ROUND_BYTES_MAX = 1000, 4 << 20
+# The group's letters in its topic. A run holds up to a kilobyte for each, with its receipt, and refuses more.
+LETTERS_MAX = 1_000_000
+
+
+class Job(NamedTuple):
+    """A record that is to be sent again."""
+
+    key: Key
+    outcome: Outcome
+    letter: Stub
+    entry: Entry  # the original, or the letter without its headers
+    place: Place
+
+
+class Run:
+    """One preview or one sending. `report` has the result, also that of the rounds before an error."""
+
+    def __init__(self, cluster: Cluster, group: str, choice: Choice, *, now_ms: Callable[[], int]) -> None:
+        self.report = Report()
+        self._cluster, self._group, self._choice, self._now_ms = cluster, group, choice, now_ms
+        self._topic = receipts.topic_of(group)
+        self._producer = TransactionalProducer(cluster, self._topic)
+        self._letters: dict[Original, list[Stub]] = {}  # each original that has letters, with the chosen ones
+        self._replicas = admin.DEFAULTS  # of the dead-letter topic
+
+    async def preview(self) -> None:
+        """Count the outcomes, and change nothing."""
+        await self._read_letters()
+        known = Receipts({}, {})
+        if await receipts.count_partitions(self._cluster, self._topic):
+            known = await receipts.read(self._cluster, self._topic)
+        async with aclosing(self._jobs(known.committed | await self._delivered(known))) as jobs:
+            async for job in jobs:
+                self.report.count(job.key.original, job.outcome)
+
+    async def find_other_groups(self, seconds: float | None = None) -> None:
+        """Add the other groups that will get the previewed jobs, as far as they tell within a time."""
+        if self.report.topics:
+            found, is_complete = await groups_reading(self._cluster, self.report.topics, seconds)
+            self.report.other_groups = {topic: sorted(of - {self._group}) for topic, of in found.items()}
+            if not is_complete:
+                self.report.notices.append(
+                    "some groups did not tell their topics, and may get these jobs too"
+                )
+
+    async def send(self, seconds: float = math.inf, on_round: Callable[[], None] = lambda: None) -> None:
+        """Send the jobs. After `seconds` no further round begins."""
+        deadline = time.monotonic() + seconds
+        await self._read_letters()
+        if not any(self._letters.values()):
+            return
+        await receipts.prepare(self._cluster, self._topic, self._replicas)
+        try:
+            await self._producer.start()
+            known = await receipts.read(self._cluster, self._topic, is_settled=True)
+            recovered = await self._delivered(known)
+            await self._write_receipts({**recovered, **dict.fromkeys(self._obsolete(known))})
+            sent: list[Key] = []
+            async with aclosing(_in_rounds(self._jobs(known.committed | recovered))) as rounds:
+                async for jobs in rounds:
+                    if sent and time.monotonic() >= deadline:
+                        self.report.is_complete = False
+                        break
+                    sent += await self._send_round(jobs)
+                    on_round()
+        except Fenced:
+            raise ClientError(
+                f"another run for {self._group} has taken over, or this one stood still for a minute"
+            ) from None
+        stored = await receipts.read(self._cluster, self._topic, start=known.end, is_settled=True)
+        if missing := sum(key not in stored.committed for key in sent):
+            raise ClientError(
+                f"{self._topic} lacks {counted(missing, 'receipt')} of this run: was it deleted?"
+            )
+
+    # -- reading
+
+    async def _read_letters(self) -> None:
+        cluster, report = self._cluster, self.report
+        report.letter_topic = await self._find_letter_topic()
+        partitions = (await cluster.topic(report.letter_topic)).partitions
+        self._replicas = len(partitions[0].replica_nodes)
+        reader = await receipts.open_reader(cluster, report.letter_topic, range(len(partitions)))
+        report.ends = {partition: bounds.end for partition, bounds in reader.bounds.items()}
+        browser, count = Browser(reader, wanted=OfGroup(self._group)), 0
+        for partition in report.ends:
+            async with aclosing(browser.whole(partition, browser.ahead(partition, 0))) as entries:
+                async for entry in entries:
+                    if (count := count + 1) > LETTERS_MAX:
+                        raise ClientError(
+                            f"{report.letter_topic} has more than {LETTERS_MAX:,} letters of {self._group}: remove "
+                            "old ones by kbroker topic delete-records, or reset the group's offsets instead"
+                        )
+                    if entry.kind is Kind.DATA:
+                        self._keep(entry)
+        for original in sorted(self._choice.records):
+            if original not in self._letters:
+                raise ClientError(f"{report.letter_topic} has no letter of {self._group} for {original}")
+
+    def _keep(self, entry: Entry) -> None:
+        letter = letter_of(entry)
+        if (original := letter.original) is not None:
+            chosen = self._letters.setdefault(original, [])
+            if self._choice.takes(letter):
+                chosen.append(Stub.of(entry))
+        elif self._choice.takes(letter):
+            place = Original(self.report.letter_topic, entry.partition, entry.record.offset)
+            self.report.count(place, Outcome.MALFORMED)
+
+    async def _find_letter_topic(self) -> str:
+        kind = (await describe_group(self._cluster, self._group)).kind
+        if kind != SHARE:
+            raise ClientError(
+                f"{self._group} is a {kind} group, and only share groups have dead letters: to read records again, "
+                "see kbroker group reset-offsets"
+            )
+        told = await dead_letters_of(self._cluster, self._group)
+        if told is None or not told.topic:
+            raise ClientError(
+                f"{self._group} has no dead-letter topic that you may describe: see its "
+                "errors.deadletterqueue.topic.name"
+            )
+        if waiting := sum(each.records for each in told.waiting.values()):
+            self.report.notices.append(
+                f"{counted(waiting, 'dead letter')} could not be written yet: see kbroker group describe"
+            )
+        return told.topic
+
+    async def _delivered(self, known: Receipts) -> dict[Key, Sending]:
+        """Return the uncommitted receipts whose jobs the group gets all the same."""
+        written = await receipts.delivered(self._cluster, known.uncommitted)
+        if not written:
+            return {}
+        try:
+            [level] = await admin.describe_configs(
+                self._cluster, admin.GROUP, self._group, ["share.isolation.level"]
+            )
+        except KafkaError as error:
+            if error.code is not ErrorCode.GROUP_AUTHORIZATION_FAILED:
+                raise
+            raise KafkaError(
+                error.code,
+                f"a run was interrupted, and whether {self._group} has got its jobs depends on the group's "
+                "share.isolation.level, which needs DESCRIBE_CONFIGS",
+            ) from None
+        return {} if level.value == "read_committed" else written
+
+    def _obsolete(self, known: Receipts) -> list[Key]:
+        before_ms = self._now_ms() - receipts.KEPT_MS
+        return [
+            key
+            for key, sending in known.committed.items()
+            if sending.sent_timestamp < before_ms
+            and sending.letter_topic == self.report.letter_topic
+            and key.original not in self._letters
+        ]
+
+    async def _jobs(self, sent: Mapping[Key, Sending]) -> AsyncGenerator[Job, None]:
+        """Yield the jobs that are to be sent, and count the other outcomes, each once for its original."""
+        starts = await start_offsets(self._cluster, self._group)
+        read = {place for place, start in starts.items() if start.offset is not None}
+        topics = {topic for topic, _ in read} & {original.topic for original in self._letters}
+        counts = {topic: await receipts.count_partitions(self._cluster, topic) for topic in topics}
+        judge, originals, copies = Judge(self._choice, sent), Records(self._cluster), Records(self._cluster)
+        for original, letters in sorted(self._letters.items()):
+            count = counts.get(original.topic, 0)
+            place = (original.topic, original.partition % count if count else -1)  # it may have had more
+            outcomes = set()
+            for letter in sorted(letters, key=lambda each: -each.timestamp):
+                if judge.is_answered(original, letter):
+                    outcomes.add(Outcome.SENT_BEFORE)
+                    continue
+                if place not in read:
+                    outcomes.add(Outcome.NOT_READ)
+                    continue
+                found = await originals.at(*original) if original.partition < count else None
+                outcome, key = judge.decide(original, letter, found)
+                outcomes.add(outcome)
+                if key is not None:
+                    entry = (
+                        found if found and outcome is Outcome.ORIGINAL else await self._copy(copies, letter)
+                    )
+                    yield Job(key, outcome, letter, entry, place)
+            for outcome in outcomes - {Outcome.SENT_BEFORE} or outcomes:
+                if not outcome.is_sent:
+                    self.report.count(original, outcome)
+
+    async def _copy(self, copies: Records, letter: Stub) -> Entry:
+        topic = self.report.letter_topic
+        entry = await copies.at(topic, letter.partition, letter.offset)
+        if entry is None or Stub.of(entry) != letter:
+            raise ClientError(f"letters were deleted from {topic} meanwhile")
+        return entry._replace(record=entry.record._replace(headers=()))
+
+    # -- writing
+
+    async def _write_receipts(self, changes: Mapping[Key, Sending | None]) -> None:
+        items = list(changes.items())
+        for first in range(0, len(items), ROUND_JOBS_MAX):
+            async with self._producer.transaction([(self._topic, 0)]):
+                await self._append_receipts(dict(items[first : first + ROUND_JOBS_MAX]))
+
+    async def _append_receipts(self, changes: Mapping[Key, Sending | None]) -> None:
+        now_ms = self._now_ms()
+        records = [receipts.as_record(key, sending, now_ms) for key, sending in changes.items()]
+        for error in (await self._producer.send((self._topic, 0), records)).values():
+            raise error
+
+    async def _send_round(self, jobs: list[Job]) -> list[Key]:
+        """Send jobs in one transaction, and return those that their topics took."""
+        by_place: dict[Place, list[Job]] = defaultdict(list)
+        for job in jobs:
+            by_place[job.place].append(job)
+        ends = await admin.offsets_at(self._cluster, dict.fromkeys(by_place, LATEST))
+        async with self._producer.transaction([(self._topic, 0), *by_place]):
+            await self._append_receipts({job.key: self._sending(job, ends[job.place].offset) for job in jobs})
+            refusals = await all_of(self._append_jobs(place, each) for place, each in by_place.items())
+            refused = {key: error for each in refusals for key, error in each.items()}
+            if refused:
+                await self._append_receipts(dict.fromkeys(refused))
+        for job in jobs:
+            if (error := refused.get(job.key)) is None:
+                self.report.count(job.key.original, job.outcome)
+            else:
+                why = f"{error.message} ({error.code.name}). Change that config of the topic"
+                self.report.count(job.key.original, Outcome.REFUSED, why)
+        return [job.key for job in jobs if job.key not in refused]
+
+    def _sending(self, job: Job, offset_min: int) -> Sending:
+        return Sending(
+            letter_topic=self.report.letter_topic,
+            letter_timestamp=job.letter.timestamp,
+            sent_timestamp=self._now_ms(),
+            partition=job.place[1],
+            offset_min=offset_min,
+            producer_id=self._producer.id,
+            producer_epoch=self._producer.epoch,
+        )
+
+    async def _append_jobs(self, place: Place, jobs: list[Job]) -> dict[Key, KafkaError]:
+        # An old timestamp could let retention delete the job at once. A compressed original may fit only compressed.
+        now_ms = self._now_ms()
+        records = [job.entry.record._replace(timestamp=now_ms) for job in jobs]
+        codec = max(compression.CODECS[job.entry.batch.codec] for job in jobs)
+        refused = await self._producer.send(place, records, codec)
+        return {jobs[index].key: error for index, error in refused.items()}
+
+
+async def _in_rounds(jobs: AsyncGenerator[Job, None]) -> AsyncGenerator[list[Job], None]:
+    waiting: list[Job] = []
+    size = 0
+    async with aclosing(jobs):
+        async for job in jobs:
+            waiting.append(job)
+            size += job.entry.key_bytes + job.entry.value_bytes
+            size += sum(len(name) + len(value or b"") for name, value in job.entry.record.headers)
+            if len(waiting) == ROUND_JOBS_MAX or size >= ROUND_BYTES_MAX:
+                yield waiting
+                waiting, size = [], 0
+    if waiting:
+        yield waiting

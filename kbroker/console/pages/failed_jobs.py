@@ -1,0 +1,120 @@
+"""Sending a share group's failed jobs again after a preview. `client/resending` does the work, as for the command."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+from starlette.responses import Response
+
+from kbroker.client.browsing import Entry
+from kbroker.client.dead_letters import Original, dead_letters_of, letter_of
+from kbroker.client.errors import ClientError
+from kbroker.client.resending.jobs import CAUSES, Choice
+from kbroker.client.resending.run import Run
+from kbroker.console.display import address
+from kbroker.console.page import Page
+from kbroker.console.pages.groups import group_of
+from kbroker.console.pages.selection import cursor_of, cursor_text
+from kbroker.errors import KafkaError
+from kbroker.sizes import counted
+from kbroker.times import parse_time
+
+FIELDS = ("from", "until", "cause", "record", "originals_only")
+# Within a page's time limit: a request begins rounds for so long, gives up after so long, and waits so long for groups.
+ROUNDS_SECONDS, WORK_SECONDS_MAX, GROUPS_SECONDS = 3.0, 7.0, 2.0
+
+
+async def resend(page: Page) -> Response:
+    """Show the form and its preview, and send the previewed jobs."""
+    await group_of(page)
+    report = command = None
+    with page.attempt():
+        choice = _choice(page)
+        command = _command(page, choice)
+        if page.is_confirmed:
+            return await _send(page, choice, command)
+        async with _limited(page, choice) as run:
+            await run.preview()
+        await run.find_other_groups(GROUPS_SECONDS)
+        report = run.report
+    return page.render(
+        "failed_jobs.html",
+        report=report,
+        command=command,
+        # Letters that come after the preview are not sent, and "15m" must not move on.
+        previewed=report and _fields(choice) | {"end": cursor_text(report.ends, "")},
+    )
+
+
+async def address_for_letter(page: Page, entry: Entry) -> str | None:
+    """Return the page that sends a record's original again, if the record is a dead letter in its group's topic."""
+    letter = letter_of(entry)
+    if letter.group and letter.original:
+        with suppress(KafkaError, ClientError):
+            told = await dead_letters_of(page.cluster, letter.group)
+            if told is not None and told.topic == page.name:
+                return address("groups", letter.group, "resend", record=str(letter.original))
+    return None
+
+
+async def _send(page: Page, choice: Choice, command: str) -> Response:
+    ends = cursor_of(page, "end", dict.fromkeys(range(page.text("end").count(".") + 1), 0))
+    if ends is None:
+        raise ClientError("the form has no preview: press Preview first")
+    async with _limited(page, choice._replace(ends=ends)) as run:
+        await run.send(ROUNDS_SECONDS)
+    report = run.report
+    sentence = f"Sent {counted(report.sent, 'job')} again."
+    sentence += "".join(f" {row.notice}." for row in report.rows if row.refusal)
+    if report.is_complete and not report.left_out:
+        return page.done(address("groups", page.name), sentence, command)
+    sentence += " The preview shows those that are left."
+    return page.done(address("groups", page.name, "resend", **_fields(choice)), sentence, command)
+
+
+@asynccontextmanager
+async def _limited(page: Page, choice: Choice) -> AsyncIterator[Run]:
+    """Give a run that ends before the page's own time limit, which would blame the brokers."""
+    try:
+        async with asyncio.timeout(WORK_SECONDS_MAX):
+            yield Run(page.cluster, page.name, choice, now_ms=lambda: time.time_ns() // 1_000_000)
+    except TimeoutError:
+        raise ClientError(
+            f"the dead letters take more than {WORK_SECONDS_MAX:g} s, which is too long for a page: use the command "
+            "below, which sends no job twice"
+        ) from None
+
+
+def _choice(page: Page) -> Choice:
+    cause, record = page.text("cause"), page.text("record")
+    if cause and cause not in CAUSES:
+        raise ClientError(f"there is no cause {cause!r}: choose among {', '.join(CAUSES)}")
+    try:
+        from_ms, until_ms = (
+            parse_time(page.text(name), page.now_ms) if page.text(name) else None
+            for name in ("from", "until")
+        )
+        records = frozenset([Original.parse(record)] if record else [])
+    except ValueError as error:
+        raise ClientError(str(error)) from None
+    return Choice(from_ms, until_ms, cause or None, records, originals_only=bool(page.text("originals_only")))
+
+
+def _fields(choice: Choice) -> dict[str, str]:
+    """Return the filled fields of a choice. Times are in seconds, which depend on no zone and no clock."""
+    times = [
+        None if ms is None else f"@{ms // 1000}.{ms % 1000:03}" for ms in (choice.from_ms, choice.until_ms)
+    ]
+    values = (*times, choice.cause, "".join(map(str, choice.records)), "1" * choice.originals_only)
+    return {name: value for name, value in zip(FIELDS, values, strict=True) if value}
+
+
+def _command(page: Page, choice: Choice) -> str:
+    options = [
+        "--originals-only" if name == "originals_only" else f"--{name}={value}"
+        for name, value in _fields(choice).items()
+    ]
+    return page.commands.of("group resend", page.name, *options, "--execute")

@@ -1,0 +1,383 @@
+"""`group resend`: failed jobs come again as they were and once, whatever happens before, during and between runs."""
+
+import asyncio
+import itertools
+import time
+
+import pytest
+from confluent_kafka import Producer
+
+from kbroker.client.errors import Disconnected
+from kbroker.client.resending import receipts, run
+from kbroker.client.transactional_producer import TransactionalProducer
+from kbroker.protocol import dead_letter_headers as names
+from kbroker.testing import Broker
+from tests.support.acls import AUTHORIZER, PASSWORD, allow, set_acls
+from tests.support.console import commit
+from tests.support.failed_jobs import FailedJobs
+from tests.support.peers import free_ports
+from tests.support.raw_share import configure
+from tests.support.waiting import LIMIT_S
+
+_numbers = itertools.count(1)
+
+
+@pytest.fixture
+def queue_of(broker):
+    made = []
+
+    def make(**options):
+        made.append(FailedJobs(broker, f"resend-{next(_numbers)}", **options))
+        return made[-1]
+
+    yield make
+    for each in made:
+        each.close()
+
+
+@pytest.fixture
+def queue(queue_of):
+    return queue_of()
+
+
+@pytest.fixture
+def resend(cli):
+    """Run the command, and return the number of jobs of each outcome."""
+
+    def resend(queue, *options, code=0):
+        told = cli("group", "resend", queue.name, *options, "-o", "json", code=code).json
+        return {row["outcome"]: row["jobs"] for row in told["outcomes"]}
+
+    return resend
+
+
+def test_jobs_come_again_with_key_headers_and_partition_and_a_second_run_sends_none(queue_of, cli, resend):
+    queue = queue_of(partitions=3, copy=False)
+    headers = [("tenant", b"eu"), ("tenant", b"\xff"), ("none", None)]
+    for partition in 2, 1:
+        queue.fail(b"a", None, b"", key=b"customer", headers=headers, partition=partition)
+    failed = queue.contents()
+
+    done = cli("group", "resend", queue.name, "--execute")
+
+    assert [[queue.name, "original", "6", "-"]] == done.rows
+    assert f"sent 6 jobs to {queue.name}\n" in done.err
+    assert {partition: records * 2 for partition, records in failed.items()} == queue.contents()
+    assert {"sent-before": 6} == resend(queue, "--execute")
+    assert 12 == len(queue.values())
+
+
+def test_a_preview_names_the_topic_and_its_other_groups_and_changes_nothing(broker, queue, cli):
+    queue.fail(b"a")
+    commit(broker.bootstrap_servers, f"audit of {queue.name}", queue.name, 0)
+    commit(broker.bootstrap_servers, f"elsewhere {queue.name}", queue.letters, 0)
+
+    done = cli("group", "resend", queue.name)
+
+    assert [[queue.name, "original", "1", f"audit of {queue.name}"]] == done.rows
+    assert f"nothing is sent yet: add --execute to send 1 job to {queue.name}\n" == done.err
+    assert [b"a"] == queue.values()
+    assert f"_resent.{queue.name}" not in cli("topic", "list").out
+
+
+def test_a_doubled_letter_sends_nothing_before_or_after_the_run_or_once_the_original_is_gone(
+    queue, cli, resend
+):
+    queue.fail(b"a")
+    queue.forge(0, b"a")
+    assert {"original": 1} == resend(queue, "--execute")
+
+    queue.forge(0, b"a")
+    assert {"sent-before": 1} == resend(queue, "--execute")
+    cli("topic", "delete-records", queue.name, "--before", 1)
+
+    assert {"sent-before": 1} == resend(queue, "--execute")
+    assert [b"a"] == queue.values()
+
+
+def test_a_job_that_fails_again_is_sent_by_the_next_run(queue, resend):
+    queue.fail(b"a")
+    resend(queue, "--execute")
+    queue.reject(1)
+
+    assert {"original": 1, "sent-before": 1} == resend(queue, "--execute")
+    assert [b"a"] * 3 == queue.values()
+
+
+def test_letters_are_chosen_by_time_cause_or_record(queue, cli, resend):
+    queue.fail(b"rejected", b"second", b"third")
+    queue.send(b"exhausted", b"old")
+    queue.forge(3, b"exhausted", message=names.EXHAUSTED)
+    queue.forge(4, b"old", timestamp=int(time.time() * 1000) - 3_000_000)
+
+    for options in ["--until", "30m"], ["--cause", "exhausted"], ["--record", f"{queue.name}:0:1"]:
+        assert {"original": 1} == resend(queue, *options, "--execute")
+
+    assert [b"old", b"exhausted", b"second"] == queue.values()[5:]
+    assert {"original": 2, "sent-before": 2} == resend(queue, "--from", "30m")
+    assert "has no letter of" in cli("group", "resend", queue.name, "--record", "jobs:0:9", code=1).err
+
+
+def test_the_copy_takes_the_place_of_a_deleted_original_with_a_notice(queue, cli, resend):
+    queue.fail(b"deleted", b"kept", key=b"k", headers=[("tenant", b"eu")])
+    cli("topic", "delete-records", queue.name, "--before", 1)
+    assert {"original": 1, "only-copy": 1} == resend(queue, "--originals-only")
+
+    done = cli("group", "resend", queue.name, "--execute")
+
+    assert f"{queue.name}:0:0: the original is gone, so the letter's copy" in done.err
+    assert [(b"k", b"deleted", []), (b"k", b"kept", [("tenant", b"eu")])] == queue.contents()[0][1:]
+
+
+def test_a_job_without_original_and_copy_is_named_and_fails_the_run(queue_of, cli):
+    queue = queue_of(copy=False)
+    queue.fail(b"deleted", b"kept")
+    cli("topic", "delete-records", queue.name, "--before", 1)
+
+    done = cli("group", "resend", queue.name, "--execute", code=1)
+
+    assert f"{queue.name}:0:0, left out: the original is gone" in done.err
+    assert [b"kept", b"kept"] == queue.values()
+
+
+def test_letters_of_other_groups_other_topics_or_no_record_are_not_followed(broker, queue, resend, topic):
+    queue.fail(b"a")
+    queue.send(b"done")
+    broker.produce(topic, "secret", partition=0)
+    queue.forge(1, b"done", group=f"{queue.name}-other")
+    queue.forge(0, b"secret", topic=topic)
+    for offset in "-1", "9" * 5000, "":
+        queue.forge(offset, b"junk")
+    queue.forge(0, b"junk", topic="\x1b[2J")
+
+    assert {"original": 1, "not-read": 1, "malformed": 4} == resend(queue, "--execute", code=1)
+    assert ([b"a", b"done", b"a"], 1) == (queue.values(), len(broker.records(topic)))
+
+
+def test_an_aborted_original_is_committed_only_by_force(broker, queue, resend):
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": queue.name})
+    producer.init_transactions(LIMIT_S)
+    producer.begin_transaction()
+    producer.produce(queue.name, b"aborted")
+    producer.flush(LIMIT_S)
+    producer.abort_transaction(LIMIT_S)
+    queue.reject(1)
+
+    assert {"uncommitted": 1} == resend(queue, "--execute", code=1)
+    assert {"original": 1} == resend(queue, "--force", "--execute")
+
+
+def test_a_job_that_its_topic_refuses_holds_up_no_other_and_is_sent_once_it_fits(queue, cli, resend):
+    queue.fail(b"a", bytes(5000), b"b")
+    cli("topic", "alter", queue.name, "--config", "max.message.bytes=1000")
+    assert {"original": 2, "refused": 1} == resend(queue, "--execute", code=1)
+
+    cli("topic", "alter", queue.name, "--config", "max.message.bytes=10000")
+
+    assert {"original": 1, "sent-before": 2} == resend(queue, "--execute")
+    assert [b"a", b"b", bytes(5000)] == queue.values()[3:]
+
+
+def test_a_job_that_fits_only_compressed_is_sent_compressed(queue_of, resend):
+    queue = queue_of(codec="zstd")
+    queue.fail(bytes(3_000_000))
+
+    assert {"original": 1} == resend(queue, "--execute")
+
+
+# -- a recreated topic
+
+
+def test_a_recreated_topic_gets_copies_for_the_old_letters_and_its_own_failed_jobs(queue, resend):
+    queue.fail(b"same", b"old")
+    resend(queue, "--record", f"{queue.name}:0:0", "--execute")
+    queue.recreate()
+
+    queue.fail(b"same")
+    queue.send(b"never failed")
+
+    assert {"original": 1, "copy": 1} == resend(queue, "--execute")
+    assert [b"same", b"never failed", b"same", b"old"] == queue.values()
+    assert {"sent-before": 2} == resend(queue, "--execute")
+
+
+def test_a_record_that_is_newer_than_its_letter_without_a_copy_is_sent_only_by_force(queue_of, resend):
+    queue = queue_of(copy=False)
+    queue.fail(b"old")
+    queue.recreate()
+    queue.send(b"never failed")
+    queue.member.take()
+
+    assert {"newer": 1} == resend(queue, "--execute", code=1)
+    assert {"original": 1} == resend(queue, "--force")
+
+
+# -- interruptions
+
+
+def interrupt(monkeypatch, step, act):
+    """Call `act` before a run's request with this number."""
+    retry, numbers = TransactionalProducer._retry, itertools.count(1)
+
+    async def counted(self, request):
+        if next(numbers) == step:
+            await act()
+        return await retry(self, request)
+
+    monkeypatch.setattr(TransactionalProducer, "_retry", counted)
+
+
+# Rounds of two jobs in two partitions have these requests, after the one for the epoch.
+STEPS = {"add": 2, "receipts": 3, "first partition": 4, "second partition": 5, "commit": 6, "next round": 9}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("level", ["read_uncommitted", "read_committed"])
+@pytest.mark.parametrize("step", STEPS)
+def test_the_group_gets_each_job_once_after_a_run_was_killed(queue_of, cli, resend, monkeypatch, step, level):
+    queue = queue_of(partitions=2)
+    configure(queue.at, queue.name, isolation_level=level)
+    queue.fail(b"a")
+    queue.fail(b"b", b"b", b"c", partition=1)
+    monkeypatch.setattr(run, "ROUND_JOBS_MAX", 2)
+
+    with monkeypatch.context() as killed:
+
+        async def die():
+            killed.setattr(TransactionalProducer, "start", lambda self: asyncio.sleep(0))  # nothing aborts
+            raise Disconnected("killed")
+
+        interrupt(killed, STEPS[step], die)
+        cli("group", "resend", queue.name, "--execute", code=1)
+    previewed = resend(queue)
+
+    assert previewed == resend(queue, "--execute")
+    assert {"sent-before": 4} == resend(queue, "--execute")
+    assert [b"a", b"a", b"b", b"b", b"c", b"b", b"b", b"c"] == queue.values(level)
+
+
+def test_a_failed_run_aborts_its_transaction_and_its_jobs_can_fail_and_be_sent_again(
+    queue, cli, resend, monkeypatch
+):
+    async def fail():
+        raise Disconnected("the broker has left")
+
+    queue.fail(b"a")
+    with monkeypatch.context() as failing:
+        interrupt(failing, 5, fail)
+        cli("group", "resend", queue.name, "--execute", code=1)
+    assert "Ongoing" not in cli("transaction", "describe", f"_resent.{queue.name}").out
+    queue.reject(1)
+
+    assert {"original": 1, "sent-before": 1} == resend(queue, "--execute")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", [3, 4, 5])
+def test_of_two_runs_at_once_the_later_takes_over(queue, cli, process, monkeypatch, step):
+    async def second_run():
+        assert 0 == process("group", "resend", queue.name, "--execute").wait(LIMIT_S)
+
+    queue.fail(b"a", b"b")
+    interrupt(monkeypatch, step, second_run)
+
+    assert "has taken over" in cli("group", "resend", queue.name, "--execute", code=1).err
+    assert [b"a", b"b"] * 2 == queue.values("read_uncommitted")
+
+
+# -- the receipts
+
+
+def test_receipts_are_deleted_once_they_are_old_and_their_letters_are_gone(
+    broker, queue, cli, resend, monkeypatch
+):
+    def tombstones():
+        return [each.key for each in broker.records(f"_resent.{queue.name}") if each.value is None]
+
+    queue.fail(b"letter is deleted", b"letter stays")
+    resend(queue, "--execute")
+    cli("topic", "delete-records", queue.letters, "--before", 1)
+    resend(queue, "--execute")
+    assert [] == tombstones()
+
+    monkeypatch.setattr(receipts, "KEPT_MS", -1000)
+
+    assert {"sent-before": 1} == resend(queue, "--execute") == resend(queue, "--execute")
+    [key] = tombstones()
+    assert b'"offset":0,' in key
+
+
+def test_a_topic_of_receipts_with_retention_is_refused_until_it_is_compacted(broker, queue, cli, resend):
+    queue.fail(b"a")
+    broker.produce(broker.create_topic(f"_resent.{queue.name}"), "no receipt", key="junk")
+
+    advice = cli("group", "resend", queue.name, "--execute", code=1).err.split("run kbroker ")[1]
+    cli(*advice.split())
+
+    assert {"original": 1} == resend(queue, "--execute")
+
+
+def test_a_receipt_of_this_version_keeps_its_job_from_being_sent(broker, queue, resend):
+    """The bytes are those of the first version with receipts."""
+    queue.fail(b"a")
+    key = f'{{"topic":"{queue.name}","partition":0,"offset":0,"timestamp":5,"digest":"1b78066bf447f59df7b97382"}}'
+    value = (
+        f'{{"letter_topic":"{queue.letters}","letter_timestamp":4102444800000,"sent_timestamp":7,"partition":0,'
+        '"offset_min":1,"producer_id":3,"producer_epoch":0}'
+    )
+    broker.produce(broker.create_topic(f"_resent.{queue.name}"), value, key=key)
+
+    assert {"sent-before": 1} == resend(queue)
+
+
+@pytest.mark.parametrize(
+    ("group", "topic"),
+    [("a.b_c-1", "_resent.a.b_c-1"), ("grün 1", "_resent.gr-n-1-e066c29295cc8453")],
+)
+def test_the_topic_of_receipts_is_named_after_its_group(group, topic):
+    assert topic == receipts.topic_of(group)
+
+
+def test_groups_without_dead_letters_and_wrong_options_get_a_sentence(broker, cli, topic):
+    commit(broker.bootstrap_servers, f"{topic}-classic", topic, 0)
+
+    assert "only share groups have" in cli("group", "resend", f"{topic}-classic", code=1).err
+    assert "there is no group" in cli("group", "resend", "mistyped", "--execute", code=1).err
+    assert "is no time" in cli("group", "resend", "any", "--from", "17", code=2).err
+    assert "such as jobs:0:17" in cli("group", "resend", "any", "--record", "jobs-0", code=2).err
+
+
+@pytest.mark.slow
+def test_the_rights_of_the_manual_suffice_and_each_missing_one_is_named(cli, monkeypatch):
+    rights = [
+        (allow("DESCRIBE", "GROUP", "jobs"), "group"),
+        (allow("READ", "TOPIC", "dlq.jobs"), "dead-letter topic"),
+        (allow("CREATE", "TOPIC", "_resent.jobs"), "cannot be created"),  # before a run creates it
+        (allow("READ", "TOPIC", "jobs"), "jobs"),
+        (allow("WRITE", "TOPIC", "jobs"), "jobs cannot be written"),
+        (allow("READ", "TOPIC", "_resent.jobs"), "_resent.jobs"),
+        (allow("WRITE", "TOPIC", "_resent.jobs"), "_resent.jobs cannot be written"),
+        (allow("WRITE", "TRANSACTIONAL_ID", "_resent.jobs"), "transactional id '_resent.jobs'"),
+    ]
+    [port] = free_ports(1)
+    options = {
+        "listeners": f"PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:{port}",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+        "kbroker.sasl.users": f"anne={PASSWORD}",
+        "super.users": "User:ANONYMOUS",
+        "kbroker.audit.log": "off",
+    }
+    monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
+    with Broker(AUTHORIZER | options) as broker, FailedJobs(broker, "jobs") as queue:
+        command = "group", "resend", "jobs", "--execute", "--sasl-user", "anne"
+        command += "-b", f"127.0.0.1:{port}"
+        queue.fail(b"a")
+        for missing, words in rights:
+            set_acls(queue.producer, *(acl for acl, _ in rights if acl != missing))
+            assert words in cli(*command, code=1).err
+            assert [b"a"] == queue.values("read_uncommitted")
+
+        set_acls(queue.producer, *(acl for acl, _ in rights))
+        cli(*command)
+
+        assert [b"a", b"a"] == queue.values()
