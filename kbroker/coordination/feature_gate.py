@@ -94,7 +94,7 @@ class FeatureGate:
         return False
 
     def _new_topic(self, name: str) -> NewTopic:
-        """Return an internal topic with Kafka's configs for it, and not more replicas than the cluster has brokers.
+        """Return an internal topic with Kafka's configs for it, and not more replicas than the cluster keeps brokers.
 
         Voters count before they have registered: KafkaError while those that the replicas need are missing.
         """
@@ -102,7 +102,9 @@ class FeatureGate:
 
         settings, state = self._settings, self._state
         wanted = internal_topics(settings)[name]
-        brokers = max(len(state.brokers), len(self._cluster.status.voters), 1)
+        brokers = max(
+            max(len(state.brokers), len(self._cluster.status.voters)) - len(state.intents.leaving), 1
+        )
         factor = min(wanted.replication_factor, replicas_max(state, brokers))
         start = self._random.randrange(0, brokers)
         replicas = place_in(

@@ -8,7 +8,7 @@ from uuid import UUID
 import pytest
 
 from kbroker.cluster import features
-from kbroker.cluster.commands import RegisterBroker
+from kbroker.cluster.commands import RegisterBroker, SetLeaving
 from kbroker.config import Settings
 from kbroker.coordination.feature_gate import WAIT_SECONDS, FeatureGate
 from kbroker.errors import ErrorCode
@@ -56,6 +56,15 @@ def test_an_older_broker_is_named_and_nothing_is_proposed(house, level):
 
     assert (ErrorCode.UNSUPPORTED_VERSION, entries) == (error.code, house.log.status.index)
     assert "upgrade or unregister broker 7" in error.message
+
+
+def test_an_internal_topic_gets_no_replica_on_a_broker_that_is_being_removed(house):
+    register(house, 7, features.LEVEL)
+    house.do(SetLeaving([7], True))
+
+    assert [None] == require(house.services.gate, features.TRANSACTIONS)
+
+    assert not any(7 in view.replicas for _, _, view in house.state.partitions())
 
 
 def in_a_cluster(house, *, leader):
