@@ -216,6 +216,9 @@ class Disk(Protocol):
 
     def total_bytes(self, folder: str) -> int: ...
 
+    def volume_id(self, folder: str) -> str:
+        """Return a name that only folders on the same volume have, also in other containers; "" if there is none."""
+
     def inodes(self, folder: str) -> tuple[int, int]:
         """Return the free inodes of the folder's file system, and all. Both are 0 where it has no limit, as btrfs."""
 

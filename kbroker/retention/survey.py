@@ -61,6 +61,12 @@ class Deletable:
         """Bytes of all segments that may go."""
         return sum(old.size for of_log in self.segments.values() for old in of_log)
 
+    def bytes_up_to(self, chosen: Mapping[Partition, Old]) -> int:
+        """Return the bytes of these segments, and of those before them."""
+        return sum(
+            old.size for each, last in chosen.items() for old in self.segments[each] if old.end <= last.end
+        )
+
     def oldest(self, size_bytes: int) -> dict[Partition, Old]:
         """Return the last segment that each log loses, if the oldest of all logs go until they have so many bytes."""
         chosen: dict[Partition, Old] = {}
@@ -111,10 +117,10 @@ class Survey:
                 sizes.setdefault(partition.tp.topic, {})[partition.tp.partition] = size
             yield 1
         try:
-            space = self.space()
+            space, volume = self.space(), self._directory.disk.volume_id(self._directory.path)
         except OSError:
             return None
-        return Usage(space.total_bytes, space.free_bytes, sizes, space.share_percent, deletable_bytes)
+        return Usage(space.total_bytes, space.free_bytes, sizes, space.share_percent, deletable_bytes, volume)
 
     def reading(self) -> Work[Reading]:
         """Measure for the feedback. OSError."""

@@ -108,3 +108,34 @@ def test_a_raised_replication_factor_prefers_brokers_with_room():
     targets = replicas.plan(topics, dict.fromkeys(range(3)), 2, {}, rooms={0: 0, 1: 15, 2: 99}, sizes=sizes)
 
     assert [1, 2, 2, 2] == [max(each) for each in targets.values()]
+
+
+@pytest.mark.parametrize("volumes, refused", [("aa", True), ("ab", False), (("", ""), False)])
+def test_copies_to_brokers_on_one_volume_must_fit_together(volumes, refused):
+    stage, usage = staged(*(Usage(100, 30, volume=each) for each in volumes))
+    moves = [c.NewReplicas(stage.state.topics["t"].id, index, (0, 1, 2, 3)) for index in (0, 1)]
+
+    found = run_now(lack_of_room(stage.state, usage, moves))
+
+    assert (
+        refused == bool(found) == ("room for 10 B, beside the copies to broker 2 on the same volume" in found)
+    )
+
+
+def test_a_rebuild_counts_the_copies_to_all_brokers_of_a_volume():
+    placements, _, [obstacle] = planned(Aims(gone=frozenset({1})), *[Usage(100, 35, volume="a")] * 2)
+
+    assert ([(0, 2), (0, 1)], True) == (placements, "broker 2 or 3 would be over 80% full" in obstacle)
+
+
+@pytest.mark.parametrize(
+    "target, replicas", [(disk(95, 95, 50), (0, 2)), (disk(90), (0, 2)), (disk(95), (0, 1))]
+)
+def test_a_move_that_would_fill_its_disk_is_taken_back(target, replicas):
+    stage, usage = staged(target)
+    topic = stage.state.topics["t"]
+    stage.apply(c.MoveReplicas([c.PlannedMove(topic.id, 0, topic.partitions[0].version, (0, 2))]))
+
+    result = run_now(plan(stage.state, Aims(leaving=frozenset({1})), usage))
+
+    assert replicas == result.layout.partitions[0].planned

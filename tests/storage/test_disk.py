@@ -527,3 +527,12 @@ def has_direct_io(path):
     except (AttributeError, OSError):
         return False
     return True
+
+
+def test_folders_on_one_volume_have_one_volume_id(tmp_path):
+    (tmp_path / "other").mkdir()
+    here, beside, elsewhere = (
+        RealDisk().volume_id(str(each)) for each in (tmp_path, tmp_path / "other", "/dev")
+    )
+
+    assert here == beside != elsewhere

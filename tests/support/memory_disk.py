@@ -454,6 +454,9 @@ class MemoryDisk:
         self.alive()
         return 1 << 40 if self.capacity is None else self.capacity
 
+    def volume_id(self, folder: str) -> str:
+        return ""
+
     def inodes(self, folder: str) -> tuple[int, int]:
         self.alive()
         return 0, 0

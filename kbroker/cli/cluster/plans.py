@@ -116,7 +116,7 @@ def deletions(plan: DescribeMovesResponse) -> str:
         return ""
     return (
         "no broker has enough free room, so some delete their oldest records, read or not, and on all replicas "
-        f"(kbroker.retention.disk.percent): {', '.join(amounts)}"
+        f"(kbroker.retention.disk.percent), as soon as those may go: {', '.join(amounts)}"
     )
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from kbroker.cluster.entities import PartitionState, Topic
 from kbroker.cluster.moves.crowding import crowding, racks_of
-from kbroker.cluster.moves.room import Room, Usage
+from kbroker.cluster.moves.room import Usage, rooms_of
 from kbroker.cluster.state import ClusterState
 from kbroker.cooperative import Work
 from kbroker.model import NO_BROKER
@@ -63,7 +63,7 @@ class Layout:
         # take replicas now
         self.open = [id for id in self.uncordoned if id in state.unfenced and id in usage]
         self.racks = racks_of(state)
-        self.rooms = {id: Room(each, aims.disk_percent_max) for id, each in usage.items()}
+        self.rooms = rooms_of(usage, aims.disk_percent_max)
         self.topics: list[list[Placed]] = []
         self.partitions: list[Placed] = []
         self.counts: Counter[int] = Counter()  # of planned replicas
@@ -82,23 +82,26 @@ class Layout:
         placed = Placed(topic, index, view, view.version, view.replicas, view.replicas, (), size)
         if (move := view.reassignment) is not None:
             placed.is_manual = not move.planned
-            placed.is_moving = placed.is_manual or self._is_wanted(view)
+            placed.is_moving = placed.is_manual or self._is_wanted(placed)
             placed.is_misdirected = not placed.is_moving
             placed.start = move.target if placed.is_moving else move.original
             for id in self.rooms.keys() & view.adding if placed.is_moving else ():
-                self.rooms[id].incoming_bytes += self.bytes_missing(placed, id)
+                self.rooms[id].take(self.bytes_missing(placed, id))
         placed.planned = placed.start
         for id in placed.start:
             self.counts[id] += 1
         return placed
 
-    def _is_wanted(self, view: PartitionState) -> bool:
+    def _is_wanted(self, placed: Placed) -> bool:
         """Tell whether a move of the controller still has its cause and its target."""
-        aims, state = self.aims, self.state
+        aims, state, view = self.aims, self.state, placed.view
         if view.leader == NO_BROKER:
             return True  # the source may have lost its disk, and the new replica have the best copy
         if any(id in aims.away or id not in self.uncordoned for id in view.adding):
             return False
+        copying = (self.rooms.keys() & view.adding).difference(view.isr)
+        if any(self.bytes_missing(placed, id) > max(0, self.rooms[id].bytes_until_full) for id in copying):
+            return False  # the disk has lost its room or its share meanwhile, and the copy would fill it
         if view.reassignment is not None and view.reassignment.target == view.reassignment.original:
             return False  # it is being taken back, and may get a new target meanwhile
         target = () if view.reassignment is None else view.reassignment.target
@@ -142,5 +145,5 @@ class Layout:
                 if id not in others:
                     self.counts[id] += change
                     if id not in placed.start:
-                        self.rooms[id].incoming_bytes += change * placed.size_bytes
+                        self.rooms[id].take(change * placed.size_bytes)
         placed.planned = replicas

@@ -117,10 +117,12 @@ def _too_full(layout: Layout, brokers: list[int], *, may_delete: bool = False) -
     percent, option = layout.rooms[brokers[0]].limit
     if may_delete:
         percent, option = layout.aims.disk_percent_max, "kbroker.move.disk.percent.max"
-    too_few = ", and too few of its records may go" * (may_delete and layout.usage[brokers[0]].has_share)
+    has_share = may_delete and layout.usage[brokers[0]].has_share
+    too_few = ", and too few of its records may go" * has_share
+    age = "lower kbroker.retention.disk.min.age.ms, " * has_share
     return (
         f"the disk of broker {_either(brokers)} would be over {percent}% full{too_few}: free some space, "
-        f"or raise {option}"
+        f"{age}or raise {option}"
     )
 
 

@@ -27,17 +27,28 @@ def lack_of_room(state: ClusterState, usage: Mapping[int, Usage], moves: Sequenc
             for id in (needed.keys() & replicas).difference(placed.held_by):
                 needed[id] += placed.size_bytes
             for id in (needed.keys() & placed.view.adding).difference(replicas) if placed.is_moving else ():
-                layout.rooms[id].incoming_bytes -= layout.bytes_missing(placed, id)
+                layout.rooms[id].take(-layout.bytes_missing(placed, id))
         yield 2
-    full = [id for id, size in sorted(needed.items()) if size > max(0, layout.rooms[id].free_bytes)]
-    return _refusal(full[0], needed[full[0]], layout.rooms[full[0]]) if full else ""
+    for id, size_bytes in sorted(needed.items()):
+        if size_bytes > max(0, layout.rooms[id].free_bytes):
+            sharing = [
+                each
+                for each in needed
+                if each < id and needed[each] and usage[each].volume == usage[id].volume != ""
+            ]
+            return _refusal(id, size_bytes, layout.rooms[id], sharing)
+        layout.rooms[id].take(size_bytes)
+    return ""
 
 
-def _refusal(broker: int, needed_bytes: int, room: Room) -> str:
+def _refusal(broker: int, needed_bytes: int, room: Room, sharing: list[int]) -> str:
     percent, option = room.limit
     has_share = percent < DISK_PERCENT_MAX
+    beside = f", beside the copies to broker {', '.join(map(str, sharing))} on the same volume" * bool(
+        sharing
+    )
     return (
         f"No replica is added: broker {broker} would get {size_text(needed_bytes)}, and its disk has room for "
-        f"{size_text(max(0, room.free_bytes))}{f' below {option}={percent}' * has_share}. "
+        f"{size_text(max(0, room.free_bytes))}{f' below {option}={percent}' * has_share}{beside}. "
         f"Delete records, enlarge the disk, {'raise that share, ' * has_share}or choose another broker."
     )

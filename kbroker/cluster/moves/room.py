@@ -3,9 +3,15 @@
 *Free* room ends at the move's limit, or at the broker's share (`kbroker.retention.disk.percent`) if that is lower: a copy
 within it deletes nothing. A broker with a share also has *deletable* room, which it makes by deleting its oldest records
 while the copy arrives. Those records go on all replicas, so only a rebuild or a removal may use it, as a last resort.
+
+Brokers that share a volume, as containers on one host do, have one room together: the copies to any of them count.
 """
 
 from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass
 
 import msgspec
 
@@ -13,7 +19,7 @@ import msgspec
 class Usage(msgspec.Struct, frozen=True, array_like=True):
     """A broker's disk, and the sizes of its replicas that have records, by topic and partition.
 
-    Versions before 0.15 neither send nor read the last two fields.
+    Versions before 0.15 neither send nor read the last three fields, and 0.15 lacks the last.
     """
 
     total_bytes: int
@@ -21,6 +27,7 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
     sizes: dict[str, dict[int, int]] = {}
     share_percent: int = -1
     deletable_bytes: int = 0  # of the segments that the share may delete now
+    volume: str = ""  # equal for brokers on one volume; empty if it is not known
 
     @property
     def has_share(self) -> bool:
@@ -34,19 +41,38 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
         return self.free_bytes - (self.total_bytes - self.total_bytes * percent // 100)
 
 
+@dataclass(slots=True)
+class _Incoming:
+    """The copies to one volume."""
+
+    size_bytes: int = 0
+
+
+def rooms_of(usage: Mapping[int, Usage], percent_max: int) -> dict[int, Room]:
+    """Return the room of each broker, with no copy counted yet."""
+    volumes: dict[str | int, _Incoming] = defaultdict(_Incoming)
+    return {id: Room(each, percent_max, volumes[each.volume or id]) for id, each in usage.items()}
+
+
 class Room:
     """The room of one broker, less the copies that are under way or planned."""
 
-    def __init__(self, usage: Usage, percent_max: int) -> None:
+    def __init__(self, usage: Usage, percent_max: int, incoming: _Incoming) -> None:
         self._usage = usage
         self._percent_max = percent_max
-        self.incoming_bytes = 0
+        self._own_bytes = 0  # the part of the volume's incoming bytes that this broker gets
+        self._incoming = incoming
+
+    def take(self, size_bytes: int) -> None:
+        """Count a copy, or with a negative size give its room back."""
+        self._own_bytes += size_bytes
+        self._incoming.size_bytes += size_bytes
 
     @property
     def free_bytes(self) -> int:
         """The bytes that fit without a deletion; negative beyond the limit."""
         usage = self._usage
-        return min(usage.room_bytes(self._percent_max), usage.room_bytes()) - self.incoming_bytes
+        return min(usage.room_bytes(self._percent_max), usage.room_bytes()) - self._incoming.size_bytes
 
     @property
     def bytes_with_deletion(self) -> int:
@@ -55,13 +81,22 @@ class Room:
         if not usage.has_share:
             return self.free_bytes
         by_deleting = usage.room_bytes() + usage.deletable_bytes
-        return max(usage.room_bytes(self._percent_max), by_deleting) - self.incoming_bytes
+        return max(usage.room_bytes(self._percent_max), by_deleting) - self._incoming.size_bytes
+
+    @property
+    def bytes_until_full(self) -> int:
+        """The bytes that the disk can hold at all, if the broker deletes what it may."""
+        return self._usage.free_bytes + self._usage.deletable_bytes - self._incoming.size_bytes
 
     @property
     def deleted_bytes(self) -> int:
         """The bytes of records that the broker deletes for the incoming copies."""
-        beyond = self.incoming_bytes - max(0, self._usage.room_bytes())
-        return max(0, beyond) if self._usage.has_share else 0
+        beyond = self._incoming.size_bytes - max(0, self._usage.room_bytes())
+        return (
+            beyond * self._own_bytes // self._incoming.size_bytes
+            if beyond > 0 and self._usage.has_share
+            else 0
+        )
 
     @property
     def limit(self) -> tuple[int, str]:

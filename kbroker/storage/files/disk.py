@@ -603,6 +603,10 @@ class RealDisk:
         usage = os.statvfs(folder)
         return usage.f_blocks * usage.f_frsize
 
+    def volume_id(self, folder: str) -> str:
+        boot = page_cache.boot_id()
+        return boot and f"{boot}/{os.stat(folder).st_dev}"
+
     def inodes(self, folder: str) -> tuple[int, int]:
         usage = os.statvfs(folder)
         return usage.f_favail, usage.f_files

@@ -33,6 +33,17 @@ def dirty_bytes() -> float:
     return sum(map(int, sizes)) << 10 if sizes else float("inf")
 
 
+def boot_id() -> str:
+    """Return a name of the running kernel, which its containers share; "" if it has none."""
+    if os.uname().sysname == "Darwin":  # it has no containers
+        return os.uname().nodename
+    try:
+        with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
+            return file.read().strip()
+    except OSError:
+        return ""
+
+
 def linux_version() -> list[int]:
     """Return the first two numbers of the kernel's version."""
     return [int(number) for number in re.findall(r"\d+", os.uname().release)[:2]]
