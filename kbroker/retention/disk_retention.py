@@ -174,7 +174,12 @@ class DiskRetention:
         verdict, step_bytes = feedback.decide(percent, found.size_bytes)
         if verdict is Verdict.BELOW:
             return False
-        if not (chosen := found.oldest(step_bytes)):
+        chosen = found.oldest(step_bytes)
+        if chosen and feedback.is_too_large(percent, found.bytes_up_to(chosen)):
+            for partition in chosen:  # so that later records do not go with these
+                partition.log.end_segment()
+            verdict, chosen = Verdict.TOO_LARGE, {}
+        if not chosen:
             is_wait = verdict in (Verdict.OTHERS, Verdict.AWAITS_SPACE)
             self._note_obstacle(verdict, reasons.reason(verdict, feedback, found, percent), is_wait=is_wait)
             return False

@@ -23,6 +23,11 @@ The first row that holds decides:
 | the space of the last step has not returned yet           | AWAITS_SPACE | what the logs have grown since then |
 | else                                                      | STEP         | that, and a small part of the rest  |
 
+Until space has returned once, that part is the smallest: under a snapshot, each restart costs one such step.
+
+A step is rounded up to whole segments. One of those may be very large, if it was written with a `segment.bytes` before the
+share was set. Such a step waits (TOO_LARGE) until half of the space beyond the share is in use.
+
 Invariant: no step is larger than the lasting excess at the measured ratio, except for rounding up to a segment.
 """
 
@@ -45,6 +50,8 @@ FIRST_TRIAL_SECONDS = 300.0
 STEPS_PER_EXCESS = 8
 # Its bounds, as parts of the logs. Without the lower one the share would never be reached.
 STEPS_PER_LOGS_MIN, STEPS_PER_LOGS_MAX = 32, 512
+# A step is too large if its segments exceed it by this part of the disk.
+OVERSHOOT_PARTS = 4
 # Space has returned if the freed ratio is at least the first of these. A rise beyond the second is another program's doing.
 FREED_RATIO_MIN, FREED_RATIO_MAX = 1 / 32, 8.0
 
@@ -88,6 +95,7 @@ class Verdict(Enum):
     OTHERS = auto()
     AWAITS_SPACE = auto()
     STEP = auto()
+    TOO_LARGE = auto()
 
 
 class Decision(NamedTuple):
@@ -191,8 +199,17 @@ class Feedback:
         growth = min(max(0, kept - self._kept_bytes_max), kept // STEPS_PER_EXCESS)
         if self._awaited_bytes:
             return Decision(Verdict.AWAITS_SPACE, min(needed, growth))
-        part = min(max(needed // STEPS_PER_EXCESS, kept // STEPS_PER_LOGS_MAX), kept // STEPS_PER_LOGS_MIN)
+        part = kept // STEPS_PER_LOGS_MAX
+        if self._returns:
+            part = min(max(needed // STEPS_PER_EXCESS, part), kept // STEPS_PER_LOGS_MIN)
         return Decision(Verdict.STEP, min(needed, growth + max(part, 1)))
+
+    def is_too_large(self, percent: int, segment_bytes: int) -> bool:
+        """Tell whether a step's segments hold far more than must go, while the disk can wait."""
+        reading = self.reading
+        beyond_bytes = segment_bytes * self.freed_ratio - self.missing_bytes(percent)
+        has_room = reading.free_bytes > reading.excess_bytes(percent)
+        return has_room and beyond_bytes > reading.total_bytes // OVERSHOOT_PARTS
 
     def stepped(self, step_bytes: int) -> None:
         """Take note that the leaders have accepted the step that was decided last."""

@@ -16,7 +16,14 @@ _BY_VERDICT = {
         "deletions free too little space, or none: remove the file system's snapshots, or stop the program that takes "
         "the space. A single segment is tried now and then"
     ),
-    Verdict.OTHERS: f"other files or a smaller pool have taken the space, which counts after {LASTING_SECONDS:.0f} s",
+    Verdict.OTHERS: (
+        "other files, a smaller pool or the file system's preallocation have taken the space, which counts after "
+        f"{LASTING_SECONDS:.0f} s"
+    ),
+    Verdict.TOO_LARGE: (
+        "the oldest segment holds far more than must go, and can only go whole. It stays until half of the space beyond "
+        "the share is in use: enlarge the disk to keep it, or run kbroker topic delete-records to free it now"
+    ),
     Verdict.AWAITS_SPACE: "the space of the last deletion has not returned yet",
 }
 

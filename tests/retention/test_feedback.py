@@ -163,12 +163,12 @@ def test_one_step_shows_that_compressed_records_would_not_reach_the_share():
     [
         (Reading(1, 1000 * MB, 400 * MB, 600 * MB), 600, Decision(Verdict.BELOW)),
         (Reading(1, 1000 * MB, 320 * MB, 680 * MB), 79, Decision(Verdict.TOO_FEW)),
-        (Reading(1, 1000 * MB, 320 * MB, 680 * MB), 80, Decision(Verdict.STEP, 10 * MB)),
-        (Reading(1, 1000 * MB, 315 * MB, 685 * MB), 600, Decision(Verdict.STEP, 5 * MB + 85 * MB // 8)),
+        (Reading(1, 1000 * MB, 320 * MB, 680 * MB), 80, Decision(Verdict.STEP, 680 * MB // 512)),
+        (Reading(1, 1000 * MB, 315 * MB, 685 * MB), 600, Decision(Verdict.STEP, 5 * MB + 685 * MB // 512)),
         (Reading(1, 1000 * MB, 320 * MB, 680 * MB, 80 * MB), 600, Decision(Verdict.AWAITS_SPACE)),
         (Reading(1, 1000 * MB, 320 * MB, 670 * MB, 0, 10 * MB), 600, Decision(Verdict.AWAITS_SPACE)),
     ],
-    ids=["below", "too few", "an eighth", "and the growth", "deleted already", "not returned"],
+    ids=["below", "too few", "the first step", "and the growth", "deleted already", "not returned"],
 )
 def test_the_table(later, deletable_mb, expected):
     feedback = Feedback(Reading(0, 1000 * MB, 320 * MB, 680 * MB))
@@ -176,3 +176,22 @@ def test_the_table(later, deletable_mb, expected):
     feedback.note(later)
 
     assert expected == feedback.decide(SHARE, deletable_mb * MB)
+
+
+def test_a_step_after_one_that_has_helped_is_an_eighth_of_the_excess():
+    feedback = Feedback(Reading(0, 1000 * MB, 310 * MB, 690 * MB))
+
+    feedback.note(Reading(1, 1000 * MB, 320 * MB, 680 * MB, 0, 10 * MB))
+
+    assert Decision(Verdict.STEP, 10 * MB) == feedback.decide(SHARE, 600 * MB)
+
+
+def test_under_a_snapshot_a_restart_costs_one_small_step():
+    volume = Volume(850)
+    volume.has_snapshot = True
+
+    for _ in range(5):
+        volume.run(60)
+        volume.feedback = Feedback(volume.reading())
+
+    assert 5 * SEGMENT == volume.removed

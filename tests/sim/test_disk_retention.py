@@ -84,6 +84,25 @@ def test_segments_that_were_chosen_before_an_election_are_chosen_again(monkeypat
         assert epochs[0] < epochs[-1]
 
 
+def test_a_segment_far_larger_than_the_excess_stays_until_the_disk_is_halfway_to_full():
+    with SimCluster(1, voters=0, options={MIN_AGE: "0"}) as sim:
+        sim[0].disk.capacity = 1 << 40
+        sim.start()
+        create(sim, [0], **{"segment.bytes": str(1 << 30)})
+        for _ in range(30):
+            write(sim, VALUE)
+        exceed(sim[0], 1)
+        set_for_brokers(sim, PERCENT, 50)
+        sim.run(10)
+        assert ([0], True) == (starts(sim), "can only go whole" in why_above(sim, sim[0]))
+
+        while 4 * sim[0].disk.used() <= 3 * sim[0].disk.capacity:
+            write(sim, VALUE)
+        sim.run(5)
+
+        assert [30] == starts(sim)
+
+
 def test_the_oldest_segments_of_all_topics_go_first():
     with loaded() as sim:
         sim.wait(sim.client.create_topic("newer", replicas=[[0]], config=SEGMENTS))
