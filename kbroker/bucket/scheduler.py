@@ -3,6 +3,7 @@
 Requests to a bucket cost money, so an idle cluster should send none, and a bucket that is down must not be asked in a
 tight loop. The scheduler therefore *checks for changes* first: it asks the leaders for their offsets, and compares
 these and the cluster's state with the newest restore point. A check sends no request to the bucket.
+A *restore point* is the result of a backup. It is *whole* if it has every partition, and else *partial*.
 
 One job, `_run`, repeats four stages: wait, check for changes, take a backup if one is needed, answer the requests.
 
@@ -11,7 +12,7 @@ When the next backup begins
 Never while another is running. Otherwise at the first of these moments:
 
 1. A check finds a change, and the interval (`kbroker.bucket.interval.ms`) has passed since the last backup *began*.
-2. A check finds that a sweep is due (`kbroker.bucket.sweep.interval.ms`), and the same interval has passed. This backup
+2. A check finds that a sweep is due (`kbroker.bucket.sweep.interval.ms`), and the interval of 1 has passed. This backup
    needs no change. The sweep, which deletes old points, follows it and runs beside later backups.
 3. A `BackupRequest` arrives: at once, whatever the interval. That of `kbroker backup now` is *forced*, and always gets
    a backup. That of a stopping broker gets one if its check finds a change.

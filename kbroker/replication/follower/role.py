@@ -11,8 +11,8 @@ and never to its high watermark, which may lag what is committed (rule 13).
 
 - DIVERGED: the follower has records that the leader lacks. The leader names the newest epoch that both logs may share,
   and where it ends there. The follower truncates to that offset, or to its own end of that epoch if this is lower.
-- RESTART: the logs cannot be continued or compared, mostly because the leader has deleted what the follower needs next.
-  The follower drops its whole log, and begins at the leader's first batch.
+- RESTART (of the log, not of a process): the logs cannot be continued or compared, mostly because the leader has
+  deleted what the follower needs next. The follower drops its whole log, and begins at the leader's first batch.
 
 Then it fetches again, and may be told to truncate further. Records that may have been committed, as after an unclean
 election, are copied into a `-stray` folder before they go. Apart from that, the follower deletes only at the front of
@@ -28,6 +28,8 @@ States
     SYNCING, SAVING_START the disk has it                 -> QUEUED
     any                   a bad batch, or a disk's error  -> BACKING_OFF
     any                   the epoch ends                  -> STOPPED
+
+SYNCING waits for an fsync of the log, SAVING_START for its log start to be saved, and SALVAGING for the `-stray` copy.
 
 Invariants
 ----------

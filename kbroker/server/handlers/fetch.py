@@ -6,7 +6,8 @@ A request reads when it arrives, and again whenever one of its partitions moves:
 changes. It is answered after the first read for which one of these holds (`_Fetch.is_enough`):
 
 - The read has found `min_bytes` of records.
-- Waiting would add nothing, because a partition's records end at a size limit or with a closed segment.
+- Waiting would add nothing, because any partition's records end at one of the request's byte limits, or with a closed
+  segment.
 - The client must act: a partition has an error, a diverging epoch, or a replica nearer to the client.
 - The time is over. `max_wait_ms` counts from the first read that found too little, and is cut to a minute.
   A request without partitions does not wait.
@@ -15,8 +16,8 @@ Three cases differ:
 
 - A read that needs batch headers from the disk is repeated when a thread has loaded them, even after `max_wait_ms`.
 - When the session's next request arrives on another connection, the waiting one is answered at once with what is there.
-- When over 1,000 partitions of a session move at once, a small request is answered without records, because it cannot
-  pause while it reads. The client's next request counts as large, and reads them.
+- When over 1,000 partitions of a session move at once, a request that began with few is answered without records,
+  because it cannot pause while it reads. The client's next request can pause, and reads them.
 
 A client beyond its quota is answered at the same moment, but without records. It finds them with its next request.
 
