@@ -29,6 +29,7 @@ from kbroker.storage.log_start import LogStart
 from kbroker.storage.log_writer import LogWriter, WrittenLog
 from kbroker.storage.pacing import loading
 from kbroker.storage.recovery.verdict import Action, Verdict
+from kbroker.storage.removed_log import RemovedLog
 from kbroker.storage.segment_list import Segments, has_room
 from kbroker.storage.segment_size import SEGMENT_BYTES_MIN, fitted_bytes
 from kbroker.storage.segments import scan
@@ -145,7 +146,7 @@ class PartitionLog(WrittenLog):
         self.unsynced = Unsynced(context, self)
         self._segments = Segments(context, self.unsynced)
         self._start = LogStart(self._folder, self.unsynced)
-        self.derived = DerivedState(self._folder, self._segments, self)
+        self.derived = DerivedState(self._folder, self._segments)
         self.writer = LogWriter(context, self, self.derived, self.unsynced)
 
     @property
@@ -888,6 +889,9 @@ class PartitionLog(WrittenLog):
         self._folder.delete()
         self.unsynced.drop_backlog()
         self.broken = KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{self.tp} was deleted")
+        self.observer = NOBODY
+        if not self.segments:  # no removal of files will follow
+            self.release()
 
     def release(self) -> None:
         """Close descriptors and drop memory maps. No thread writes afterwards, and a deleted log writes nothing."""
@@ -895,6 +899,8 @@ class PartitionLog(WrittenLog):
         if self.deleted and self.segments:
             self.segments[-1].give_up()
         self._segments.release()
+        if self.deleted:
+            self.writer.detach(RemovedLog(self.tp, self.topic_id, self.folder, self.broken))
 
     def moved(self, folder: str) -> None:
         """Follow the partition's folder to its new name, so that reads and flushes in progress still find the files."""

@@ -358,6 +358,11 @@ class LogWriter(Writer, Borrower):
         if self._cheapest_route == _BY_THREAD or self._log.deleted:
             self.drop_unwritten()
 
+    def detach(self, removed: WrittenLog) -> None:
+        """Report to `removed` from now on, as the flushes do: no reference cycle keeps the deleted log."""
+        self._log = removed
+        self._unsynced.detach(removed)
+
     # -- stage 3: the flush
 
     def _add_to_flush(self, batches: _Batches, size: int) -> None:

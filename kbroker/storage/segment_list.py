@@ -167,9 +167,10 @@ class Segments:
     # -- their files
 
     def release(self) -> None:
-        """Close descriptors and drop memory maps."""
+        """Close descriptors, drop memory maps, and leave the cache of indexes."""
         for segment in self.all:
             segment.release()
+            self._context.indexes.forget(segment)
 
     def moved(self, folder: str) -> None:
         """Follow the log's folder to its new name."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kbroker.errors import KafkaError
 from kbroker.storage.flushing.flusher import FLUSH_THREADS_MAX, Flusher
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.turn import Turn
@@ -192,6 +193,28 @@ def test_a_flush_in_progress_follows_the_folder_of_a_deleted_log():
 
     assert log.folder.endswith("-delete")
     assert ("sync", f"{log.folder}/partition.metadata") in broker.disk.log
+
+
+@pytest.mark.parametrize("moment", ["queued", "flushing", "both"])
+def test_a_flush_may_end_after_its_deleted_log_was_released(moment):
+    broker = Broker(MemoryDisk())
+    broker.directory.open(0, "cluster")
+    log = broker.directory.log(TP, TOPIC_ID, config())
+    other = broker.directory.log(TP._replace(partition=1), TOPIC_ID, config())
+    log.append(batch(b"a"), 0)
+    if moment != "queued":
+        broker.turn.run()
+    if moment == "both":
+        log.append(batch(b"b"), 0)
+
+    broker.directory.delete(TP)
+    log.release()
+    other.append(batch(b"c"), 0)
+    broker.settle()
+
+    assert (1, None) == (other.flushed, broker.directory.health.failed)
+    assert broker.directory.all_flushed
+    assert isinstance(log.broken, KafkaError)
 
 
 def test_a_failed_sync_fails_its_log_and_waiting_logs_but_not_synced_ones():

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from kbroker.cooperative import ITEM_BYTES, Work
 from kbroker.observe import logs
@@ -39,21 +39,15 @@ _CONTROL: Final = 0x20
 _TRANSACTIONAL: Final = 0x10
 
 
-class ScannedLog(Protocol):
-    """The part of a `PartitionLog` that takes the damage which a scan meets."""
-
-    def damaged(self, error: scan.Damaged) -> object: ...
-
-
 class Snapshots:
     """The producer snapshot files of one partition, by offset."""
 
-    __slots__ = ("_disk", "_folder", "_fsync", "_log", "_went", "offsets")
+    __slots__ = ("_disk", "_folder", "_fsync", "_owner", "_went", "offsets")
 
-    def __init__(self, owner: LogFolder, log: ScannedLog, found: Sequence[int] | None = None) -> None:
+    def __init__(self, owner: LogFolder, found: Sequence[int] | None = None) -> None:
         """List the snapshots, unless the caller has just `found` them."""
         disk, folder, fsync = owner.context.disk, owner.path, owner.context.fsync
-        self._log = log
+        self._owner = owner
         self._disk = disk
         self._folder = folder
         self._fsync = fsync
@@ -102,7 +96,7 @@ class Snapshots:
         if states.producers:
             states.recall_with(partial(_recall, segments, offset))
         if offset < end:
-            yield from _scan(states, segments, offset, end, self._log)
+            yield from _scan(states, segments, offset, end, self._owner)
         states.mark_written()
         return states
 
@@ -213,7 +207,7 @@ def took_header(states: ProducerStates, batch: scan.BatchHeader, file: File) -> 
 
 
 def _scan(
-    states: ProducerStates, segments: list[Segment], offset: int, end: int, log: ScannedLog
+    states: ProducerStates, segments: list[Segment], offset: int, end: int, folder: LogFolder
 ) -> Work[None]:
     """Bring `states` up to date with the producers' batches from `offset` to below `end`.
 
@@ -237,7 +231,7 @@ def _scan(
                 next(scan.check(segment.file, batch.position, batch.position + batch.size))
                 yield batch.size // ITEM_BYTES
         except scan.Damaged as error:
-            log.damaged(scan.Damaged(error.position, f"{segment.file.path}: {error.why}"))
+            folder.context.health.damage_found(folder.tp, error.position, f"{segment.file.path}: {error.why}")
 
 
 def _recall(segments: list[Segment], offset: int, states: ProducerStates) -> None:

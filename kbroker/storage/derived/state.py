@@ -11,7 +11,7 @@ from kbroker.cooperative import Work, run_now
 from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.storage.derived.epochs import EpochCache, load_epochs, recover_epochs
 from kbroker.storage.derived.producers import ProducerStates, SentBatch
-from kbroker.storage.derived.snapshots import ScannedLog, Snapshots, took_batch
+from kbroker.storage.derived.snapshots import Snapshots, took_batch
 from kbroker.storage.segments.segment import OFFSET_MAX
 
 if TYPE_CHECKING:
@@ -30,7 +30,6 @@ class DerivedState:
     __slots__ = (
         "_epochs",
         "_folder",
-        "_log",
         "_producers",
         "_segments",
         "_snapshots",
@@ -39,8 +38,7 @@ class DerivedState:
         "transactions",
     )
 
-    def __init__(self, folder: LogFolder, segments: Segments, log: ScannedLog) -> None:
-        self._log = log
+    def __init__(self, folder: LogFolder, segments: Segments) -> None:
         self._folder = folder
         self._segments = segments
         self._epochs: EpochCache | None = None
@@ -81,7 +79,7 @@ class DerivedState:
         """Return the producer snapshots in the folder."""
         snapshots = self._snapshots
         if snapshots is None:
-            snapshots = self._snapshots = Snapshots(self._folder, self._log)
+            snapshots = self._snapshots = Snapshots(self._folder)
         return snapshots
 
     def recover(self, found: FoundLog) -> Work[list[File]]:
@@ -91,7 +89,7 @@ class DerivedState:
             folder.context.disk, folder.path, segments, trusted, found.epochs
         )
         self.last_epoch = self._epochs.last
-        self._snapshots = Snapshots(folder, self._log, found.snapshots)
+        self._snapshots = Snapshots(folder, found.snapshots)
         # now, and not when a client waits for it: it may have to read much
         self._producers = yield from self.snapshots().load(segments, found.end)
         return self.snapshots().replace_lost(self._producers, segments[-1].base, found.end, flushed=trusted)

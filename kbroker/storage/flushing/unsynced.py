@@ -344,6 +344,10 @@ class Unsynced:
         for file in self._in_flight or ():
             file.renamed(f"{folder}/{file.path.rpartition('/')[2]}")
 
+    def detach(self, removed: FlushedLog) -> None:
+        """Report to `removed` in place of the log, which was deleted."""
+        self.log = removed
+
     # -- handing over what waits: the caller syncs it
 
     def take(self) -> list[File]:
