@@ -54,7 +54,7 @@ class LogState(Enum):
 
 
 class StateMachineLog:
-    """One partition's state machine. `load`, then `append` while `state` is SERVING; `end` when another leads.
+    """One partition's state machine. `load`, then `append` while `state` is SERVING; `close` when another leads.
 
     What waits to be written or committed is bounded by those who wait for it: a connection has few requests in
     flight.
@@ -74,7 +74,7 @@ class StateMachineLog:
     ) -> None:
         self.partition = partition
         self.state = LogState.LOADING
-        self._machine = machine
+        self._machine: StateMachine | None = machine  # None: closed
         self._turn = turn
         self._threads = threads
         self._clock = clock
@@ -114,6 +114,8 @@ class StateMachineLog:
 
     def load(self) -> None:
         """Read the log from its start to its present end, and give its records to the state machine in slices."""
+        if self._machine is None:
+            return
         self.state = LogState.LOADING
         self._began = self._clock.monotonic()
         self._loading = Loading(
@@ -158,11 +160,19 @@ class StateMachineLog:
         for change in waiting:
             change.answer(error)
 
+    def close(self) -> None:
+        """End for good, and let go of the state machine, which refers to this log."""
+        self.end()
+        self._machine = None
+
     def _loaded(self, error: KafkaError | None) -> None:
         loading, self._loading = self._loading, None
+        machine = self._machine
         assert loading is not None
+        assert machine is not None
         if error is not None:
-            return self._fail(error)
+            self._fail(error)
+            return machine.failed(error)
         self.state = LogState.SERVING
         if loading.records:
             logger.info(
@@ -171,7 +181,7 @@ class StateMachineLog:
                 records=loading.records,
                 seconds=round(self._clock.monotonic() - self._began, 3),
             )
-        self._machine.loaded()
+        machine.loaded()
 
     def _fail(self, error: KafkaError) -> None:
         logger.error(
@@ -181,7 +191,6 @@ class StateMachineLog:
             cure="look at the partition's files with kbroker dump-log --verify",
         )
         self.end()
-        self._machine.failed(error)
 
     # -- changing
 

@@ -147,14 +147,12 @@ class HostedGroup:
                 self._perform_other(effect)
         self._effects = self._performing = None
         if self._behind is not None:
-            self._behind.flush()
+            self._behind.flush(self._when_writable)
 
     def _perform_other(self, effect: Effect) -> None:
         if isinstance(effect, Save):
             if self._behind is None:
-                self._behind = WriteBehind(
-                    self.shard.state_log, self.shard.context.queue, self._when_writable
-                )
+                self._behind = WriteBehind(self.shard.state_log, self.shard.context.queue)
             self._behind.add(effect.records)
         elif isinstance(effect, Run):
             self.shard.context.queue.add(self._run(self.group, effect.work))
@@ -189,7 +187,7 @@ class HostedGroup:
         self.perform_all()
         self._after_saves(call)
         if self._behind is not None:
-            self._behind.flush()
+            self._behind.flush(self._when_writable)
 
     def _after_saves(self, waiter: Waiter) -> None:
         if self._behind is not None and self._behind.is_behind:
@@ -296,7 +294,7 @@ class GroupShard:
 
     def end(self) -> None:
         """Stop serving, and tell members that wait to look for the coordinator again."""
-        self.state_log.end()
+        self.state_log.close()
         self.reset()
 
     def now(self) -> Now:

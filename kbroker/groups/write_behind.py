@@ -24,6 +24,8 @@ from kbroker.groups.events import Reply
 UNWRITTEN_BATCHES_MAX = 8
 
 Waiter = Reply | OnErrorCode
+# Asked before each write. It refers to the group, so keeping it would make a reference cycle.
+WhenWritable = Callable[[OnErrorCode], None]
 
 
 class _Change(NamedTuple):
@@ -35,12 +37,9 @@ class _Change(NamedTuple):
 class WriteBehind:
     """The changes of one group that are not committed yet, in their order."""
 
-    __slots__ = ("_changes", "_log", "_queue", "_when_writable", "_writing")
+    __slots__ = ("_changes", "_log", "_queue", "_writing")
 
-    def __init__(
-        self, log: StateMachineLog, queue: Queue, when_writable: Callable[[OnErrorCode], None]
-    ) -> None:
-        self._when_writable = when_writable  # asked before each write
+    def __init__(self, log: StateMachineLog, queue: Queue) -> None:
         self._log = log
         self._queue = queue
         self._changes: deque[_Change] = deque()
@@ -59,7 +58,7 @@ class WriteBehind:
         """Give an answer, or call a function, once all changes so far are committed or a write has failed."""
         self._changes[-1].waiters.append(waiter)
 
-    def flush(self) -> None:
+    def flush(self, when_writable: WhenWritable) -> None:
         """Write as many whole changes as fit one batch, unless a write is under way. A larger change takes several."""
         if self._writing or not self._changes:
             return
@@ -71,18 +70,18 @@ class WriteBehind:
                 break
             records += change.records
             self._writing += 1
-        self._when_writable(partial(self._append, records))
+        when_writable(partial(self._append, when_writable, records))
 
-    def _append(self, records: list[Record], error: ErrorCode) -> None:
+    def _append(self, when_writable: WhenWritable, records: list[Record], error: ErrorCode) -> None:
         if error is ErrorCode.UNSUPPORTED_VERSION:
             # Beside an older broker only the group's offsets are loaded.
             self._log.read_anew()
             error = ErrorCode.NOT_COORDINATOR
         if error:
-            return self._written(error)
-        self._log.append(records, self._written, _nothing, admitted=True)
+            return self._written(when_writable, error)
+        self._log.append(records, partial(self._written, when_writable), _nothing, admitted=True)
 
-    def _written(self, error: ErrorCode) -> None:
+    def _written(self, when_writable: WhenWritable, error: ErrorCode) -> None:
         count, self._writing = self._writing, 0
         ended = list(self._changes) if error else [self._changes.popleft() for _ in range(count)]
         waiters: list[Waiter] = []
@@ -96,7 +95,7 @@ class WriteBehind:
             if not isinstance(waiter, Reply):
                 waiter(error)
         if not error:
-            self.flush()
+            self.flush(when_writable)
         elif self._log.is_serving and self._is_overfull():
             self._log.read_anew()
 

@@ -165,6 +165,7 @@ class _Line:
             self._timer.cancel()
         if self._connection is not None:
             self._connection.close()
+            self._connection = None  # it refers to this line
         waiting, self._waiting, self._unsent = self._waiting, {}, []
         for _, done in waiting.values():
             try:

@@ -83,8 +83,13 @@ class _Link:
         self.ticks = 0
         self.silent_ticks = 0
         self.kept_until = 0.0  # although it leads to another history
-        self.on_frame = partial(on_frame, self)
-        self.on_end = partial(on_end, self)
+        self._on_frame, self._on_end = on_frame, on_end
+
+    def on_frame(self, channel: int, payload: bytes) -> None:
+        self._on_frame(self, channel, payload)
+
+    def on_end(self, error: BaseException | None) -> None:
+        self._on_end(self, error)
 
 
 class Links:

@@ -218,6 +218,7 @@ class SharePartition:
         self._context.forget(self.key)
         if self._copier is not None:
             self._copier.end()
+            self._copier = None  # it refers to this partition
         if self._writing is not None or self._waiting:
             waiting, self._waiting, self._writing = (self._writing or []) + self._waiting, [], None
             _tell(waiting, why)

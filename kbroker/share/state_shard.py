@@ -81,7 +81,7 @@ class StateShard:
 
     def end(self) -> None:
         """Stop serving, and tell requests that wait to look for the coordinator again."""
-        self.state_log.end()
+        self.state_log.close()
         self.reset()
 
     def archiving(self) -> list[ShareKey]:

@@ -79,8 +79,9 @@ class TransactionShard:
 
     def end(self) -> None:
         """Stop serving, and tell requests that wait to look for the coordinator again."""
-        self.state_log.end()
+        self.state_log.close()
         self.reset()
+        del self._host  # it refers to this shard
 
     def handle(self, transactional_id: str, request: Request, to: Callable[[Answer], None]) -> None:
         """Hand a request to its transactional id. InitProducerId creates the id."""

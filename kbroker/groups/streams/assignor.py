@@ -114,6 +114,7 @@ def assign(
     assigned = {}
     for thread in threads:
         assigned[thread.candidate.member_id] = Assignment(_grouped(thread.active), _grouped(thread.standby))
+        thread.process.threads.clear()  # leaves no reference cycle
         yield 1 + thread.load // 2
     return assigned
 
