@@ -14,6 +14,7 @@ from bench import (
     balance,
     bucket,
     bursts,
+    churn,
     cluster_life,
     compaction,
     consumer_groups,
@@ -55,6 +56,7 @@ KBROKER_ONLY = frozenset(
         "bucket",
         "authorization",
         "cluster-kills",
+        "churn",
         "wide",
         "stalls",
         *bursts.CASES,
@@ -62,7 +64,7 @@ KBROKER_ONLY = frozenset(
 )
 
 # They run only if --only names them.
-ON_REQUEST = frozenset({"disk", "bucket", "stalls", "profiles", "transaction-round", *bursts.CASES})
+ON_REQUEST = frozenset({"disk", "bucket", "churn", "stalls", "profiles", "transaction-round", *bursts.CASES})
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
 # do all of theirs at once.
@@ -110,6 +112,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "authorization": authorization.authorization,
     "cluster": cluster_life.life,
     "cluster-kills": cluster_life.kills,
+    "churn": churn.churn,
     "replicated": replicated.loads,
     "failover": replicated.failover,
     "silence": replicated.silence,

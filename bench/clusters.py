@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import cycle, islice
 
 from bench import client, frames, machine, secured
@@ -22,13 +22,21 @@ class Cluster:
     """Three brokers with empty folders, not started yet. `secure` kbrokers use TLS with clients and with each other."""
 
     def __init__(
-        self, bench: Bench, name: str, *, fsync: bool, probe: str | None = None, secure: bool = False
+        self,
+        bench: Bench,
+        name: str,
+        *,
+        fsync: bool,
+        probe: str | None = None,
+        secure: bool = False,
+        config: Mapping[str, str] | None = None,
     ) -> None:
         self.name = name
         self._folder = bench.folder / "cluster"
         self._bench = bench
         self._fsync = fsync
         self._probe = probe
+        self._config = {**CONFIG, **(config or {})}
         self._certificate = bench.certificate if secure else None
         self.login_ports: list[int] = []  # of secure brokers
         self.brokers = self._kafkas() if name == "kafka" else self._kbrokers()
@@ -47,7 +55,7 @@ class Cluster:
             python=self._bench.kbroker_python,
             code=self._bench.builds[self.name],
             fsync=self._fsync,
-            config={**CONFIG, "node.id": str(node)},
+            config={**self._config, "node.id": str(node)},
             probe=self._probe,
         )
         if self._certificate is not None:
@@ -64,7 +72,7 @@ class Cluster:
     def _kafkas(self) -> list[_KafkaNode]:
         ports = [free_port() for _ in NODES]
         voters = ",".join(f"{node}@127.0.0.1:{ports[node]}" for node in NODES)
-        config = {**SHARED_CONFIG, **CONFIG, "controller.quorum.voters": voters}
+        config = {**SHARED_CONFIG, **self._config, "controller.quorum.voters": voters}
         brokers = [
             _KafkaNode(
                 folder=self._folder / str(node),
@@ -153,10 +161,16 @@ class _KafkaNode(Kafka):
 
 @contextlib.contextmanager
 def running_cluster(
-    bench: Bench, name: str, *, fsync: bool, probe: str | None = None, secure: bool = False
+    bench: Bench,
+    name: str,
+    *,
+    fsync: bool,
+    probe: str | None = None,
+    secure: bool = False,
+    config: Mapping[str, str] | None = None,
 ) -> Iterator[Cluster]:
     """Run a new cluster, and end it whatever happens."""
-    cluster = Cluster(bench, name, fsync=fsync, probe=probe, secure=secure)
+    cluster = Cluster(bench, name, fsync=fsync, probe=probe, secure=secure, config=config)
     try:
         cluster.launch()
         cluster.until_complete()

@@ -413,6 +413,10 @@ METRICS = (
     _less("cluster_idle_cpu", "the same: CPU", "% of a core", limit=5.0, digits=1),
     _less("cluster_topics", "three brokers: 1,000 topics in one request", "s", 1.0, digits=3),
     _less("cluster_kill", "from the kill of a broker to a new topic, the worst", "s", limit=3.0, digits=2),
+    _less(
+        "churn_memory", "topics, groups and transactional ids come and go: a broker's memory", "MB", digits=1
+    ),
+    _less("churn_growth", "the same: its growth in the second half", "%", limit=10.0, digits=1),
     *_replicated(fsync=False),
     *_replicated(fsync=True),
     *_bare("rf3_fsync_e2e"),
