@@ -15,7 +15,13 @@ import click
 from kbroker.cli import GivenPath
 from kbroker.cli.common import Failure, Session, awaiting_input, remote, yes_option
 from kbroker.cli.output import Column, Format, Row, Table, print_json, printable, prints
-from kbroker.cli.registry_option import registry_of, registry_option, required_registry, target_of
+from kbroker.cli.registry_option import (
+    is_named_for_cluster,
+    registry_of,
+    registry_option,
+    required_registry,
+    target_of,
+)
 from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
 from kbroker.config.units import amount_text
@@ -24,8 +30,9 @@ from kbroker.provisioning.changes import ALLOW_DELETE, ALLOW_WIDER_ACCESS, Plan,
 from kbroker.provisioning.definitions import REPLICAS_MAX, SECTIONS, WrongDefinition
 from kbroker.provisioning.files import File
 from kbroker.provisioning.plan import MIN_ISR, Choices
-from kbroker.provisioning.provisioner import Provisioner
+from kbroker.provisioning.provisioner import Outdated, Provisioner
 from kbroker.provisioning.reading import SectionRefused
+from kbroker.provisioning.registry_check import Origin
 from kbroker.sizes import counted
 
 if TYPE_CHECKING:
@@ -42,7 +49,7 @@ def _with_units(values: Mapping[str, str | None], _: Row) -> str | None:
 _VALUES = Format(folds=True, in_pipe=lambda values: pairs(values) or None, on_terminal=_with_units)
 CHANGES = Table(
     "One row for each change, in the order in which they are made. The JSON document also has `applied`, the "
-    "`remaining` differences, the `losses` of records and the `warnings`.",
+    "`remaining` differences with what could not be compared, the `losses` of records and the `warnings`.",
     Column("action", "action", "`create`, `alter` or `delete`."),
     Column("type", "type", "`topic`, `group`, `user`, `acl`, `quota` or `schema`."),
     Column("name", "name", "The entry's name, or the words of an ACL.", Format(folds=True)),
@@ -50,7 +57,7 @@ CHANGES = Table(
         "values", "new", "The values that are set. One that is unset is `<default>`, in JSON null.", _VALUES
     ),
     Column("before", "was", "The values that these replace.", _VALUES),
-    Column("needs", "needs", "The further flag that a deletion needs. Warnings name the losses by configs."),
+    Column("needs", "needs", "The further flag that the change needs."),
     under="changes",
 )
 
@@ -193,16 +200,29 @@ def read_file(path: str, without: Sequence[str]) -> File:
 async def provisioning(
     session: Session, cluster: Cluster, file: File, registry_flag: str | None, choices: Choices
 ) -> AsyncIterator[Provisioner]:
-    """Connect to the cluster, and to the registry if the file concerns one. Questions then name both."""
+    """Connect to the cluster, and to the registry if the file concerns one. stderr and questions then name both."""
     async with AsyncExitStack() as stack:
-        registry = None
+        registry = origin = None
         if file.definitions.schemas or file.definitions.prunes("schemas"):
             registry = (registry_of if choices.dev else required_registry)(session.reach, registry_flag)
         if registry is not None:
             stack.enter_context(closing(registry))
-            session.also_names(target_of(session.reach, registry_flag, registry.settings))
+            target = target_of(session.reach, registry_flag, registry.settings)
+            origin = Origin(
+                target, is_named_for_cluster(session.reach, registry_flag), session.reach.overridden
+            )
+            session.also_names(target)
+            click.echo(printable(f"the plan is for {session.target}"), err=True)
         await stack.enter_async_context(cluster)
-        yield Provisioner(file, cluster, registry, choices, os.environ, may_lock_out=choices.only_adds)
+        yield Provisioner(
+            file,
+            cluster,
+            registry,
+            choices,
+            os.environ,
+            may_lock_out=choices.only_adds,
+            registry_origin=origin,
+        )
 
 
 @contextmanager
@@ -237,6 +257,8 @@ async def _confirm_and_apply(session: Session, provisioner: Provisioner, plan: P
         await provisioner.require_unchanged(plan)
     try:
         await provisioner.apply(plan)
+    except Outdated:
+        raise
     except (KafkaError, ClientError):
         warn("the changes are incomplete: remove the cause below, and run the command again")
         raise
@@ -252,7 +274,7 @@ def _show(session: Session, plan: Plan, *, is_final: bool) -> None:
     elif plan.changes or session.json:
         _show_changes(session, plan, applied=False)
     sys.stdout.flush()
-    for sentence in (*plan.warnings, *_remaining(plan), *plan.losses):
+    for sentence in (*plan.warnings, *_remaining(plan), *plan.uncompared, *plan.losses):
         warn(sentence)
 
 
@@ -262,7 +284,7 @@ def _show_changes(session: Session, plan: Plan, *, applied: bool) -> None:
     ]
     beside = {
         "applied": applied,
-        "remaining": _remaining(plan),
+        "remaining": _remaining(plan) + plan.uncompared,
         "losses": plan.losses,
         "warnings": plan.warnings,
     }
@@ -283,5 +305,11 @@ def _conclude(session: Session, plan: Plan, *, check: bool) -> None:
     if check and (plan.changes or remaining):
         needs = f"; the plan needs {' and '.join(plan.needs)}" if plan.needs else ""
         raise Failure(printable(f"{session.target} differs from the file: {summary}{needs}"))
+    if plan.uncompared:
+        doubt = printable(f"{session.target} cannot be compared with all of the file")
+        if check:
+            raise Failure(f"{doubt}: see the warnings above")
+        click.echo(f"{summary}, but {doubt}", err=True)
+        return
     matches = printable(f"{session.target} matches the file")
     click.echo(summary if plan.changes or remaining else f"{summary}: {matches}", err=True)

@@ -135,7 +135,7 @@ async def _apply(provisioner: Provisioner, plan: Plan) -> None:
 
 def _report(session: Session, plan: Plan, *, dry_run: bool) -> None:
     changes, users = list(map(str, plan.changes)), sorted(plan.users_without_password)
-    warnings = plan.remaining + plan.warnings
+    warnings = plan.remaining + plan.uncompared + plan.warnings
     lines = [
         *changes,
         f"{len(changes)} change{'s' * (len(changes) != 1)} {'to make (dry run)' if dry_run else 'made'}",

@@ -82,6 +82,16 @@ def target_of(reach: ClientSettings, flag: str | None, settings: RegistrySetting
     return f"schema registry {settings}"
 
 
+def is_named_for_cluster(reach: ClientSettings, flag: str | None) -> bool:
+    """Tell whether the flag has named the registry, or the profile or the file that has named the brokers too."""
+    if flag is not None:
+        return True
+    is_in_file = "schema.registry.url" in reach.registry_options
+    return is_in_file and bool(
+        reach.profile or not (os.environ.get(VARIABLE) or reach.overridden or reach.notice)
+    )
+
+
 def registry_of(reach: ClientSettings, flag: str | None) -> Registry | None:
     """Return a client of the registry that is named, if one is."""
     settings = settings_of(reach, flag)

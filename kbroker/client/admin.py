@@ -145,7 +145,12 @@ async def describe_configs(
 
 async def configured_groups(cluster: Cluster) -> list[str]:
     """Return the groups that have configs of their own, whether they exist or not."""
-    answer = await (await cluster.any()).ask(ListConfigResourcesRequest(resource_types=[GROUP]), oldest=1)
+    return await config_resources(cluster, GROUP)
+
+
+async def config_resources(cluster: Cluster, kind: int) -> list[str]:
+    """Return the names of one kind, also those that this login may not describe."""
+    answer = await (await cluster.any()).ask(ListConfigResourcesRequest(resource_types=[kind]), oldest=1)
     raise_error(answer)
     return [each.resource_name for each in answer.config_resources]
 

@@ -96,24 +96,41 @@ class _Count(NamedTuple):
     unknown_partitions: int
 
 
+class Losses(NamedTuple):
+    """The findings about a change."""
+
+    sentences: list[str]
+    topics: set[str]  # among those whose own configs change, the ones that may lose records
+
+
 async def losses_of(cluster: Cluster, kind: int, changes: Mapping[str, Values]) -> list[str]:
     """Return a sentence for each topic whose records the changes would delete, now or sooner than before.
 
     `changes` has the new values by topic, or by broker id, where "" stands for all brokers.
     """
+    return (await find_losses(cluster, kind, changes)).sentences
+
+
+async def find_losses(cluster: Cluster, kind: int, changes: Mapping[str, Values]) -> Losses:
+    """Return the sentences of `losses_of`, and the changed topics that they are about."""
     keys = {admin.TOPIC: _TOPIC_KEYS, admin.BROKER: _BROKER_KEYS}.get(kind, ())
     changes = {name: values for name, values in changes.items() if values.keys() & keys}
     if not changes:
-        return []
+        return Losses([], set())
     try:
         if kind == admin.TOPIC:
-            return await _in_words(cluster, await _cuts_by_topics(cluster, changes))
-        return [line for name, values in changes.items() for line in await _by_brokers(cluster, name, values)]
+            found = await _with_records(cluster, await _cuts_by_topics(cluster, changes))
+            return Losses(_in_words(found), {cut.topic for cut, _ in found})
+        lines = [
+            line for name, values in changes.items() for line in await _by_brokers(cluster, name, values)
+        ]
+        return Losses(lines, set())
     except BadValue:
-        return []  # the broker refuses the change
+        return Losses([], set())  # the broker refuses the change
     except (KafkaError, ClientError) as error:
         changed = ", ".join(key for key in keys if any(key in values for values in changes.values()))
-        return [f"the change of {changed} may delete records, which cannot be counted: {error}"]
+        sentence = f"the change of {changed} may delete records, which cannot be counted: {error}"
+        return Losses([sentence], set(changes) if kind == admin.TOPIC else set())
 
 
 async def _cuts_by_topics(cluster: Cluster, changes: Mapping[str, Values]) -> list[_Cut]:
@@ -146,7 +163,8 @@ async def _by_brokers(cluster: Cluster, name: str, values: Values) -> list[str]:
     policies = {node: (old, new) for node, (old, new) in policies.items() if old != new}
     described = await _describe(cluster, [topic.name or "" for topic in topics] if policies else [])
     cuts = [_cut_by_defaults(topic, described.get(topic.name or "", []), policies) for topic in topics]
-    return await _in_words(cluster, list(filter(None, cuts))) + await _by_full_disks(cluster, before, after)
+    found = await _with_records(cluster, list(filter(None, cuts)))
+    return _in_words(found) + await _by_full_disks(cluster, before, after)
 
 
 def _cut_by_defaults(
@@ -383,14 +401,18 @@ async def _beyond_size(
     return counts
 
 
-async def _in_words(cluster: Cluster, cuts: Sequence[_Cut]) -> list[str]:
-    """Return a sentence for each topic that has records, the largest loss first."""
+async def _with_records(cluster: Cluster, cuts: Sequence[_Cut]) -> list[tuple[_Cut, _Count]]:
+    """Return the cuts of topics that have records or may have some, the largest loss first."""
     found = [
         (cut, count)
         for cut, count in zip(cuts, await _count(cluster, cuts), strict=True)
         if count.total or count.unknown_partitions
     ]
     found.sort(key=lambda each: (-each[1].deleted, -each[1].compacted, each[0].topic))
+    return found
+
+
+def _in_words(found: Sequence[tuple[_Cut, _Count]]) -> list[str]:
     named, others = found[:TOPICS_NAMED_MAX], [count for _, count in found[TOPICS_NAMED_MAX:]]
     lines = [f"topic {cut.topic}: {cut.changes}; {'; '.join(_count_in_words(count))}" for cut, count in named]
     if others:

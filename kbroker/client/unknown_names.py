@@ -6,9 +6,13 @@ see is not reported, and a refused request is no error.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+import heapq
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from difflib import SequenceMatcher
+from itertools import chain, islice
 from typing import NamedTuple
 
 from kbroker.client import acls
@@ -21,6 +25,8 @@ from kbroker.security.acls import WILDCARD, Acl, AclFilter, Pattern, Resource
 
 _USER = "User:"
 _WITHOUT_CREDENTIALS = (WILDCARD, "ANONYMOUS")
+# The names among which a hint is sought. difflib takes a second for 10,000 similar ones.
+NEAREST_MAX = 100
 
 
 class Unknown(NamedTuple):
@@ -31,6 +37,17 @@ class Unknown(NamedTuple):
     known: Collection[str]  # names that may have been meant
 
 
+class Expected(NamedTuple):
+    """The names that count as known, because the caller is about to create them."""
+
+    users: Collection[str] = ()
+    topics: Collection[str] = ()
+    principals: Collection[str] = ()  # of other ACLs
+
+
+_NOTHING = Expected()
+
+
 async def group_ids(cluster: Cluster) -> list[str]:
     """Return the groups that an unknown one may have meant."""
     with suppress(KafkaError, ClientError):
@@ -38,41 +55,69 @@ async def group_ids(cluster: Cluster) -> list[str]:
     return []
 
 
-async def unknown_in_acls(cluster: Cluster, new: Sequence[Acl]) -> list[Unknown]:
+async def unknown_in_acls(
+    cluster: Cluster, new: Sequence[Acl], expected: Expected = _NOTHING, *, at_most: int | None = None
+) -> list[Unknown]:
     """Return the users and topics of ACLs that the cluster does not know. Groups mostly come after their ACLs."""
     users = {each.principal.removeprefix(_USER) for each in new}.difference(_WITHOUT_CREDENTIALS)
     topics = {
         (each.name, each.pattern) for each in new if each.resource == Resource.TOPIC and each.name != WILDCARD
     }
-    found = []
+    found: list[Unknown] = []
     with suppress(KafkaError, ClientError):
-        found += await _unknown_users(cluster, users) if users else []
+        found += islice(await _unknown_users(cluster, users, expected), at_most) if users else []
     with suppress(KafkaError, ClientError):
-        found += await _unknown_topics(cluster, topics) if topics else []
-    return found
+        found += islice(await _unknown_topics(cluster, topics, expected), at_most) if topics else []
+    return found[:at_most]
 
 
-async def _unknown_users(cluster: Cluster, users: Iterable[str]) -> list[Unknown]:
+def nearest(name: str, known: Iterable[str]) -> list[str]:
+    """Return the known names that share the most pairs of adjacent characters with a name."""
+    pairs = {name[at : at + 2].lower() for at in range(len(name) - 1)}
+
+    def likeness(other: str) -> int:
+        return sum(map(other.lower().__contains__, pairs)) - abs(len(other) - len(name))
+
+    return heapq.nlargest(NEAREST_MAX, known, key=likeness)
+
+
+async def _unknown_users(cluster: Cluster, users: Iterable[str], expected: Expected) -> Iterator[Unknown]:
     """Look among SCRAM users. Those of certificates, tokens and PLAIN are in no list, so only their ACLs tell of them."""
-    scram = await describe_users(cluster)
+    scram = {*await describe_users(cluster), *expected.users}
     found, unlisted = [], []
-    for user in sorted(set(users) - scram.keys()):
+    for user in sorted(set(users) - scram):
         if scram and "=" not in user:  # a certificate's subject has one
             finding = f"there is no SCRAM user {user!r}, so only a login of another kind can have this name"
             found.append(Unknown(user, finding, scram))
         else:
             unlisted.append(user)
-    if unlisted:
-        named = {each.principal.removeprefix(_USER) for each in await acls.describe(cluster, [AclFilter()])}
-        alike = {
-            user: [each for each in named if _is_typo(user, each)] for user in unlisted if user not in named
-        }
-        found += [
-            Unknown(user, f"no other ACL names the user {user!r}", some)
-            for user, some in alike.items()
-            if some
-        ]
-    return found
+    if not unlisted:
+        return iter(found)
+    principals = {
+        *expected.principals,
+        *(each.principal for each in await acls.describe(cluster, [AclFilter()])),
+    }
+    return chain(found, _mistyped(unlisted, {each.removeprefix(_USER) for each in principals}))
+
+
+def _mistyped(users: Iterable[str], named: Collection[str]) -> Iterator[Unknown]:
+    """Yield the users that are nearly one of `named`. Such a pair has a shortened form in common."""
+    if not (others := [user for user in users if user not in named]):
+        return
+    by_form = defaultdict(list)
+    for name in named:
+        for form in _shortened(name):
+            by_form[form].append(name)
+    for user in others:
+        candidates = {name for form in _shortened(user) for name in by_form.get(form, ())}
+        if alike := [name for name in sorted(candidates) if _is_typo(user, name)]:
+            yield Unknown(user, f"no other ACL names the user {user!r}", alike)
+
+
+def _shortened(name: str) -> set[str]:
+    """Return a name in lower case, complete and without each one of its characters."""
+    lower = name.lower()
+    return {lower[:at] + lower[at + 1 :] for at in range(len(lower) + 1)}
 
 
 def _is_typo(name: str, other: str) -> bool:
@@ -81,19 +126,21 @@ def _is_typo(name: str, other: str) -> bool:
     return max(len(name), len(other)) - sum(block.size for block in blocks) <= 1
 
 
-async def _unknown_topics(cluster: Cluster, topics: Collection[tuple[str, int]]) -> list[Unknown]:
+async def _unknown_topics(
+    cluster: Cluster, topics: Collection[tuple[str, int]], expected: Expected
+) -> Iterator[Unknown]:
     # Of a topic that the caller may not describe, a broker does not tell whether it exists.
-    asked = (await cluster.metadata(sorted({name for name, _ in topics}))).topics
+    asked = (await cluster.metadata(sorted({name for name, _ in topics}.difference(expected.topics)))).topics
     missing = {each.name for each in asked if each.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
-    if not missing:
-        return []
-    known = [each.name or "" for each in (await cluster.metadata(None)).topics]
-    found = []
-    for name, pattern in sorted(each for each in topics if each[0] in missing):
+    listed = (await cluster.metadata(None)).topics if missing else []
+    known = sorted({*expected.topics, *(each.name or "" for each in listed)})
+    return _unmatched(sorted(each for each in topics if each[0] in missing), known)
+
+
+def _unmatched(patterns: Iterable[tuple[str, int]], known: Sequence[str]) -> Iterator[Unknown]:
+    """Yield the names and prefixes that no topic has. `known` is sorted."""
+    for name, pattern in patterns:
         if pattern == Pattern.LITERAL:
-            found.append(Unknown(name, f"there is no topic {name!r} yet", known))
-        elif not any(each.startswith(name) for each in known):
-            found.append(
-                Unknown(name, f"no topic begins with {name!r} yet", {each[: len(name)] for each in known})
-            )
-    return found
+            yield Unknown(name, f"there is no topic {name!r} yet", known)
+        elif (at := bisect_left(known, name)) == len(known) or not known[at].startswith(name):
+            yield Unknown(name, f"no topic begins with {name!r} yet", {each[: len(name)] for each in known})

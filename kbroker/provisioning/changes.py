@@ -85,14 +85,14 @@ class Plan:
     remaining: list[str] = field(default_factory=list)  # the differences that the changes leave
     warnings: list[str] = field(default_factory=list)
     losses: list[str] = field(default_factory=list)  # of records, by changes of configs
+    uncompared: list[str] = field(default_factory=list)  # what the file claims, and the login cannot see
+    filled_topics: set[str] = field(default_factory=set)  # that are deleted, and not known to be empty
     users_without_password: list[str] = field(default_factory=list)  # neither in the cluster nor in the file
 
     @property
     def needs(self) -> list[str]:
         """The further flags that the changes need."""
-        return sorted(
-            {each.needs for each in self.changes if each.needs} | {ALLOW_DELETE for _ in self.losses}
-        )
+        return sorted({each.needs for each in self.changes if each.needs})
 
 
 def pairs(values: Mapping[str, object]) -> str:

@@ -94,10 +94,16 @@ class _Sections:
         key_of: Callable[[E], Hashable] | None = None,
     ) -> list[E]:
         """Return a section's entries, of which no two may have the same key."""
+        if self._root.get(section, []) in (None, ""):
+            raise WrongDefinition(
+                f"`{section}` has no entries: write `{section}: []` if there shall be none, or remove the line",
+                (section,),
+            )
         entries: list[E] = []
         seen: dict[Hashable, E] = {}
         for number, value in enumerate(Value(self._root.get(section), (section,)).items(), 1):
             try:
+                self._refuse_bare_keys(value)
                 for entry in entries_in(value):
                     if key_of and (first := seen.setdefault(key_of(entry), entry)) is not entry:
                         raise value.wrong(f"{entry} collides with the earlier {first}: remove one of them")
@@ -112,6 +118,15 @@ class _Sections:
                     f'entry {number} of "{section}"{_named(value)}: {error}', error.at
                 ) from None
         return entries
+
+    def _refuse_bare_keys(self, entry: Value) -> None:
+        """Refuse a mapping that may have been cut short, in a file whose pruning would unset all its values."""
+        if self._root.get("prefixes") and isinstance(entry.raw, dict):
+            for key in ("configs", "limits"):
+                if entry.raw.get(key, {}) in (None, ""):
+                    raise entry.mapping()[key].wrong(
+                        f"`{key}` has no values: write `{key}: {{}}` if there shall be none"
+                    )
 
 
 def _named(value: Value) -> str:

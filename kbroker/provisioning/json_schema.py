@@ -130,7 +130,7 @@ def _object(fields: Mapping[str, Schema], *required: str) -> Schema:
 
 
 def _list(description: str, item: Schema) -> Schema:
-    return {"type": ["array", "null"], "description": description, "items": item}
+    return {"type": "array", "description": description, "items": item}
 
 
 def _one_or_more(item: Schema) -> Schema:

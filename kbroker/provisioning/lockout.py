@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from kbroker.provisioning.acl_commands import command_for
 from kbroker.provisioning.definitions import Definitions, WrongDefinition
 from kbroker.provisioning.state import Login
 from kbroker.security.acl_index import AclIndex
@@ -84,14 +85,15 @@ def _refusal(
         for acl in covering
         if acl.permission == Permission.DENY and acl.principal in (principal, EVERYBODY)
     ]
-    cause = (denials or covering)[0].in_a_line()
+    entry = (denials or covering)[0]
+    cause = entry.in_a_line()
     who = f"{principal}, who runs this" if login.principal else "this login, as far as can be told"
     if denials:
         fix = "narrow the entry"
     elif login.principal:
         fix = f"add an entry that allows {principal} all on it"
     else:
-        fix = "create the entry with `kbroker acl allow`"
+        fix = f"create the entry with {command_for(entry, removes=False)}"
     return WrongDefinition(
         f"the {cause} would lock out {who}: it loses {operation.name} on {resource.name.lower()} {name}; "
         f"{fix}, or log in as a super user",

@@ -1,12 +1,14 @@
 """Compares a file's definitions with a cluster's, and decides on the changes. Pure.
 
 Each difference ends in one of three ways: as a change, as a sentence in `Plan.remaining`, or as a WrongDefinition that
-refuses the whole file. A plan without changes and remaining differences therefore means that the cluster matches.
+refuses the whole file. What the login cannot see is in `Plan.uncompared`. A plan without any of these therefore means
+that the cluster matches.
 """
 
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -18,6 +20,7 @@ from kbroker.config.groups import GROUP_OPTIONS
 from kbroker.config.options import BadValue, Option
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
 from kbroker.provisioning import lockout, pruning
+from kbroker.provisioning.acl_commands import command_for
 from kbroker.provisioning.changes import Change, Plan, Step, limit_texts, pairs
 from kbroker.provisioning.definitions import (
     SECTIONS,
@@ -36,6 +39,8 @@ from kbroker.security.acls import WILDCARD, Acl, Pattern, Permission, Resource
 from kbroker.security.sasl.scram import BY_NAME as MECHANISMS
 
 MIN_ISR = "min.insync.replicas"
+# Names in one warning. The others are counted.
+NAMES_MAX = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,12 +92,35 @@ class _Planner:
             self._quota(quota, limits.get(quota.key, {}))
         for change in pruning.deletions(wanted, self._state, self._own):
             self._prune(change)
+        for change in pruning.unlisted_topics(wanted, self._state, self._plan):
+            self._prune(change)
+        self._note_foreign_names()
+        self._note_hidden_entries()
         if self._choices.prune and (absent := [each for each in SECTIONS if each not in wanted.sections]):
             self._plan.warnings.append(
                 f"sections that the file lacks are not pruned: {', '.join(absent)}; `{absent[0]}: []` would be"
             )
         self._plan.changes.sort(key=lambda change: change.step)
         return self._plan
+
+    def _note_foreign_names(self) -> None:
+        names = (pruning.foreign_name(self._wanted, change.entry) for change in self._plan.changes)
+        if self._wanted.prefixes and (foreign := list(dict.fromkeys(filter(None, names)))):
+            self._plan.warnings.append(
+                f"the plan changes what is outside the file's prefixes, so another file may undo it: {_some(foreign)}; "
+                "move the entries to the file with their prefix, or add that to `prefixes`"
+            )
+
+    def _note_hidden_entries(self) -> None:
+        if hidden := self._state.hidden_topics:
+            self._plan.uncompared.append(
+                f"topics with the file's prefixes cannot be compared, since this login may not describe {_some(hidden)}: "
+                "allow it that, or log in as a super user"
+            )
+        if why := self._state.missing_groups:
+            self._plan.uncompared.append(
+                f"the configs of some groups cannot be compared: {why}; --without groups leaves them out"
+            )
 
     def _add(self, change: Change) -> None:
         self._plan.changes.append(change)
@@ -136,7 +164,7 @@ class _Planner:
                 self._prune(change)
         self._plan.warnings.extend(
             f"the file lacks the {acl.in_a_line()}, which stays{why and f' because {why}'}: "
-            "if it was revoked, run `kbroker acl remove`"
+            f"if it was revoked, run {command_for(acl, removes=True)} on this cluster"
             for acl, why in staying.items()
         )
 
@@ -177,7 +205,8 @@ class _Planner:
     def _set_password(self, user: User, values: Mapping[str, str]) -> None:
         if f"User:{user.name}" in self._own and not all(self._state.logins.get(user.name, {}).values()):
             raise WrongDefinition(
-                f"another password would lock out {user}, who runs this: change it with `kbroker user password` first",
+                f"another password would lock out {user}, who runs this: "
+                f"change it with `kbroker user password {shlex.quote(user.name)}` first",
                 str(user),
             )
         self._require_altering(user, "has another password")
@@ -238,7 +267,7 @@ class _Planner:
             if replicas < 3 <= self._state.brokers and (_min_isr(topic) or replicas) >= replicas:
                 self._plan.warnings.append(
                     f"{topic} can lose no broker with a replication factor of {replicas}: give --replication-factor 3, "
-                    "or later run `kbroker topic alter` with it"
+                    f"or later run `kbroker topic alter {topic.name} --replication-factor 3`"
                 )
         known = {name: str(count) for name, count in sizes.items() if count is not None}
         self._add(Change(Step.CREATE_TOPIC, topic, known | topic.configs))
@@ -317,7 +346,8 @@ class _Planner:
         elif found.version != found.latest:
             self._plan.remaining.append(
                 f"{subject} is version {found.version} of its subject, whose latest is {found.latest}: "
-                "update the file, or run `kbroker schema delete` for the later ones"
+                f"update the file, or run `kbroker schema delete {shlex.quote(f'{subject.name}@{found.latest}')}`"
+                f"{', and likewise for those between' * (found.latest != found.version + 1)}"
             )
 
     def _quota(self, quota: Quota, present: Mapping[str, float]) -> None:
@@ -331,6 +361,11 @@ class _Planner:
             self._add(
                 Change(Step.SET_QUOTA, quota, {**limit_texts(quota.limits), **dict.fromkeys(unset)}, before)
             )
+
+
+def _some(names: Sequence[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(names[:NAMES_MAX]) + more
 
 
 def _why_without_effect(acl: Acl) -> str | None:

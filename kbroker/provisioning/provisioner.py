@@ -10,7 +10,8 @@ Stages
 Invariants
 ----------
 - Nothing changes before the whole file is valid.
-- Nothing is deleted before all else is seen to be in place, or that the caller has not seen in a plan.
+- Nothing is deleted before all else is seen to be in place, or that the caller has not seen in a plan. A topic that
+  was empty in the plan is deleted only if it still is at the last reading.
 - A run keeps no state, so the next one completes one that has ended halfway.
 - Success means that the cluster was read, and matched. The warnings name what could not be compared.
 """
@@ -26,17 +27,18 @@ from itertools import groupby
 from kbroker.client import acls, admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
-from kbroker.client.retention import losses_of
+from kbroker.client.retention import find_losses
 from kbroker.client.schemas.registry import Registry
 from kbroker.errors import KafkaError
-from kbroker.provisioning import applying, logins
-from kbroker.provisioning.changes import Change, Plan, Step
+from kbroker.provisioning import acl_names, applying, logins, registry_check
+from kbroker.provisioning.changes import ALLOW_DELETE, Change, Plan, Step
 from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition
 from kbroker.provisioning.files import File
 from kbroker.provisioning.plan import Choices, make_plan
 from kbroker.provisioning.reading import read_cluster
 from kbroker.provisioning.state import Login, State
 from kbroker.provisioning.subjects import Subjects
+from kbroker.security.acls import Acl
 from kbroker.sizes import counted
 
 # A broker may learn of a change later than the controller. After this time a difference counts as lasting.
@@ -50,10 +52,15 @@ class Unconfirmed(ClientError):
     """The cluster has accepted the changes, and does not show them."""
 
 
+class Outdated(Unconfirmed):
+    """The changes so far are in effect, and the rest needs a new plan."""
+
+
 class Provisioner:
     """Makes a cluster match a file. `environment` has the variables with passwords.
 
     Without a `registry` the schemas are skipped. `may_lock_out` is for a client whose rights do not depend on the result.
+    With `registry_origin`, a plan is refused that would change the registry of another cluster.
     """
 
     def __init__(
@@ -65,7 +72,9 @@ class Provisioner:
         environment: Mapping[str, str],
         *,
         may_lock_out: bool = False,
+        registry_origin: registry_check.Origin | None = None,
     ) -> None:
+        self._registry, self._registry_origin = registry, registry_origin
         self._file, self._cluster, self._may_lock_out = file, cluster, may_lock_out
         self._passwords, faults = file.passwords(environment)
         self._choices = replace(choices, password_faults=faults)
@@ -85,19 +94,27 @@ class Provisioner:
         """Return the validated changes. Changes nothing. Raises WrongDefinition and SectionRefused."""
         with self._file.naming_lines():
             plan = await self._compare(self._choices)
+            if self._registry is not None and self._registry_origin is not None:
+                await registry_check.check(self._cluster, self._registry, self._registry_origin, plan)
             for step, changes in _by_step(plan.changes):
                 await applying.validate(self._cluster, step, changes)
             if self._subjects is not None:
                 await self._subjects.validate(plan)
-        configured = {each.name: each.values for each in plan.changes if each.step is Step.CONFIGURE_TOPIC}
-        plan.losses.extend(await losses_of(self._cluster, admin.TOPIC, configured))
-        plan.warnings.extend([*self._skipped, *await self._records_in_deleted_topics(plan)])
+        await self._add_losses(plan)
+        records = await self._records_in_deleted_topics(plan.changes)
+        plan.filled_topics.update(records)
+        plan.warnings.extend([*self._skipped, *records.values()])
+        if not self._choices.only_adds:  # an export's ACLs have been in use
+            new = [
+                each.entry for each in plan.changes if isinstance(each.entry, Acl) and not each.step.deletes
+            ]
+            plan.warnings.extend(await acl_names.unknown_names(self._cluster, self._wanted, new))
         return plan
 
     async def require_unchanged(self, plan: Plan) -> None:
-        """Raise WrongDefinition if the cluster needs other changes by now."""
+        """Raise WrongDefinition if the cluster needs other changes by now, or they would delete unannounced records."""
         fresh = await self.plan()
-        if (fresh.changes, fresh.needs) != (plan.changes, plan.needs):
+        if fresh.changes != plan.changes or fresh.filled_topics - plan.filled_topics:
             raise WrongDefinition("the cluster has changed since the plan was shown: run the command again")
 
     async def apply(self, plan: Plan) -> None:
@@ -111,12 +128,25 @@ class Provisioner:
 
         if not plan.changes:
             return
+        hidden = tuple(self._state.hidden_topics) if any(each.type == "acl" for each in plan.changes) else ()
         await self._send([each for each in plan.changes if not each.step.deletes])
         fresh = await self._await_none(lambda each: not each.step.deletes)
         if deletions:
-            await self._send(list(filter(is_approved, fresh.changes)))
+            approved = list(filter(is_approved, fresh.changes))
+            for name in await self._records_in_deleted_topics(approved):
+                if name not in plan.filled_topics:
+                    raise Outdated(
+                        f"the cluster has changed since the plan was shown, and topic {name} may have records by now: "
+                        "nothing is deleted, so run the command again"
+                    )
+            await self._send(approved)
             fresh = await self._await_none(is_approved)
         for change in fresh.changes:
+            if change.type == "topic" and change.name.startswith(hidden):
+                raise Outdated(
+                    f"the changes are made, and their ACLs let this login see topics that the plan could not show, such as "
+                    f"{change.name}: add them to the file, or run the command again to prune them"
+                )
             raise Unconfirmed(f"the cluster has changed meanwhile, and still needs this: {change}")
 
     async def _compare(self, choices: Choices) -> Plan:
@@ -150,18 +180,24 @@ class Provisioner:
         if self._subjects is not None:
             await self._subjects.read(state)
         self._state = state
-        plan = make_plan(self._wanted, state, choices)
-        if state.missing_groups:
-            plan.warnings.append(f"the configs of some groups may not be pruned: {state.missing_groups}")
-        return plan
+        return make_plan(self._wanted, state, choices)
 
     def _skip(self, section: str, why: str) -> None:
         if getattr(self._wanted, section):
             self._skipped.append(f"the section {section} is skipped: {why}")
         self._wanted = replace(self._wanted, sections=self._wanted.sections - {section}, **{section: []})  # type: ignore[arg-type]
 
-    async def _records_in_deleted_topics(self, plan: Plan) -> list[str]:
-        topics = [each.entry for each in plan.changes if each.step.deletes and isinstance(each.entry, Topic)]
+    async def _add_losses(self, plan: Plan) -> None:
+        configured = {each.name: each.values for each in plan.changes if each.step is Step.CONFIGURE_TOPIC}
+        losses = await find_losses(self._cluster, admin.TOPIC, configured)
+        plan.losses.extend(losses.sentences)
+        for at, change in enumerate(plan.changes):
+            if change.step is Step.CONFIGURE_TOPIC and change.name in losses.topics:
+                plan.changes[at] = replace(change, needs=ALLOW_DELETE)
+
+    async def _records_in_deleted_topics(self, changes: Sequence[Change]) -> dict[str, str]:
+        """Return a warning for each topic that these changes delete, unless it is empty."""
+        topics = [each.entry for each in changes if each.step.deletes and isinstance(each.entry, Topic)]
         places = {each.name: [(each.name, index) for index in range(each.partitions or 0)] for each in topics}
         try:
             every = [place for some in places.values() for place in some]
@@ -169,12 +205,12 @@ class Provisioner:
             ends = await admin.known_offsets(self._cluster, starts, admin.LATEST)
         except KafkaError:
             starts = ends = {}
-        lines = []
+        lines = {}
         for name, some in places.items():
             if not all(place in ends for place in some):
-                lines.append(f"topic {name}: the records that are deleted with it cannot be counted")
+                lines[name] = f"topic {name}: the records that are deleted with it cannot be counted"
             elif count := sum(ends[place] - starts[place] for place in some):
-                lines.append(f"topic {name}: about {counted(count, 'record')} will be deleted with it")
+                lines[name] = f"topic {name}: about {counted(count, 'record')} will be deleted with it"
         return lines
 
     async def _send(self, changes: Sequence[Change]) -> None:

@@ -4,16 +4,18 @@ A file is the complete list only of the names with its `prefixes`, and only in t
 teams can keep files for one cluster, and a file that is cut short deletes no section.
 
 Invariants: nothing is pruned that concerns everybody, which are internal topics and the entries for the cluster, for `*`
-or for a default. Nothing is pruned that lets the login in. Whatever loses data or may open access names its flag.
+or for a default. Nothing is pruned that lets the login in, or that takes a group's dead letters. Whatever loses data or
+may open access names its flag.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from kbroker.config.options import DEAD_LETTER_TOPIC
-from kbroker.provisioning.changes import ALLOW_DELETE, ALLOW_WIDER_ACCESS, Change, Step, limit_texts
-from kbroker.provisioning.definitions import Definitions, Quota
+from kbroker.provisioning.changes import ALLOW_DELETE, ALLOW_WIDER_ACCESS, Change, Plan, Step, limit_texts
+from kbroker.provisioning.definitions import Definitions, Entry, Quota
 from kbroker.provisioning.state import State
 from kbroker.security.acls import EVERYBODY, WILDCARD, Acl, Pattern, Permission, Resource
 
@@ -24,20 +26,13 @@ _OF_STREAMS = (
     "-subscription-registration-topic",
     "-subscription-response-topic",
 )
+_TAKES_DEAD_LETTERS = "errors.deadletterqueue.group.enable"
 _CLAIMED_RESOURCES = (Resource.TOPIC, Resource.GROUP, Resource.TRANSACTIONAL_ID)
 
 
 def deletions(wanted: Definitions, state: State, own: Collection[str]) -> Iterator[Change]:
-    """Yield the deletions of whole entries, but for ACLs. `own` has the principals that the login may be."""
+    """Yield the deletions of whole entries, but for topics and ACLs. `own` has the principals that the login may be."""
     present = state.definitions
-    if wanted.prunes("topics"):
-        kept = {topic.name for topic in wanted.topics}
-        kept.update(group.configs.get(DEAD_LETTER_TOPIC, "") for group in (*wanted.groups, *present.groups))
-        for topic in present.topics:
-            if wanted.claims(topic.name) and topic.name not in kept and not topic.name.endswith(_OF_STREAMS):
-                yield Change(
-                    Step.DELETE_TOPIC, topic, needs=ALLOW_DELETE, topic_id=state.topic_ids[topic.name]
-                )
     if wanted.prunes("groups"):
         kept = {group.name for group in wanted.groups}
         for group in present.groups:
@@ -61,10 +56,71 @@ def deletions(wanted: Definitions, state: State, own: Collection[str]) -> Iterat
                 yield Change(Step.DELETE_SUBJECT, subject, needs=ALLOW_DELETE)
 
 
+def unlisted_topics(wanted: Definitions, state: State, plan: Plan) -> list[Change]:
+    """Return the deletions of topics, and add to the plan why others stay. It must have its changes of groups."""
+    if not wanted.prunes("topics"):
+        return []
+    listed, writers = {topic.name for topic in wanted.topics}, _dead_letter_groups(wanted, state, plan)
+    deleted, why_unknown = [], state.missing_dead_letter_topics
+    for topic in state.definitions.topics:
+        if topic.name in listed or not wanted.claims(topic.name) or topic.name.endswith(_OF_STREAMS):
+            continue
+        if groups := writers.get(topic.name):
+            more = f" and {len(groups) - 1:,} more" if len(groups) > 1 else ""
+            plan.warnings.append(
+                f"the file lacks the {topic}, which stays because it has the dead letters of group {min(groups)}{more}"
+            )
+        elif why_unknown and topic.configs.get(_TAKES_DEAD_LETTERS, "").lower() == "true":
+            plan.uncompared.append(
+                f"the file lacks the {topic}, which stays because it takes dead letters, and the configs of some "
+                f"groups cannot be read: {why_unknown}"
+            )
+        else:
+            deleted.append(
+                Change(Step.DELETE_TOPIC, topic, needs=ALLOW_DELETE, topic_id=state.topic_ids[topic.name])
+            )
+    if deleted and why_unknown:
+        plan.warnings.append(
+            "a group may name a topic that the file lacks for its dead letters, since the configs of some groups "
+            f"cannot be read: {why_unknown}"
+        )
+    return deleted
+
+
+def _dead_letter_groups(wanted: Definitions, state: State, plan: Plan) -> dict[str, list[str]]:
+    """Return by topic the groups whose dead letters go there once the plan is applied."""
+    topics: dict[str, str | None] = dict(state.dead_letter_topics)
+    for change in plan.changes:
+        if change.step is Step.CONFIGURE_GROUP and DEAD_LETTER_TOPIC in change.values:
+            topics[change.name] = change.values[DEAD_LETTER_TOPIC]
+    declared = {(group.name, group.configs.get(DEAD_LETTER_TOPIC)) for group in wanted.groups}
+    groups = defaultdict(list)
+    for group, topic in declared.union(topics.items()):
+        if topic:
+            groups[topic].append(group)
+    return groups
+
+
+def foreign_name(wanted: Definitions, entry: Entry) -> str | None:
+    """Name an entry, or the resource of an ACL, that the prefixes of another file could claim, and these do not."""
+    if isinstance(entry, Acl):
+        if entry.resource not in _CLAIMED_RESOURCES or entry.name == WILDCARD or wanted.claims(entry.name):
+            return None
+        return f"ACLs on {Resource(entry.resource).name.lower()} {entry.name}"
+    name = _owner_of(entry) if isinstance(entry, Quota) else entry.name
+    return None if name is None or wanted.claims(name) else str(entry)
+
+
 def claims_quota(wanted: Definitions, quota: Quota) -> bool:
     """Tell whether a quota belongs to a claimed user, or without a user to a claimed client id."""
-    name = quota.entity.get("user") or quota.entity.get("client-id")
-    return name is not None and None not in quota.entity.values() and wanted.claims(name)
+    name = _owner_of(quota)
+    return name is not None and wanted.claims(name)
+
+
+def _owner_of(quota: Quota) -> str | None:
+    return (
+        None if None in quota.entity.values() else quota.entity.get("user") or quota.entity.get("client-id")
+    )
 
 
 def unlisted_acls(

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
 from kbroker.client import acls, admin, groups, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
-from kbroker.config.options import BadValue
+from kbroker.config.options import DEAD_LETTER_TOPIC, BadValue
 from kbroker.config.topic_state import MARKS
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.errors import ErrorCode, KafkaError
@@ -19,7 +21,7 @@ from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.protocol.messages.quotas import DescribeClientQuotasRequest
 from kbroker.provisioning.definitions import Definitions, Group, Quota, Topic, User
 from kbroker.provisioning.state import State
-from kbroker.security.acls import Acl, AclFilter
+from kbroker.security.acls import Acl, AclFilter, Resource
 
 T = TypeVar("T")
 
@@ -72,6 +74,10 @@ async def read_cluster(cluster: Cluster, sections: Collection[str], only: Defini
             if error.code != ErrorCode.SECURITY_DISABLED:
                 raise
             state.lacks_authorizer = True
+    if only is not None and only.prunes("topics"):
+        state.hidden_topics = await _hidden_topics(cluster, only, state)
+        if state.topic_ids.keys() - {topic.name for topic in only.topics}:
+            await _dead_letter_topics(cluster, state)
     return state
 
 
@@ -100,6 +106,44 @@ async def _topics(cluster: Cluster, only: Definitions | None, state: State) -> l
         ):
             state.inherited[config.name] = config.value
     return [topics[name] for name in sorted(topics)]
+
+
+async def _hidden_topics(cluster: Cluster, only: Definitions, state: State) -> list[str]:
+    """Return the claimed names that this login may not describe. Metadata omits them, and refuses them by name.
+
+    A login that may list the cluster's config resources learns every topic's name. Any other tries the prefixes
+    themselves, and the names in the ACLs that it can read.
+    """
+    try:
+        names = set(await admin.config_resources(cluster, admin.TOPIC))
+    except (TooOld, KafkaError):
+        names = set(only.prefixes)
+        with suppress(KafkaError, ClientError):
+            found = await acls.describe(cluster, [AclFilter()])
+            names.update(acl.name for acl in found if acl.resource == Resource.TOPIC)
+    asked = [
+        name
+        for name in sorted(names - state.topic_ids.keys())
+        if only.claims(name) and re.fullmatch(r"[A-Za-z0-9._-]+", name)
+    ]
+    return [
+        topic.name or ""
+        for batch in batches(asked)
+        for topic in (await cluster.metadata(list(batch))).topics
+        if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    ]
+
+
+async def _dead_letter_topics(cluster: Cluster, state: State) -> None:
+    """Read the configs of all groups, because another team's group may write to a topic with the file's prefix."""
+    every = State()
+    await _other_groups(cluster, every, lambda name: True)
+    state.missing_dead_letter_topics = every.missing_groups
+    state.dead_letter_topics = {
+        group.name: group.configs[DEAD_LETTER_TOPIC]
+        for group in (*state.definitions.groups, *every.definitions.groups)
+        if DEAD_LETTER_TOPIC in group.configs
+    }
 
 
 def _is_no_default(name: str, value: str, *, is_set: bool) -> bool:

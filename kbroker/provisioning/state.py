@@ -44,3 +44,7 @@ class State:
     login: Login | None = None
     lacks_authorizer: bool = False
     missing_groups: str | None = None  # why the configs of some groups may be missing
+    # The dead-letter topic by group, of all teams' groups. Read only if a topic would be pruned.
+    dead_letter_topics: dict[str, str] = field(default_factory=dict)
+    missing_dead_letter_topics: str | None = None  # why some may be missing
+    hidden_topics: list[str] = field(default_factory=list)  # claimed names and prefixes without DESCRIBE

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import itertools
 import json
+import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -38,7 +40,13 @@ schemas:
   - {subject: shop.orders-value, schema: '["null", "Id"]', references: [{name: Id, subject: shop.id}]}
   - {subject: shop.id, schema: '{"type": "fixed", "name": "Id", "size": 8}', compatibility: full}
 """
-EMPTY = "prefixes: [shop.]\ntopics:\ngroups:\nusers:\nacls:\nquotas:\nschemas:\n"
+EMPTY = "prefixes: [shop.]\ntopics: []\ngroups: []\nusers: []\nacls: []\nquotas: []\nschemas: []\n"
+NO_TOPICS = "prefixes: [shop.]\ntopics: []\n"
+DEAD_LETTERS = """\
+topics: [{name: dlq.shop.jobs, configs: {errors.deadletterqueue.group.enable: true}}]
+groups: [{name: shop.jobs, configs: {errors.deadletterqueue.topic.name: dlq.shop.jobs}}]
+"""
+CI = "users: [{name: shop.ci, password_env: KBROKER_PASSWORD}]"
 CHANGES = 11
 ALL_FLAGS = "--prune", "--allow-delete", "--allow-wider-access"
 
@@ -86,7 +94,7 @@ def applied(cli, registry, sasl_address, shop, tmp_path, monkeypatch):
     def run(text, *options, code=0, user="admin", command="apply"):
         Path("kafka.yaml").write_text(text.replace("shop.", shop))
         login = ("-b", sasl_address, "--sasl-user", user.replace("shop.", shop)) if user else ()
-        done = cli(command, "kafka.yaml", *login, *options, code=code)
+        done = cli(command, "kafka.yaml", *login, "--schema-registry", registry.url, *options, code=code)
         assert "secret" not in done.out + done.err
         done.out, done.err = done.out.replace(shop, "shop."), done.err.replace(shop, "shop.")
         return done
@@ -194,7 +202,7 @@ def test_only_a_check_does_without_a_password(applied, monkeypatch):
 
 
 def test_the_user_who_runs_it_is_not_locked_out(applied, cli, shop, monkeypatch):
-    applied("users: [{name: shop.ci, password_env: KBROKER_PASSWORD}]")
+    applied(CI)
     cli("acl", "allow", f"{shop}ci", "all", "--cluster")
     cli("acl", "allow", f"{shop}ci", "all", "--topic", shop, "--prefixed")
     file = "prefixes: [shop.]\ntopics: [{name: shop.a}]\nusers: []\nacls: []\n"
@@ -288,6 +296,175 @@ def test_a_topic_that_is_created_anew_while_the_question_is_open_stays(applied, 
 
     assert "has changed since the plan" in applied(without(FILE, "shop.old"), *ALL_FLAGS, code=1).err
     assert f"{shop}old" in broker.topics()
+
+
+@pytest.mark.parametrize("announced", [False, True])
+def test_records_that_arrive_during_the_question_are_deleted_only_if_some_were_announced(
+    applied, broker, shop, monkeypatch, announced
+):
+    applied("topics: [{name: shop.old}]")
+    if announced:
+        broker.produce(f"{shop}old", "a")
+    monkeypatch.setattr(Session, "will_ask", True)
+    monkeypatch.setattr(Session, "confirm", lambda session, question: broker.produce(f"{shop}old", "b"))
+
+    done = applied(NO_TOPICS, *ALL_FLAGS, code=0 if announced else 1)
+
+    assert (not announced,) * 2 == ("has changed since the plan" in done.err, f"{shop}old" in broker.topics())
+
+
+def test_an_empty_topic_that_gets_records_during_the_other_changes_stays(applied, broker, shop, monkeypatch):
+    applied("topics: [{name: shop.old}]")
+    apply = applying.apply
+
+    async def producing(*arguments):
+        await apply(*arguments)
+        broker.produce(f"{shop}old", "a")
+
+    monkeypatch.setattr(applying, "apply", producing)
+
+    done = applied("prefixes: [shop.]\ntopics: [{name: shop.new}]", *ALL_FLAGS, code=1)
+    assert ("shop.old may have records" in done.err, True) == (True, f"{shop}old" in broker.topics())
+
+
+def test_only_the_changes_of_retention_that_lose_records_name_the_flag(applied, broker, shop):
+    file = (
+        "topics: [{name: shop.a, configs: {retention.ms: 7d}}, {name: shop.b, configs: {retention.ms: 7d}}]"
+    )
+    applied(file)
+    broker.produce(f"{shop}a", "a")
+
+    changes = applied(file.replace("7d", "1h"), "-o", "json", code=1).json["changes"]
+
+    assert ["--allow-delete", None] == [change["needs"] for change in changes]
+
+
+def test_a_dead_letter_topic_stays_as_long_as_a_group_of_any_file_has_it(applied, broker, shop):
+    applied(DEAD_LETTERS)
+    letters = "prefixes: [dlq.shop.]\ntopics: []\ngroups: []\n"
+
+    for options in ((), ("--without", "groups")):
+        assert "dead letters of group shop.jobs" in applied(letters, *ALL_FLAGS, *options).err
+        assert f"dlq.{shop}jobs" in broker.topics()
+
+    both = letters.replace("[dlq.shop.]", "[dlq.shop., shop.]")
+    assert ["alter group shop.jobs", "delete topic dlq.shop.jobs"] == actions(applied(both, *ALL_FLAGS))
+
+
+def test_a_topic_for_dead_letters_stays_if_the_groups_cannot_be_read(applied, broker, cli, shop):
+    applied(DEAD_LETTERS + CI)
+    cli("acl", "allow", f"{shop}ci", "all", "--topic", f"dlq.{shop}", "--prefixed")
+    broker.create_topic(f"dlq.{shop}plain")
+
+    done = applied("prefixes: [dlq.shop.]\ntopics: []", *ALL_FLAGS, user="shop.ci")
+
+    assert ["delete topic dlq.shop.plain"] == actions(done)
+    assert (
+        "dlq.shop.jobs, which stays because it takes dead letters, and the configs of some groups" in done.err
+    )
+
+
+@pytest.mark.parametrize("on_cluster, hidden", [("alter", "shop.:"), ("all", "shop.x:")])
+def test_topics_that_the_login_may_not_describe_fail_a_check(applied, cli, shop, on_cluster, hidden):
+    applied(f"topics: [{{name: shop.x}}]\n{CI}")
+    cli("acl", "allow", f"{shop}ci", on_cluster, "--cluster")
+
+    checked = applied(NO_TOPICS, "--prune", "--check", user="shop.ci", code=1)
+
+    assert f"may not describe {hidden}" in checked.err
+    assert "cannot be compared with all of the file" in checked.err
+    assert "matches" not in applied(NO_TOPICS, "--prune", user="shop.ci").err
+
+
+def test_topics_that_pruned_acls_make_visible_are_left_to_the_next_run(cli, tmp_path):
+    (file := tmp_path / "kafka.yaml").write_text(f"{NO_TOPICS}acls: []")
+    with Broker(
+        AUTHORIZER | {"allow.everyone.if.no.acl.found": "true", "kbroker.audit.log": "off"}
+    ) as is_open:
+        is_open.create_topic("shop.x")
+        there = "-b", is_open.bootstrap_servers
+        cli("acl", "allow", "bob", "all", "--topic", "shop.", "--prefixed", *there)
+
+        said = cli("apply", file, *ALL_FLAGS, *there, code=1).err
+
+        assert "let this login see topics that the plan could not show, such as shop.x" in said
+        assert "meanwhile" not in said
+        assert ["delete topic shop.x"] == actions(cli("apply", file, *ALL_FLAGS, *there))
+
+
+def test_the_registry_of_another_cluster_is_named_and_not_changed(applied, cli, registry, shop):
+    applied("schemas: [{subject: shop.a, schema: '\"int\"'}]")
+    Path("kafka.yaml").write_text(f"prefixes: [{shop}]\nschemas: []")
+    with Broker() as other:
+        command = "apply", "kafka.yaml", *ALL_FLAGS, "-b", other.bootstrap_servers
+
+        assert "has no topic _schemas: name this cluster's registry" in cli(*command, code=1).err
+        other.create_topic("_schemas")
+        other.produce("_schemas", "no schema")
+        assert "lacks its subject" in cli(*command, code=1).err
+        assert f"{shop}a" in cli("schema", "list").out
+
+        first, *_, warning, _ = cli(
+            *command, "--check", "--schema-registry", registry.url, code=1
+        ).err.splitlines()
+        assert first.endswith(f"and schema registry {registry.url}")
+        assert "seems to belong to another cluster" in warning
+
+
+def test_no_subject_is_pruned_if_a_flag_replaces_only_the_brokers_of_the_variables(
+    applied, cli, sasl_address, shop
+):
+    applied("schemas: [{subject: shop.a, schema: '\"int\"'}]")
+    Path("kafka.yaml").write_text(f"prefixes: [{shop}]\nschemas: []")
+
+    refused = cli("apply", "kafka.yaml", *ALL_FLAGS, "-b", sasl_address, "--sasl-user", "admin", code=1)
+
+    assert "-b overrides only the brokers of KBROKER_BOOTSTRAP" in refused.err
+    assert [f"delete schema {shop}a"] == actions(cli("apply", "kafka.yaml", *ALL_FLAGS))
+
+
+def test_a_mistyped_denial_gets_the_names_of_the_file_as_hints(applied):
+    file = """\
+topics: [{name: shop.orders}]
+users: [{name: shop.billing, password_env: WEB_PASSWORD}]
+acls:
+  - {principal: "User:shop.billing", operations: consume, topic: shop.orders}
+  - {principal: "User:shop.billing", operations: produce, topic: shop., prefixed: true}
+  - {principal: "User:shop.biling", operations: all, topic: shop.ordrs, deny: true}
+"""
+    user, topic = applied(file, "--check", "-o", "json", code=1).json["warnings"]
+
+    assert re.fullmatch(r"a new DENY may be mistyped, .*'shop.biling'.*did you mean shop.billing\?", user)
+    assert re.fullmatch(r"a new DENY may be mistyped, .*'shop.ordrs'.*did you mean shop.orders\?", topic)
+
+
+def test_thousands_of_unknown_names_give_few_warnings_and_a_denial_comes_first(applied):
+    acls = [{"principal": f"User:CN={n}", "operations": "read", "topic": f"shop.t{n}"} for n in range(5_000)]
+    acls.append({"principal": "User:cn=4999", "operations": "read", "topic": "*", "deny": True})
+
+    warnings = applied(json.dumps({"acls": acls}), "--check", "-o", "json", code=1).json["warnings"]
+
+    assert (21, "the new ACLs have further unknown names") == (len(warnings), warnings[-1])
+    assert warnings[0].endswith("no other ACL names the user 'cn=4999': did you mean CN=4999?")
+
+
+@pytest.mark.parametrize(
+    "revoked",
+    [
+        ("allow", "describe-configs", "--group", "it's a $group"),
+        ("deny", "all", "--topic", "other.", "--prefixed", "--host", "192.0.2.1"),
+        ("allow", "alter", "--cluster"),
+    ],
+)
+def test_the_advised_command_removes_just_the_acl_that_stays(applied, cli, shop, revoked):
+    user = f"{shop}o'neil x"
+    cli("acl", revoked[0], user, *revoked[1:])
+    advised = applied(f'acls: [{{principal: "User:{user}", operations: read, topic: shop.a}}]').err
+    [command] = re.findall("run `kbroker (.*)`", advised.replace("shop.", shop))
+    cli("acl", revoked[0], user, *revoked[1:4], "--host", "192.0.2.9")
+
+    assert 1 == len(cli(*shlex.split(command)).rows)
+    assert ["*", "192.0.2.9"] == sorted(row[1] for row in cli("acl", "list").rows if row[0] == f"User:{user}")
 
 
 def test_pruning_needs_a_prefix(applied):

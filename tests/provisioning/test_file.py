@@ -8,8 +8,9 @@ import jsonschema
 import pytest
 import yaml
 
+from kbroker.client.resending import receipts
 from kbroker.provisioning import acl_entries, document, entries
-from kbroker.provisioning.definitions import Group, Topic, WrongDefinition
+from kbroker.provisioning.definitions import SECTIONS, Group, Topic, WrongDefinition
 from kbroker.provisioning.files import File
 from kbroker.provisioning.json_schema import json_schema
 from tests.support.acls import allow, deny
@@ -138,6 +139,34 @@ def test_a_fault_is_named_with_its_line_and_its_fix(right, wrong, line, words):
     message = refusal(TEXT.replace(right, wrong, 1))
 
     assert (f"line {line}", True) == (message.partition(":")[0], words in message), message
+
+
+@pytest.mark.parametrize("section", SECTIONS)
+@pytest.mark.parametrize("rest", ["", "\n#  - name: a\n", " null", ' ""'])
+def test_a_section_without_entries_is_refused(section, rest):
+    assert f"line 2: `{section}` has no entries: write `{section}: []`" in refusal(
+        f"prefixes: [a.]\n{section}:{rest}"
+    )
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        "topics:\n- name: a.b\n  configs:",
+        "groups:\n- name: a.b\n  configs:",
+        "quotas:\n- entity: {user: a.b}\n  limits:",
+    ],
+)
+def test_bare_configs_and_limits_are_refused_in_a_file_that_can_prune_them(entry):
+    assert ": {}` if there shall be none" in refusal(f"prefixes: [a.]\n{entry}")
+    assert read(f"{entry} {{}}") == read(entry)
+
+
+@pytest.mark.parametrize("length", range(len(receipts.PREFIX) + 1))
+def test_no_prefix_can_claim_the_receipts_of_resent_letters(length):
+    assert re.search(
+        "is empty|internal topics", refusal(f'prefixes: ["{receipts.PREFIX[:length]}"]\ntopics: []')
+    )
 
 
 def test_a_fault_in_json_has_its_line_too():

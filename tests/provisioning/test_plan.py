@@ -163,6 +163,22 @@ def test_a_topic_without_numbers_keeps_its_own_and_one_with_numbers_only_grows()
         plan_for(3)
 
 
+def test_changes_outside_the_prefixes_get_one_warning():
+    def warnings(present, name):
+        file, acls = (
+            entries(name),
+            [allow("ALL", "CLUSTER"), allow("READ", "TOPIC", "*"), allow("WRITE", "TOPIC", name)],
+        )
+        topics = [Topic(name, 1, 3)]
+        plan = planned(present, topics=topics, acls=file.acls + acls, groups=file.groups, quotas=file.quotas)
+        return [each for each in plan.warnings if "outside" in each]
+
+    [warning] = warnings(Definitions(), "pay.a")
+
+    assert ": ACLs on topic pay.a, group pay.a, topic pay.a, quota of user pay.a;" in warning
+    assert [] == warnings(Definitions(), "shop.a")
+
+
 def test_pruning_lifts_no_suspension_of_retention():
     present = Definitions([Topic("shop.a", 1, 3, {RETENTION_SUSPENDED: "true", "segment.ms": "1"})])
 

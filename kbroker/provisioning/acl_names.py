@@ -1,0 +1,33 @@
+"""Warns of users and topics in new ACLs that may be mistyped. A DENY with a wrong name denies nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kbroker.client.cluster import Cluster
+from kbroker.client.unknown_names import Expected, nearest, unknown_in_acls
+from kbroker.provisioning.definitions import Definitions
+from kbroker.security.acls import Acl, Permission
+from kbroker.spelling import did_you_mean
+
+# Unknown names in the warnings of one plan. Each costs a search for the name that was meant.
+UNKNOWN_NAMES_MAX = 20
+
+
+async def unknown_names(cluster: Cluster, wanted: Definitions, new: Sequence[Acl]) -> list[str]:
+    """Return a warning for each user and topic of new ACLs that neither cluster nor file has. Those of a DENY lead."""
+    expected = Expected({user.name for user in wanted.users}, {topic.name for topic in wanted.topics})
+    allowed = {acl.principal for acl in wanted.acls if acl.permission == Permission.ALLOW}
+    warnings: dict[str, str] = {}  # by finding
+    for permission, principals in ((Permission.DENY, allowed), (Permission.ALLOW, set())):
+        some = [acl for acl in new if acl.permission == permission]
+        for name, finding, known in await unknown_in_acls(
+            cluster, some, expected._replace(principals=principals), at_most=UNKNOWN_NAMES_MAX + 1
+        ):
+            if finding in warnings:
+                continue
+            if len(warnings) == UNKNOWN_NAMES_MAX:
+                return [*warnings.values(), "the new ACLs have further unknown names"]
+            hint = did_you_mean(name, nearest(name, known))
+            warnings[finding] = f"a new {permission.name} may be mistyped, as {finding}{hint}"
+    return list(warnings.values())

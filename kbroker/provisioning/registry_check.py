@@ -1,0 +1,92 @@
+"""Keeps a plan from changing the schema registry of another cluster.
+
+The brokers and the registry are named separately, so a variable that is left from other work can pair them wrongly. A
+registry does not tell its cluster, which leaves two signs:
+
+- The registry's address came with other brokers, which a flag has replaced. That stops only deletions, because the flag
+  may name another listener of the same cluster.
+- The cluster lacks the topic `_schemas`, or that topic lacks one of the registry's subjects.
+
+Neither is proof: a registry may use another topic, or none. So one that the user has named for this cluster gets only a
+warning. A login that may not read the topic gets no sign from it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterator
+from contextlib import aclosing, suppress
+from typing import NamedTuple
+
+from kbroker.client.batches import body_of, records_of
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError
+from kbroker.client.log_reader import Kind, LogReader
+from kbroker.client.schemas.registry import Registry
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.records import RecordBatch
+from kbroker.provisioning.changes import Plan, Step
+from kbroker.provisioning.definitions import WrongDefinition
+
+TOPIC = "_schemas"
+# The search for subjects ends here without a result, so that a plan stays quick.
+READ_BYTES_MAX = 32 << 20
+
+
+class Origin(NamedTuple):
+    """The way in which a registry was chosen."""
+
+    target: str  # the registry as messages name it
+    is_named_for_cluster: bool  # by a flag, or in the same file as the brokers
+    overridden: str = ""  # the variable or the file whose brokers a flag has replaced
+
+
+async def check(cluster: Cluster, registry: Registry, origin: Origin, plan: Plan) -> None:
+    """Raise WrongDefinition, or add a warning, if the plan changes a registry that seems to be another cluster's."""
+    steps = {change.step for change in plan.changes if change.type == "schema"}
+    if not steps:
+        return
+    sign = await _sign_in_topic(cluster, await registry.subjects())
+    if not sign and origin.overridden and not origin.is_named_for_cluster and Step.DELETE_SUBJECT in steps:
+        sign = f"-b overrides only the brokers of {origin.overridden}"
+    if not sign:
+        return
+    doubt = f"the {origin.target} seems to belong to another cluster, since {sign}"
+    if not origin.is_named_for_cluster:
+        raise WrongDefinition(
+            f"{doubt}: name this cluster's registry with --schema-registry URL, or give --without schemas"
+        )
+    plan.warnings.append(doubt)
+
+
+async def _sign_in_topic(cluster: Cluster, subjects: Collection[str]) -> str | None:
+    with suppress(KafkaError, ClientError):
+        [topic] = (await cluster.metadata([TOPIC])).topics
+        if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            return f"this one has no topic {TOPIC}"
+        if not topic.error_code and subjects and (absent := await _absent(cluster, subjects)):
+            return f"the topic {TOPIC} of this one lacks its subject {min(absent)}"
+    return None
+
+
+async def _absent(cluster: Cluster, subjects: Collection[str]) -> set[str]:
+    """Return the subjects that no record of the topic names. Empty if the topic is not read to its end."""
+    reader = await LogReader.open(cluster, TOPIC, [0])
+    if 0 not in reader.bounds:
+        return set()
+    absent, read_bytes = set(subjects), 0
+    async with aclosing(reader.forwards(0, range(reader.bounds[0].start, reader.bounds[0].end))) as stretches:
+        async for stretch in stretches:
+            for batch, kind in stretch.batches:
+                read_bytes += batch.size
+                if kind is not Kind.MARKER:
+                    absent.difference_update(_subjects_in(batch))
+            if not absent or read_bytes > READ_BYTES_MAX:
+                return set()
+    return absent
+
+
+def _subjects_in(batch: RecordBatch) -> Iterator[str]:
+    for record in records_of(batch, body_of(batch)):
+        with suppress(ValueError, LookupError, TypeError):  # other kinds of keys name no subject
+            yield str(json.loads(bytes(record.key or b""))["subject"])
