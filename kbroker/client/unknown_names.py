@@ -19,6 +19,7 @@ from kbroker.client import acls
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.client.groups import list_groups
+from kbroker.client.resending import receipts
 from kbroker.client.users import describe_users
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.security.acls import WILDCARD, Acl, AclFilter, Pattern, Resource
@@ -134,7 +135,19 @@ async def _unknown_topics(
     missing = {each.name for each in asked if each.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
     listed = (await cluster.metadata(None)).topics if missing else []
     known = sorted({*expected.topics, *(each.name or "" for each in listed)})
-    return _unmatched(sorted(each for each in topics if each[0] in missing), known)
+    # `group resend` creates its topic of receipts, and needs the ACLs for that.
+    of_receipts = {name for name, _ in topics if name in missing and name.startswith(receipts.PREFIX)}
+    groups = await group_ids(cluster) if of_receipts else []
+    others = sorted(each for each in topics if each[0] in missing and each[0] not in of_receipts)
+    return chain(_without_hash(topics, groups), _unmatched(others, known))
+
+
+def _without_hash(patterns: Collection[tuple[str, int]], groups: Iterable[str]) -> Iterator[Unknown]:
+    """Yield the names that lack the hash in their group's topic of receipts."""
+    for group in groups:
+        name, topic = receipts.PREFIX + group, receipts.topic_of(group)
+        if name != topic and (name, Pattern.LITERAL) in patterns:
+            yield Unknown(name, f"the receipts of the group {group!r} go to {topic}", ())
 
 
 def _unmatched(patterns: Iterable[tuple[str, int]], known: Sequence[str]) -> Iterator[Unknown]:

@@ -147,6 +147,17 @@ def test_an_acl_for_a_mistyped_topic_or_prefix_is_stored_with_a_warning(acl, bro
     assert "store.invioces" not in broker.topics()
 
 
+def test_an_acl_for_receipts_gets_a_warning_only_if_their_topic_has_another_name(cli, acl, broker):
+    topic = broker.create_topic("_resent.other")
+    cli("produce", topic, "--sasl-user", "admin", stdin=b"a\n")
+    cli("consume", topic, "--group", "my_jobs", "--stop-at-end", "--sasl-user", "admin")
+
+    assert [] == warnings_of(acl("allow * describe --topic _resent.others"))
+    assert [] == warnings_of(acl("allow * describe --topic _resent.my_jobs --prefixed"))
+    [warning] = warnings_of(acl("allow * describe --topic _resent.my_jobs"))
+    assert warning.startswith("the receipts of the group 'my_jobs' go to _resent.my_jobs-")
+
+
 def test_an_acl_for_a_mistyped_user_is_stored_with_a_warning_each_time(cli, acl, tmp_path):
     (tmp_path / "password").write_text(PASSWORD)
     cli("user", "create", "dorothy", "--password-file", tmp_path / "password", "--sasl-user", "admin")
