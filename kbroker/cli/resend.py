@@ -25,7 +25,7 @@ OUTCOMES = Table(
         "outcome",
         "outcome",
         "`original` and `copy` are sent, and `sent-before` needs nothing. The others are left out: `gone`, `only-copy`, "
-        "`newer`, `uncommitted`, `not-read`, `malformed` and `refused`.",
+        "`newer`, `uncommitted`, `in-doubt`, `not-read`, `malformed` and `refused`.",
     ),
     Column("jobs", "jobs", "The number of jobs.", NUMBER),
     Column("other_groups", "also read by", "In a preview, the other groups that will get these jobs.", PROSE),
@@ -81,7 +81,7 @@ def _originals(ctx: click.Context, param: click.Parameter, values: tuple[str, ..
 )
 @click.option("--originals-only", is_flag=True, help="Never send a letter's copy in place of its original.")
 @click.option(
-    "--force", is_flag=True, help="Also send originals that are newer than their letters, or not committed."
+    "--force", is_flag=True, help="Also send the jobs whose outcome is newer, uncommitted or in-doubt."
 )
 @click.option("--execute", is_flag=True, help="Send the jobs. Without it, only preview them.")
 @remote
@@ -99,6 +99,8 @@ async def resend(session: Session, group: str, execute: bool, **chosen: Any) -> 
       kbroker group resend workers --from 2h --cause exhausted --execute
       kbroker group resend workers --record jobs:0:17 --execute
     """
+    from asyncio import CancelledError
+
     from kbroker.cli.fixes import say
     from kbroker.cli.progress import Progress
     from kbroker.client.errors import ClientError
@@ -116,14 +118,22 @@ async def resend(session: Session, group: str, execute: bool, **chosen: Any) -> 
             except (KafkaError, ClientError) as error:
                 if not report.sent:
                     raise
-                so_far = f"sent {counted(report.sent, 'job')} before that; the same command sends the rest"
-                raise Failure(f"{printable(say(error))}\n{so_far}") from None
+                raise Failure(f"{printable(say(error))}\n{_so_far(report)}") from None
+            except CancelledError:  # Ctrl-C or SIGTERM
+                click.echo(f"interrupted\n{_so_far(report)}", err=True)
+                raise
         else:
             await run.preview()
             await run.find_other_groups()
     _show(session, group, report, execute=execute)
     if execute and report.left_out:
         raise Failure(f"{counted(report.left_out, 'job')} could not be sent")
+
+
+def _so_far(report: Report) -> str:
+    """Return the result of a run that has ended early."""
+    sent = f"sent {counted(report.sent, 'job')} before that; the same command sends the rest"
+    return "\n".join([*(printable(row.notice) for row in report.copies), sent])
 
 
 def _show(session: Session, group: str, report: Report, *, execute: bool) -> None:

@@ -67,6 +67,11 @@ class Letter(NamedTuple):
             return None
         return Original(self.topic, self.partition, self.offset)
 
+    @property
+    def has_copy(self) -> bool:
+        """Whether the letter has the failed record's key or value."""
+        return self.entry.record.key is not None or self.entry.record.value is not None
+
 
 async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
     """Ask all brokers. None: the group has no dead-letter topic, or the brokers do not tell it."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import signal
 import time
 
 import pytest
@@ -106,9 +107,10 @@ def test_a_job_that_fails_again_is_sent_by_the_next_run(queue, resend):
 
 def test_letters_are_chosen_by_time_cause_or_record(queue, cli, resend):
     queue.fail(b"rejected", b"second", b"third")
-    queue.send(b"exhausted", b"old")
+    old_ms = int(time.time() * 1000) - 3_000_000
+    queue.send(b"exhausted", b"old", timestamp=old_ms)
     queue.forge(3, b"exhausted", message=names.EXHAUSTED)
-    queue.forge(4, b"old", timestamp=int(time.time() * 1000) - 3_000_000)
+    queue.forge(4, b"old", timestamp=old_ms)
 
     for options in ["--until", "30m"], ["--cause", "exhausted"], ["--record", f"{queue.name}:0:1"]:
         assert {"original": 1} == resend(queue, *options, "--execute")
@@ -154,7 +156,7 @@ def test_letters_of_other_groups_other_topics_or_no_record_are_not_followed(brok
     assert ([b"a", b"done", b"a"], 1) == (queue.values(), len(broker.records(topic)))
 
 
-def test_an_aborted_original_is_committed_only_by_force(broker, queue, resend):
+def fail_aborted(broker, queue):
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": queue.name})
     producer.init_transactions(LIMIT_S)
     producer.begin_transaction()
@@ -163,8 +165,19 @@ def test_an_aborted_original_is_committed_only_by_force(broker, queue, resend):
     producer.abort_transaction(LIMIT_S)
     queue.reject(1)
 
+
+def test_an_aborted_original_is_committed_only_by_force(broker, queue, resend):
+    fail_aborted(broker, queue)
+
     assert {"uncommitted": 1} == resend(queue, "--execute", code=1)
     assert {"original": 1} == resend(queue, "--force", "--execute")
+
+
+def test_the_notice_of_a_copy_says_that_its_job_may_have_been_aborted(broker, queue, cli):
+    fail_aborted(broker, queue)
+    cli("topic", "delete-records", queue.name, "--before", 1)
+
+    assert "also if the job's transaction was aborted" in cli("group", "resend", queue.name).err
 
 
 def test_a_job_that_its_topic_refuses_holds_up_no_other_and_is_sent_once_it_fits(queue, cli, resend):
@@ -201,15 +214,41 @@ def test_a_recreated_topic_gets_copies_for_the_old_letters_and_its_own_failed_jo
     assert {"sent-before": 2} == resend(queue, "--execute")
 
 
-def test_a_record_that_is_newer_than_its_letter_without_a_copy_is_sent_only_by_force(queue_of, resend):
-    queue = queue_of(copy=False)
-    queue.fail(b"old")
+@pytest.mark.parametrize("copy", [False, True])
+def test_a_record_that_is_newer_than_its_letter_is_sent_only_by_force(queue_of, resend, copy):
+    queue = queue_of(copy=copy)
+    queue.fail(b"run", headers={"tenant": "failed"})
     queue.recreate()
-    queue.send(b"never failed")
+    queue.send(b"run", headers={"tenant": "never failed"})
     queue.member.take()
 
     assert {"newer": 1} == resend(queue, "--execute", code=1)
     assert {"original": 1} == resend(queue, "--force")
+
+
+@pytest.mark.parametrize(("copy", "once_deleted"), [(False, "gone"), (True, "copy")])
+def test_an_old_job_is_not_hidden_by_a_new_one_that_fails_at_its_offset(
+    queue_of, cli, resend, copy, once_deleted
+):
+    queue = queue_of(copy=copy)
+    queue.fail(b"run")
+    queue.recreate()
+    queue.fail(b"run")
+
+    assert {"original": 1, "newer": 1} == resend(queue, "--execute", code=1)
+    assert {"newer": 1} == resend(queue, "--execute", code=1)
+    cli("topic", "delete-records", queue.name, "--before", 1)
+    assert {once_deleted: 1} == resend(queue)
+
+
+def test_a_job_from_a_clock_that_is_ahead_needs_force_once_for_all_its_letters(queue, resend):
+    queue.fail(b"a", timestamp=int(time.time() * 1000) + 600_000)
+    queue.forge(0, b"a")
+    assert {"original": 1} == resend(queue, "--force", "--execute")
+
+    queue.forge(0, b"a")
+
+    assert {"sent-before": 1} == resend(queue, "--execute")
 
 
 # -- interruptions
@@ -256,20 +295,92 @@ def test_the_group_gets_each_job_once_after_a_run_was_killed(queue_of, cli, rese
     assert [b"a", b"a", b"b", b"b", b"c", b"b", b"b", b"c"] == queue.values(level)
 
 
-def test_a_failed_run_aborts_its_transaction_and_its_jobs_can_fail_and_be_sent_again(
-    queue, cli, resend, monkeypatch
-):
+@pytest.fixture
+def fail_run(cli, monkeypatch):
+    """Let a run in one partition fail before it writes its jobs (step 4), or before it commits them (step 5)."""
+
     async def fail():
         raise Disconnected("the broker has left")
 
+    def fail_run(queue, step, *options):
+        with monkeypatch.context() as failing:
+            interrupt(failing, step, fail)
+            cli("group", "resend", queue.name, "--execute", *options, code=1)
+
+    return fail_run
+
+
+def test_a_failed_run_aborts_its_transaction_and_its_jobs_can_fail_and_be_sent_again(
+    queue, cli, resend, fail_run
+):
     queue.fail(b"a")
-    with monkeypatch.context() as failing:
-        interrupt(failing, 5, fail)
-        cli("group", "resend", queue.name, "--execute", code=1)
+    fail_run(queue, 5)
     assert "Ongoing" not in cli("transaction", "describe", f"_resent.{queue.name}").out
     queue.reject(1)
 
     assert {"original": 1, "sent-before": 1} == resend(queue, "--execute")
+
+
+@pytest.mark.parametrize(
+    ("level", "code", "outcomes"),
+    [("read_uncommitted", 1, {"in-doubt": 2}), ("read_committed", 0, {"copy": 2})],
+)
+def test_an_aborted_job_that_was_deleted_is_in_doubt_if_the_group_may_have_got_it(
+    queue, cli, resend, fail_run, level, code, outcomes
+):
+    configure(queue.at, queue.name, isolation_level=level)
+    queue.fail(b"a", b"b")
+    fail_run(queue, 5)
+    cli("topic", "delete-records", queue.name, "--before", 4)
+
+    assert outcomes == resend(queue) == resend(queue, "--execute", code=code)
+
+
+def test_a_job_stays_in_doubt_until_it_is_sent_by_force(queue, cli, resend, fail_run):
+    queue.fail(b"a")
+    fail_run(queue, 5)
+    queue.recreate()
+    queue.send(b"new")
+    queue.member.take()
+    for _ in range(2):
+        assert {"in-doubt": 1} == resend(queue, "--execute", code=1)
+    fail_run(queue, 4, "--force")
+    assert {"in-doubt": 1} == resend(queue, "--execute", code=1)
+
+    assert {"copy": 1} == resend(queue, "--force", "--execute")
+    assert {"sent-before": 1} == resend(queue, "--force", "--execute")
+    assert [b"new", b"a"] == queue.values("read_uncommitted")
+
+
+def test_a_job_that_a_run_has_found_unsent_does_not_come_into_doubt_later(queue, cli, resend, fail_run):
+    queue.fail(b"a", b"b")
+    fail_run(queue, 4)
+    assert {"original": 1} == resend(queue, "--record", f"{queue.name}:0:0", "--execute")
+
+    cli("topic", "delete-records", queue.name, "--before", 4)
+
+    assert {"copy": 1, "sent-before": 1} == resend(queue, "--execute")
+
+
+@pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
+def test_an_interrupted_run_says_what_it_has_sent(queue, cli, resend, monkeypatch, number, code):
+    async def press():
+        signal.raise_signal(number)
+        await asyncio.sleep(LIMIT_S)
+
+    queue.fail(b"deleted", b"b", b"c")
+    cli("topic", "delete-records", queue.name, "--before", 1)
+    monkeypatch.setattr(run, "ROUND_JOBS_MAX", 2)
+    interrupt(monkeypatch, 6, press)
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
+    try:
+        done = cli("group", "resend", queue.name, "--execute", code=code)
+    finally:
+        signal.signal(signal.SIGINT, before)
+
+    assert "without the job's headers" in done.err
+    assert "sent 2 jobs before that; the same command sends the rest" in done.err
+    assert {"original": 1, "sent-before": 2} == resend(queue, "--execute")
 
 
 @pytest.mark.slow
@@ -332,10 +443,23 @@ def test_a_receipt_of_this_version_keeps_its_job_from_being_sent(broker, queue, 
 
 @pytest.mark.parametrize(
     ("group", "topic"),
-    [("a.b_c-1", "_resent.a.b_c-1"), ("grün 1", "_resent.gr-n-1-e066c29295cc8453")],
+    [
+        ("a.b-1", "_resent.a.b-1"),
+        ("a_b", "_resent.a_b-f05e550658986ad7"),
+        ("grün 1", "_resent.gr-n-1-e066c29295cc8453"),
+    ],
 )
 def test_the_topic_of_receipts_is_named_after_its_group(group, topic):
     assert topic == receipts.topic_of(group)
+
+
+def test_groups_whose_names_differ_only_in_dot_and_underscore_have_their_own_receipts(broker, topic):
+    topics = [receipts.topic_of(f"{topic}{mark}x") for mark in "._"]
+
+    for name in topics:
+        broker.create_topic(name)
+
+    assert set(topics) <= set(broker.topics())
 
 
 def test_groups_without_dead_letters_and_wrong_options_get_a_sentence(broker, cli, topic):
@@ -348,7 +472,7 @@ def test_groups_without_dead_letters_and_wrong_options_get_a_sentence(broker, cl
 
 
 @pytest.mark.slow
-def test_the_rights_of_the_manual_suffice_and_each_missing_one_is_named(cli, monkeypatch):
+def test_the_rights_of_the_manual_suffice_and_each_missing_one_is_named(cli, monkeypatch, fail_run):
     rights = [
         (allow("DESCRIBE", "GROUP", "jobs"), "group"),
         (allow("READ", "TOPIC", "dlq.jobs"), "dead-letter topic"),
@@ -381,3 +505,12 @@ def test_the_rights_of_the_manual_suffice_and_each_missing_one_is_named(cli, mon
         cli(*command)
 
         assert [b"a", b"a"] == queue.values()
+
+        queue.reject(1)
+        monkeypatch.delenv("KBROKER_PASSWORD")
+        fail_run(queue, 5, "-b", broker.bootstrap_servers)
+        monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
+        preview = [word for word in command if word != "--execute"]
+        assert "needs DESCRIBE_CONFIGS" in cli(*preview, code=1).err
+        set_acls(queue.producer, *(acl for acl, _ in rights), allow("DESCRIBE_CONFIGS", "GROUP", "jobs"))
+        assert [["jobs", "sent-before", "2", "-"]] == cli(*preview).rows

@@ -4,9 +4,13 @@ import html
 import re
 
 import pytest
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from tests.support.console import PATIENT, Visitor, console, run_command_of
 from tests.support.failed_jobs import FailedJobs
+from tests.support.raw_share import TAKES_LETTERS, configure, letters_to
+from tests.support.waiting import LIMIT_S
 
 
 @pytest.fixture
@@ -32,6 +36,67 @@ def test_only_the_previewed_letters_are_sent_and_a_repeated_form_sends_none(visi
         re.search(r"Sent \d jobs? again", each)[0] for each in told
     ]
     assert [b"previewed", b"later", b"previewed"] == queue.values()
+
+
+def test_a_copy_is_sent_only_after_a_preview_that_shows_one_and_the_result_names_it(visitor, queue):
+    path = f"/groups/{queue.name}/resend"
+    queue.fail(b"a")
+    form = hidden_in(visitor.get(path))
+    with AdminClient({"bootstrap.servers": queue.broker.bootstrap_servers}) as admin:
+        [deleted] = admin.delete_records([TopicPartition(queue.name, 0, 1)]).values()
+        deleted.result(LIMIT_S)
+
+    page = visitor.follow(visitor.post(path, **form, confirmed=1))
+    assert "Sent 0 jobs again. The preview shows those that are left." in page.text
+    page = visitor.follow(visitor.post(path, **hidden_in(page), confirmed=1))
+
+    assert f"Sent 1 job again. {queue.name}:0:0: the original is gone" in page.text
+    assert [b"a"] == queue.values()
+
+
+def change_letter_topic(queue):
+    queue.letters = queue.broker.create_topic(f"{queue.letters}-new", config=TAKES_LETTERS)
+    configure(queue.at, queue.name, **letters_to(queue.letters))
+
+
+def topic_in(page):
+    return re.search(r'<input name="topic" value="([^"]*)"', page.body.decode())[1]
+
+
+def test_the_preview_of_a_former_dead_letter_topic_sends_no_letter_of_the_new_one(visitor, queue):
+    path = f"/groups/{queue.name}/resend"
+    queue.fail(b"previewed")
+    form = hidden_in(visitor.get(path))
+    change_letter_topic(queue)
+    queue.fail(b"unseen")
+
+    assert "preview its letters first" in visitor.post(path, **form, confirmed=1).text
+    assert [b"previewed", b"unseen"] == queue.values()
+
+
+def test_a_letter_in_a_former_dead_letter_topic_is_explained_and_aimed_at_the_topic_of_its_job(
+    visitor, queue
+):
+    path = f"/topics/{queue.letters}/records/0/0/resend"
+    queue.fail(b"a")
+    change_letter_topic(queue)
+
+    page = visitor.get(path)
+
+    assert "is not the group's dead-letter topic now" in page.text
+    assert queue.name == topic_in(page)
+
+
+def test_editing_a_letter_proposes_the_topic_of_its_job_and_none_without_a_copy(visitor, queue):
+    queue.fail(b"a", None)
+
+    copy, empty = (visitor.get(f"/topics/{queue.letters}/records/0/{offset}/edit") for offset in (0, 1))
+
+    assert (queue.name, "") == (topic_in(copy), topic_in(empty))
+    assert "without the job's headers" in copy.text
+    assert "has no copy of the job" in empty.text
+    assert queue.name == topic_in(visitor.get(f"/topics/{queue.name}/records/0/0/edit"))
+    assert "Produce a record" in visitor.get(f"/topics/{queue.letters}/produce").text
 
 
 @pytest.mark.slow

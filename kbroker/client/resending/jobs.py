@@ -1,7 +1,8 @@
 """`Judge`: decides for each dead letter which job is sent again, or why none is. Pure.
 
 A letter is input, and a place is no identity. So the record at the place that a letter names counts as its original only
-if it equals the letter's copy, or, for a letter without one, is not newer than the letter.
+if it is not newer than the letter, and equals the letter's copy if there is one. Likewise, a job that was sent from a
+newer record is not the job of an older letter.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ class Outcome(StrEnum):
     ONLY_COPY = "only-copy"
     NEWER = "newer"
     UNCOMMITTED = "uncommitted"
+    IN_DOUBT = "in-doubt"
     NOT_READ = "not-read"
     MALFORMED = "malformed"
     REFUSED = "refused"
@@ -53,8 +55,9 @@ class Choice(NamedTuple):
     cause: str | None = None  # a key of CAUSES
     records: frozenset[Original] = frozenset()  # empty: all
     originals_only: bool = False
-    force: bool = False  # also send records that are newer than their letters, or not committed
+    force: bool = False  # also send the jobs that are newer, uncommitted or in doubt
     ends: Mapping[int, int] | None = None  # of the dead-letter topic's partitions, as a preview has seen them
+    letter_topic: str | None = None  # that the ends are of
 
     def takes(self, letter: Letter) -> bool:
         """Tell whether a letter is chosen."""
@@ -77,11 +80,11 @@ class Stub(NamedTuple):
     digest: str | None  # of its copy; None: it has none
 
     @classmethod
-    def of(cls, entry: Entry) -> Stub:
+    def of(cls, letter: Letter) -> Stub:
         """Return the stub of a whole letter."""
-        record = entry.record
-        has_copy = record.key is not None or record.value is not None
-        return cls(record.timestamp, entry.partition, record.offset, digest_of(record) if has_copy else None)
+        record = letter.entry.record
+        digest = digest_of(record) if letter.has_copy else None
+        return cls(record.timestamp, letter.entry.partition, record.offset, digest)
 
 
 class Judge:
@@ -91,14 +94,18 @@ class Judge:
         self._choice = choice
         # With each job, the time of the letter for which it was sent.
         self._sent: dict[Original, list[tuple[Key, int]]] = defaultdict(list)
+        self._in_doubt: dict[Original, list[tuple[Key, int]]] = defaultdict(list)
         for key, sending in sent.items():
-            self._sent[key.original].append((key, sending.letter_timestamp))
+            jobs = self._in_doubt if sending.is_in_doubt else self._sent
+            jobs[key.original].append((key, sending.letter_timestamp))
         self._own_producers = {sending.producer_id for sending in sent.values()}
 
     def is_answered(self, original: Original, letter: Stub) -> bool:
         """Tell whether a job was sent for this letter or a later one. The original need not be read for that."""
         return any(
-            letter.timestamp <= letter_ms and letter.digest in (None, key.digest)
+            letter.timestamp <= letter_ms
+            and letter.digest in (None, key.digest)
+            and not self._predates(letter, key, letter_ms)
             for key, letter_ms in self._sent.get(original, ())
         )
 
@@ -112,18 +119,33 @@ class Judge:
             outcome = Outcome.ONLY_COPY if self._choice.originals_only else Outcome.COPY
         else:
             return Outcome.GONE, None
-        for earlier, _ in self._sent.get(original, ()):  # a doubled letter
-            if key.digest == earlier.digest and key.timestamp in (None, earlier.timestamp):
-                return Outcome.SENT_BEFORE, None
+        if self._is_among(self._sent, key, letter):  # a doubled letter
+            return Outcome.SENT_BEFORE, None
         if not outcome.is_sent:
             return outcome, None
+        if not self._choice.force and self._is_among(self._in_doubt, key, letter):
+            return Outcome.IN_DOUBT, None
         self._sent[original].append((key, letter.timestamp))
         return outcome, key
+
+    def _is_among(self, jobs: Mapping[Original, list[tuple[Key, int]]], key: Key, letter: Stub) -> bool:
+        return any(
+            key.digest == earlier.digest
+            and key.timestamp in (None, earlier.timestamp)
+            and not self._predates(letter, earlier, letter_ms)
+            for earlier, letter_ms in jobs.get(key.original, ())
+        )
+
+    def _predates(self, letter: Stub, sent: Key, letter_ms: int) -> bool:
+        """Tell whether a letter is older than a sent record, whose own letter shows no sign of a clock that is ahead."""
+        if self._choice.force or sent.timestamp is None:
+            return False
+        return letter.timestamp < sent.timestamp <= letter_ms
 
     def _judge_record(self, letter: Stub, found: Entry) -> Outcome:
         if self._choice.force:
             return Outcome.ORIGINAL
-        if letter.digest is None and found.record.timestamp > letter.timestamp:
+        if found.record.timestamp > letter.timestamp:
             return Outcome.NEWER
         # Sending an aborted record would commit it for all consumers. Those of an interrupted run were real jobs.
         if found.kind is not Kind.DATA and found.batch.producer_id not in self._own_producers:

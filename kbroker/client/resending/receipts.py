@@ -4,7 +4,8 @@ A receipt is written in the transaction of its job, and before it. So a committe
 
 An interrupted transaction is aborted, but a share group reads aborted records unless it is set to read_committed. For such
 a group an aborted job has been sent. Its aborted receipt names the producer and the offset from which to look for the
-job, and `delivered` looks. The topic's `min.compaction.lag.ms` keeps aborted receipts for that purpose.
+job, and `delivered` looks. The topic's `min.compaction.lag.ms` keeps aborted receipts for that purpose. If records
+were deleted where the job would be, it is in doubt, and the next run commits a receipt that says so.
 
 A receipt's key names the original by topic, partition and offset, and also by its timestamp and a digest: a recreated
 topic has other records at the same offsets. It has no topic id, which a mirror or a restore would change. Key and value
@@ -36,7 +37,8 @@ PREFIX = "_resent."
 # A receipt is kept at least so long, aborted or not, and also if its letters are gone: a letter may be written twice.
 KEPT_MS = 7 * 86_400_000
 
-_PLAIN_NAME = re.compile(r"[A-Za-z0-9._-]{1,200}")
+# Without "_": two topics cannot differ only in "." and "_".
+_PLAIN_NAME = re.compile(r"[A-Za-z0-9.-]{1,200}")
 _CONFIGS = {
     "cleanup.policy": "compact",
     "min.compaction.lag.ms": str(KEPT_MS),
@@ -69,14 +71,16 @@ class Sending(msgspec.Struct, frozen=True):
     offset_min: int  # that partition's end before the transaction
     producer_id: int
     producer_epoch: int
+    is_in_doubt: bool = False  # the group may or may not have got the job
 
 
 class Receipts(NamedTuple):
     """The content of a topic of receipts."""
 
     committed: dict[Key, Sending]
-    uncommitted: dict[Key, Sending]  # aborted or open, of jobs without a committed receipt
+    uncommitted: dict[Key, Sending]  # aborted or open, of jobs that have no committed receipt or are in doubt
     end: int = 0
+    is_open: bool = False  # the last transaction has not ended
 
 
 def topic_of(group: str) -> str:
@@ -168,7 +172,7 @@ async def read(cluster: Cluster, topic: str, *, start: int = 0, is_settled: bool
             if entry.note:
                 raise ClientError(f"{topic} does not tell which jobs were sent: {entry.note}")
             _apply(found, entry.record, is_committed=entry.kind is Kind.DATA)
-    return found._replace(end=end)
+    return found._replace(end=end, is_open=reader.bounds[0].stable < end)
 
 
 def _apply(found: Receipts, record: Record, *, is_committed: bool) -> None:
@@ -183,44 +187,56 @@ def _apply(found: Receipts, record: Record, *, is_committed: bool) -> None:
             found.committed.pop(key, None)
     elif is_committed:
         found.committed[key] = sending
-    elif key not in found.committed:
+    elif key not in found.committed or found.committed[key].is_in_doubt:
         found.uncommitted[key] = sending
 
 
-async def delivered(cluster: Cluster, uncommitted: dict[Key, Sending]) -> dict[Key, Sending]:
-    """Return those of the receipts whose jobs are in their partitions all the same."""
+async def delivered(cluster: Cluster, known: Receipts) -> dict[Key, Sending]:
+    """Return those uncommitted receipts whose jobs are in their partitions all the same, or may have been."""
     transactions: dict[tuple[str, int, int, int, int], list[Key]] = defaultdict(list)
-    for key, each in uncommitted.items():
+    for key, each in known.uncommitted.items():
         transactions[
             key.topic, each.partition, each.offset_min, each.producer_id, each.producer_epoch
         ].append(key)
     found = {}
     for transaction, keys in transactions.items():
-        written = await _digests_written(cluster, *transaction)
+        written, is_complete = await _digests_written(cluster, *transaction, is_open=known.is_open)
         for key in keys:
             if written[key.digest]:
                 written[key.digest] -= 1
-                found[key] = uncommitted[key]
+                found[key] = msgspec.structs.replace(known.uncommitted[key], is_in_doubt=False)
+            elif not is_complete:
+                found[key] = msgspec.structs.replace(known.uncommitted[key], is_in_doubt=True)
     return found
 
 
 async def _digests_written(
-    cluster: Cluster, topic: str, partition: int, offset_min: int, producer_id: int, epoch: int
-) -> Counter[str]:
-    """Count a producer's records from an offset on, up to the marker that has aborted them with a later epoch."""
+    cluster: Cluster,
+    topic: str,
+    partition: int,
+    offset_min: int,
+    producer_id: int,
+    epoch: int,
+    *,
+    is_open: bool,
+) -> tuple[Counter[str], bool]:
+    """Count a producer's records from an offset on, up to the marker that has aborted them with a later epoch.
+
+    Also tell whether each offset up to there still has its record. A recreated topic lacks the marker.
+    """
     written: Counter[str] = Counter()
     if partition >= await count_partitions(cluster, topic):
-        return written
+        return written, False
     reader = await open_reader(cluster, topic, [partition])
     start, _, end = reader.bounds[partition]
+    records = 0
     async with aclosing(reader.forwards(partition, range(max(start, offset_min), end))) as stretches:
         async for stretch in stretches:
             for batch, kind in stretch.batches:
                 if batch.producer_id == producer_id and batch.producer_epoch > epoch:
-                    return written
-                if (batch.producer_id, batch.producer_epoch) == (
-                    producer_id,
-                    epoch,
-                ) and kind is not Kind.MARKER:
+                    return written, records == batch.base_offset - offset_min
+                records += batch.count
+                is_own = (batch.producer_id, batch.producer_epoch) == (producer_id, epoch)
+                if is_own and kind is not Kind.MARKER:
                     written.update(map(digest_of, records_of(batch, body_of(batch))))
-    return written
+    return written, is_open and records == end - offset_min

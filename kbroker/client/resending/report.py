@@ -13,7 +13,8 @@ from kbroker.sizes import counted
 ROWS_MAX = 1000
 
 _EXPLANATIONS = {
-    Outcome.COPY: "the original is gone, so the letter's copy takes its place, without the job's headers",
+    Outcome.COPY: "the original is gone, so the letter's copy takes its place, without the job's headers, and "
+    "also if the job's transaction was aborted",
     Outcome.GONE: "the original is gone or damaged, and the letter has no copy. Future letters get one by the group's "
     "errors.deadletterqueue.copy.record.enable=true",
     Outcome.ONLY_COPY: "the original is gone, and only originals were asked for",
@@ -21,6 +22,8 @@ _EXPLANATIONS = {
     "producer's clock is ahead instead, send it with --force",
     Outcome.UNCOMMITTED: "the original's transaction is aborted, or an open one hides its result. --force sends it as a "
     "committed record",
+    Outcome.IN_DOUBT: "an interrupted run may have sent it, and the records that would tell are deleted. --force sends "
+    "it, perhaps a second time",
     Outcome.NOT_READ: "the group does not read this partition, or you may not describe its topic. After a topic was "
     "recreated, start a worker first",
     Outcome.MALFORMED: "the letter is damaged, or its headers name no record",
@@ -81,6 +84,11 @@ class Report:
     def topics(self) -> list[str]:
         """The topics that get jobs."""
         return sorted({row.first.topic for row in self._rows.values() if row.outcome.is_sent})
+
+    @property
+    def copies(self) -> list[Row]:
+        """The rows of the jobs that are sent without their headers."""
+        return [row for row in self.rows if row.outcome is Outcome.COPY]
 
     def count(self, original: Original, outcome: Outcome, refusal: str = "") -> None:
         """Count one job."""

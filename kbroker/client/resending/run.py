@@ -5,8 +5,8 @@ Stages
 1. Read the group's letters up to the present end of its dead-letter topic, and keep a stub of each chosen one. A job that
    fails again gets its letter behind that end, under its new offset, so it waits for the next run.
 2. Take the group's transactional id. That fences a run that is under way, and aborts its open transaction.
-3. Read the receipts. Commit those of an interrupted run whose jobs the group has got, and delete those that no letter
-   needs any more.
+3. Read the receipts. Commit those of an interrupted run whose jobs the group has got or may have got. Delete its
+   other ones while the log still shows that their jobs are missing, and those that no letter needs any more.
 4. Read the originals in the order of their offsets, and let the `Judge` decide on each letter.
 5. Send the jobs in rounds. A round is one transaction: first the receipts, then the jobs.
 6. Read this run's receipts back.
@@ -108,7 +108,8 @@ class Run:
             await self._producer.start()
             known = await receipts.read(self._cluster, self._topic, is_settled=True)
             recovered = await self._delivered(known)
-            await self._write_receipts({**recovered, **dict.fromkeys(self._obsolete(known))})
+            undone = {key: known.committed.get(key) for key in known.uncommitted}
+            await self._write_receipts({**undone, **dict.fromkeys(self._obsolete(known)), **recovered})
             sent: list[Key] = []
             async with aclosing(_in_rounds(self._jobs(known.committed | recovered))) as rounds:
                 async for jobs in rounds:
@@ -132,6 +133,10 @@ class Run:
     async def _read_letters(self) -> None:
         cluster, report = self._cluster, self.report
         report.letter_topic = await self._find_letter_topic()
+        if self._choice.letter_topic not in (None, report.letter_topic):
+            raise ClientError(
+                f"the dead-letter topic of {self._group} has changed to {report.letter_topic}: preview its letters first"
+            )
         partitions = (await cluster.topic(report.letter_topic)).partitions
         self._replicas = len(partitions[0].replica_nodes)
         reader = await receipts.open_reader(cluster, report.letter_topic, range(len(partitions)))
@@ -156,7 +161,7 @@ class Run:
         if (original := letter.original) is not None:
             chosen = self._letters.setdefault(original, [])
             if self._choice.takes(letter):
-                chosen.append(Stub.of(entry))
+                chosen.append(Stub.of(letter))
         elif self._choice.takes(letter):
             place = Original(self.report.letter_topic, entry.partition, entry.record.offset)
             self.report.count(place, Outcome.MALFORMED)
@@ -181,8 +186,8 @@ class Run:
         return told.topic
 
     async def _delivered(self, known: Receipts) -> dict[Key, Sending]:
-        """Return the uncommitted receipts whose jobs the group gets all the same."""
-        written = await receipts.delivered(self._cluster, known.uncommitted)
+        """Return the uncommitted receipts whose jobs the group gets all the same, or may have got."""
+        written = await receipts.delivered(self._cluster, known)
         if not written:
             return {}
         try:
@@ -242,7 +247,7 @@ class Run:
     async def _copy(self, copies: Records, letter: Stub) -> Entry:
         topic = self.report.letter_topic
         entry = await copies.at(topic, letter.partition, letter.offset)
-        if entry is None or Stub.of(entry) != letter:
+        if entry is None or Stub.of(letter_of(entry)) != letter:
             raise ClientError(f"letters were deleted from {topic} meanwhile")
         return entry._replace(record=entry.record._replace(headers=()))
 

@@ -13,6 +13,7 @@ from kbroker.client.browsing import Entry
 from kbroker.client.dead_letters import Original, dead_letters_of, letter_of
 from kbroker.client.errors import ClientError
 from kbroker.client.resending.jobs import CAUSES, Choice
+from kbroker.client.resending.report import Report
 from kbroker.client.resending.run import Run
 from kbroker.console.display import address
 from kbroker.console.page import Page
@@ -40,13 +41,8 @@ async def resend(page: Page) -> Response:
             await run.preview()
         await run.find_other_groups(GROUPS_SECONDS)
         report = run.report
-    return page.render(
-        "failed_jobs.html",
-        report=report,
-        command=command,
-        # Letters that come after the preview are not sent, and "15m" must not move on.
-        previewed=report and _fields(choice) | {"end": cursor_text(report.ends, "")},
-    )
+    previewed = report and _fields(choice) | _seen(report)
+    return page.render("failed_jobs.html", report=report, command=command, previewed=previewed)
 
 
 async def address_for_letter(page: Page, entry: Entry) -> str | None:
@@ -60,15 +56,24 @@ async def address_for_letter(page: Page, entry: Entry) -> str | None:
     return None
 
 
+def _seen(report: Report) -> dict[str, str]:
+    """Return the fields that bind a form to its preview: no later letter is sent, and no copy unless it has shown some."""
+    copies = "1" if report.copies else ""
+    return {"letter_topic": report.letter_topic, "end": cursor_text(report.ends, ""), "copies": copies}
+
+
 async def _send(page: Page, choice: Choice, command: str) -> Response:
     ends = cursor_of(page, "end", dict.fromkeys(range(page.text("end").count(".") + 1), 0))
     if ends is None:
         raise ClientError("the form has no preview: press Preview first")
-    async with _limited(page, choice._replace(ends=ends)) as run:
+    originals_only = choice.originals_only or not page.text("copies")
+    seen = choice._replace(ends=ends, letter_topic=page.text("letter_topic"), originals_only=originals_only)
+    async with _limited(page, seen) as run:
         await run.send(ROUNDS_SECONDS)
     report = run.report
     sentence = f"Sent {counted(report.sent, 'job')} again."
-    sentence += "".join(f" {row.notice}." for row in report.rows if row.refusal)
+    refused = [row for row in report.rows if row.refusal]
+    sentence += "".join(f" {row.notice}." for row in (*report.copies, *refused))
     if report.is_complete and not report.left_out:
         return page.done(address("groups", page.name), sentence, command)
     sentence += " The preview shows those that are left."

@@ -9,6 +9,7 @@ from typing import Any
 from starlette.responses import Response
 
 from kbroker.client.browsing import Entry
+from kbroker.client.dead_letters import letter_of
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.errors import ClientError
@@ -67,19 +68,18 @@ async def edit(page: Page) -> Response:
     if page.is_post:
         with page.attempt():
             return await _send_again(page, entry, *draft.edited(page.fields, page.now_ms))
-    fields = page.fields if page.is_post else draft.fields | {"topic": page.name}
-    return page.render(
-        "produce.html",
-        fields=fields,
-        entry=entry,
-        draft=draft,
-        formats=_FORMATS,
-        **await _choices_for(page, entry),
-    )
+    offered = await _choices_for(page, entry)
+    fields = page.fields if page.is_post else draft.fields | {"topic": offered["target"]}
+    return page.render("produce.html", fields=fields, entry=entry, draft=draft, formats=_FORMATS, **offered)
 
 
 async def _choices_for(page: Page, entry: Entry) -> dict[str, Any]:
-    return choices(page, [entry], len((await page.cluster.topic(page.name)).partitions))
+    """Return a form's partitioners and the topic that it proposes: for a dead letter's copy, that of its job."""
+    offered = choices(page, [entry], len((await page.cluster.topic(page.name)).partitions))
+    letter = letter_of(entry)
+    if not letter.group or not letter.original or letter.topic == page.name:
+        return offered | {"letter": None, "target": page.name}
+    return offered | {"letter": letter, "target": letter.topic if letter.has_copy else ""}
 
 
 async def _record_at(page: Page) -> Entry:
