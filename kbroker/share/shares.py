@@ -292,7 +292,6 @@ class Shares:
             cluster=self._cluster,
             partitions=self._partitions,
             calls=self._calls,
-            clock=self._clock,
             queue=self._scheduler.background,
         )
 

@@ -338,6 +338,28 @@ def test_letters_that_wait_are_written_after_a_kill_without_a_consumer(scene, mo
     assert [(0, b"a")] == scene.letters()
 
 
+def test_a_failed_reminder_is_followed_by_the_next(scene, monkeypatch, caplog):
+    remind = reminders.Reminders._remind
+
+    def fail_once(self, keys):
+        monkeypatch.setattr(reminders.Reminders, "_remind", remind)
+        raise RuntimeError("the first reminder fails")
+
+    scene.start(kind=InsideBroker, topic=None)
+    scene.produce(b"a")
+    scene.reject()
+    scene.broker.kill()
+    monkeypatch.setattr(reminders, "INTERVAL_SECONDS", 0.01)
+    monkeypatch.setattr(reminders.Reminders, "_remind", fail_once)
+
+    scene.broker.start()
+
+    scene.queue = scene.enter_context(Queue(scene.at, "jobs", topic_id=scene.queue.topic_id))
+    scene.broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
+    assert [(0, b"a")] == scene.letters()
+    assert "the first reminder fails" in caplog.text
+
+
 def test_stored_records_wait_for_their_letters_until_the_groups_configs_are_imported(scene, monkeypatch):
     """A takeover may bring the states without the configs."""
     monkeypatch.setattr(reminders, "INTERVAL_SECONDS", LIMIT_S)

@@ -9,11 +9,10 @@ from collections.abc import Callable, Iterable
 
 from kbroker.cluster import features
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Job, JobGroup, Queue, Steps, Work, sleep, slices
+from kbroker.cooperative import Job, JobGroup, Queue, Work, slices
 from kbroker.coordination.calls import Calls
 from kbroker.model import NO_BROKER, BrokerId
 from kbroker.replication.replicas import Replicas
-from kbroker.seams import Clock
 from kbroker.share.methods import RESUME_LETTERS
 from kbroker.share.stored import ShareKey
 
@@ -33,34 +32,31 @@ class Reminders:
         cluster: ClusterState,
         partitions: Replicas,
         calls: Calls,
-        clock: Clock,
         queue: Queue,
     ) -> None:
         self._archiving = archiving
         self._cluster = cluster
         self._partitions = partitions
         self._calls = calls
-        self._clock = clock
         self._jobs = JobGroup(queue)
         self._rounds: Job[None] | None = None
 
     def begin(self) -> None:
         """Make rounds until no stored state has such a record."""
         if self._rounds is None or self._rounds.ended:
-            self._rounds = self._jobs.start(self._run())
+            self._rounds = self._jobs.every(INTERVAL_SECONDS, self._round)
 
     def stop(self) -> None:
         """Make no more rounds."""
         self._jobs.cancel()
 
-    def _run(self) -> Steps[None]:
-        while True:
-            yield sleep(self._clock, INTERVAL_SECONDS)
-            if not (keys := list(self._archiving())):
-                return
-            # A directory of Kafka may have such states while an older broker is registered.
-            if self._cluster.feature_level >= features.DEAD_LETTERS:
-                yield from self._remind(keys)
+    def _round(self) -> Work[None]:
+        if not (keys := list(self._archiving())):
+            assert self._rounds is not None
+            self._rounds.cancel()
+        # A directory of Kafka may have such states while an older broker is registered.
+        elif self._cluster.feature_level >= features.DEAD_LETTERS:
+            yield from self._remind(keys)
 
     def _remind(self, keys: list[ShareKey]) -> Work[None]:
         for some in slices(keys, KEY_ITEMS):
