@@ -14,15 +14,17 @@ and never to its high watermark, which may lag what is committed (rule 13).
 - RESTART (of the log, not of a process): the logs cannot be continued or compared, mostly because the leader has
   deleted what the follower needs next. The follower drops its whole log, and begins at the leader's first batch.
 
-Then it fetches again, and may be told to truncate further. Records that may have been committed, as after an unclean
-election, are copied into a `-stray` folder before they go. Apart from that, the follower deletes only at the front of
-its log, up to the leader's log start. Recovery after a crash and the repair of damage also remove records, but not here.
+Then it fetches again, and may be told to truncate further. Committed records that the leader may have lost, as after an
+unclean election, are copied into a `-stray` folder before they go. Apart from that, the follower deletes only at the
+front of its log, up to the leader's log start. Recovery after a crash and the repair of damage also remove records, but
+not here.
 
 States
 ------
     QUEUED, BACKING_OFF   the fetcher takes the fetch     -> STREAMING, or first SYNCING or SAVING_START
     STREAMING             DIVERGED or RESTART             -> TRUNCATING, or first SALVAGING
     STREAMING             the connection ends             -> QUEUED
+    STREAMING             batches for another log end     -> QUEUED
     SALVAGING             the copy is durable             -> TRUNCATING
     TRUNCATING            the log is truncated            -> QUEUED
     SYNCING, SAVING_START the disk has it                 -> QUEUED
