@@ -28,9 +28,11 @@ VERSION_0_5 = "b8c787d"
 VERSION_0_9 = "955dba7a"
 VERSION_0_11 = "427a4603"
 VERSION_0_12 = "581a0119"
-LAST_RELEASE = "f48455ae"
+VERSION_0_13 = "f48455ae"
+LAST_RELEASE = "66a6deeb"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
     LAST_RELEASE,
+    pytest.param(VERSION_0_13, marks=pytest.mark.long),
     pytest.param(VERSION_0_12, marks=pytest.mark.long),
     pytest.param(VERSION_0_11, marks=pytest.mark.long),
     pytest.param(VERSION_0_9, marks=pytest.mark.long),
