@@ -68,10 +68,8 @@ class Shell:
 
     def invoice_of_an_order(self, *login):
         options = *login, "--schema-registry", self.variables["SCHEMA_REGISTRY_URL"]
-        order = '{"quantity": 3, "price_cents": 250}'
-        self.kbroker(
-            "produce", "shop.orders", "-k", "17", "--value-schema", "shop.orders-value", *options, stdin=order
-        )
+        [(order, command)] = re.findall(r"echo '(.+)' \| kbroker (.+)", (EXAMPLE / "README.md").read_text())
+        self.kbroker(*command.split(), *options, stdin=order)
         self.run("-c", "import billing; billing.serve(orders=1)")
         return json.loads(self.kbroker("consume", "shop.invoices", "--stop-at-end", *options))
 
