@@ -25,7 +25,7 @@ OUTCOMES = Table(
         "outcome",
         "outcome",
         "`original` and `copy` are sent, and `sent-before` needs nothing. The others are left out: `gone`, `only-copy`, "
-        "`newer`, `uncommitted`, `in-doubt`, `not-read`, `malformed` and `refused`.",
+        "`newer`, `uncommitted`, `in-doubt`, `compacted`, `not-read`, `malformed` and `refused`.",
     ),
     Column("jobs", "jobs", "The number of jobs.", NUMBER),
     Column("other_groups", "also read by", "In a preview, the other groups that will get these jobs.", PROSE),
@@ -81,7 +81,9 @@ def _originals(ctx: click.Context, param: click.Parameter, values: tuple[str, ..
 )
 @click.option("--originals-only", is_flag=True, help="Never send a letter's copy in place of its original.")
 @click.option(
-    "--force", is_flag=True, help="Also send the jobs whose outcome is newer, uncommitted or in-doubt."
+    "--force",
+    is_flag=True,
+    help="Also send the jobs whose outcome is newer, uncommitted, in-doubt or compacted.",
 )
 @click.option("--execute", is_flag=True, help="Send the jobs. Without it, only preview them.")
 @remote
@@ -116,7 +118,7 @@ async def resend(session: Session, group: str, execute: bool, **chosen: Any) -> 
                 with Progress("sending") as progress:
                     await run.send(on_round=lambda: progress.tell(counted(report.sent, "job")))
             except (KafkaError, ClientError) as error:
-                if not report.sent:
+                if not (report.sent or report.committing):
                     raise
                 raise Failure(f"{printable(say(error))}\n{_so_far(report)}") from None
             except CancelledError:  # Ctrl-C or SIGTERM
@@ -132,7 +134,8 @@ async def resend(session: Session, group: str, execute: bool, **chosen: Any) -> 
 
 def _so_far(report: Report) -> str:
     """Return the result of a run that has ended early."""
-    sent = f"sent {counted(report.sent, 'job')} before that; the same command sends the rest"
+    perhaps = f", and perhaps {report.committing:,} more" if report.committing else ""
+    sent = f"sent {counted(report.sent, 'job')} before that{perhaps}; the same command sends the rest"
     return "\n".join([*(printable(row.notice) for row in report.copies), sent])
 
 

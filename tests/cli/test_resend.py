@@ -362,6 +362,27 @@ def test_a_job_that_a_run_has_found_unsent_does_not_come_into_doubt_later(queue,
     assert {"copy": 1, "sent-before": 1} == resend(queue, "--execute")
 
 
+def test_a_job_of_a_compacted_topic_replaces_a_newer_value_only_by_force(queue, cli, resend):
+    cli("topic", "alter", queue.name, "--config", "cleanup.policy=compact", "--yes")
+    queue.fail(b"old", key=b"k")
+    queue.send(b"new", key=b"k")
+
+    assert {"compacted": 1} == resend(queue, "--execute", code=1)
+    assert [b"old", b"new"] == queue.values()
+    assert {"original": 1} == resend(queue, "--execute", "--force")
+    assert {"sent-before": 1} == resend(queue, "--execute")
+
+
+def test_a_run_that_ends_during_a_commit_says_that_those_jobs_may_be_sent(queue, cli, monkeypatch):
+    async def disconnect():
+        raise Disconnected("the connection has ended")
+
+    queue.fail(b"a", b"b")
+    interrupt(monkeypatch, 5, disconnect)
+
+    assert "and perhaps 2 more;" in cli("group", "resend", queue.name, "--execute", code=1).err
+
+
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
 def test_an_interrupted_run_says_what_it_has_sent(queue, cli, resend, monkeypatch, number, code):
     async def press():

@@ -8,7 +8,7 @@ newer record is not the job of an older letter.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -32,6 +32,7 @@ class Outcome(StrEnum):
     NEWER = "newer"
     UNCOMMITTED = "uncommitted"
     IN_DOUBT = "in-doubt"
+    COMPACTED = "compacted"
     NOT_READ = "not-read"
     MALFORMED = "malformed"
     REFUSED = "refused"
@@ -55,7 +56,7 @@ class Choice(NamedTuple):
     cause: str | None = None  # a key of CAUSES
     records: frozenset[Original] = frozenset()  # empty: all
     originals_only: bool = False
-    force: bool = False  # also send the jobs that are newer, uncommitted or in doubt
+    force: bool = False  # also send the jobs that are newer, uncommitted, in doubt or of compacted topics
     ends: Mapping[int, int] | None = None  # of the dead-letter topic's partitions, as a preview has seen them
     letter_topic: str | None = None  # that the ends are of
 
@@ -90,8 +91,11 @@ class Stub(NamedTuple):
 class Judge:
     """Knows the jobs that were sent, by earlier runs and by this one."""
 
-    def __init__(self, choice: Choice, sent: Mapping[Key, Sending]) -> None:
+    def __init__(
+        self, choice: Choice, sent: Mapping[Key, Sending], compacted_topics: Collection[str]
+    ) -> None:
         self._choice = choice
+        self._compacted_topics = compacted_topics
         # With each job, the time of the letter for which it was sent.
         self._sent: dict[Original, list[tuple[Key, int]]] = defaultdict(list)
         self._in_doubt: dict[Original, list[tuple[Key, int]]] = defaultdict(list)
@@ -125,6 +129,8 @@ class Judge:
             return outcome, None
         if not self._choice.force and self._is_among(self._in_doubt, key, letter):
             return Outcome.IN_DOUBT, None
+        if not self._choice.force and original.topic in self._compacted_topics:
+            return Outcome.COMPACTED, None
         self._sent[original].append((key, letter.timestamp))
         return outcome, key
 

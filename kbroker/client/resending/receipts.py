@@ -113,6 +113,17 @@ async def count_partitions(cluster: Cluster, topic: str) -> int:
         return 0
 
 
+async def cleanup_policy(cluster: Cluster, topic: str) -> str:
+    """Return a topic's cleanup.policy, with "none" for an empty list; "" if the user may not read it."""
+    try:
+        [policy] = await admin.describe_configs(cluster, admin.TOPIC, topic, ["cleanup.policy"])
+    except KafkaError as error:
+        if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise
+        return ""
+    return policy.value or "none"
+
+
 async def open_reader(cluster: Cluster, topic: str, partitions: Iterable[int], **options: int) -> LogReader:
     """Open a reader of all these partitions. One without a leader must not look like an empty one."""
     wanted = set(partitions)
@@ -132,13 +143,7 @@ async def prepare(cluster: Cluster, topic: str, replicas: int) -> None:
                 why = (error.message or "you may not").rstrip(".")
                 raise KafkaError(error.code, f"{topic}, for the receipts, cannot be created: {why}") from None
         return
-    try:
-        [policy] = await admin.describe_configs(cluster, admin.TOPIC, topic, ["cleanup.policy"])
-    except KafkaError as error:
-        if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            raise
-        return
-    if policy.value != "compact":
+    if await cleanup_policy(cluster, topic) not in ("", "compact"):
         raise ClientError(
             f"retention would delete the receipts in {topic}, and their jobs would be sent twice: run kbroker topic "
             f"alter {topic} --config cleanup.policy=compact"

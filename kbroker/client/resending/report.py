@@ -24,6 +24,7 @@ _EXPLANATIONS = {
     "committed record",
     Outcome.IN_DOUBT: "an interrupted run may have sent it, and the records that would tell are deleted. --force sends "
     "it, perhaps a second time",
+    Outcome.COMPACTED: "the topic is compacted, so the job would replace any newer record of its key. --force sends it",
     Outcome.NOT_READ: "the group does not read this partition, or you may not describe its topic. After a topic was "
     "recreated, start a worker first",
     Outcome.MALFORMED: "the letter is damaged, or its headers name no record",
@@ -60,6 +61,7 @@ class Report:
     other_groups: dict[str, list[str]] = field(default_factory=dict)  # of a preview, by topic
     notices: list[str] = field(default_factory=list)  # beside those of the rows
     is_complete: bool = True  # False: the run's time was up
+    committing: int = 0  # jobs whose commit was requested, and is not confirmed
     _rows: dict[tuple[str | None, Outcome], Row] = field(default_factory=dict)
 
     @property

@@ -220,7 +220,13 @@ class Run:
         read = {place for place, start in starts.items() if start.offset is not None}
         topics = {topic for topic, _ in read} & {original.topic for original in self._letters}
         counts = {topic: await receipts.count_partitions(self._cluster, topic) for topic in topics}
-        judge, originals, copies = Judge(self._choice, sent), Records(self._cluster), Records(self._cluster)
+        compacted = {
+            topic
+            for topic in topics
+            if counts[topic] and "compact" in await receipts.cleanup_policy(self._cluster, topic)
+        }
+        judge = Judge(self._choice, sent, compacted)
+        originals, copies = Records(self._cluster), Records(self._cluster)
         for original, letters in sorted(self._letters.items()):
             count = counts.get(original.topic, 0)
             place = (original.topic, original.partition % count if count else -1)  # it may have had more
@@ -277,6 +283,8 @@ class Run:
             refused = {key: error for each in refusals for key, error in each.items()}
             if refused:
                 await self._append_receipts(dict.fromkeys(refused))
+            self.report.committing = len(jobs) - len(refused)
+        self.report.committing = 0
         for job in jobs:
             if (error := refused.get(job.key)) is None:
                 self.report.count(job.key.original, job.outcome)
