@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum, auto
 
@@ -10,6 +10,8 @@ from kbroker.provisioning.definitions import Entry, Group, Quota, Subject, Topic
 from kbroker.security.acls import Acl
 
 ALLOW_DELETE, ALLOW_WIDER_ACCESS = "--allow-delete", "--allow-wider-access"
+# Names in one warning. The others are counted.
+NAMES_MAX = 10
 
 
 class Step(IntEnum):
@@ -84,7 +86,7 @@ class Plan:
     changes: list[Change] = field(default_factory=list)
     remaining: list[str] = field(default_factory=list)  # the differences that the changes leave
     warnings: list[str] = field(default_factory=list)
-    losses: list[str] = field(default_factory=list)  # of records, by changes of configs
+    losses: list[str] = field(default_factory=list)  # of records and failed jobs, by changes of configs
     uncompared: list[str] = field(default_factory=list)  # what the file claims, and the login cannot see
     filled_topics: set[str] = field(default_factory=set)  # that are deleted, and not known to be empty
     users_without_password: list[str] = field(default_factory=list)  # neither in the cluster nor in the file
@@ -98,6 +100,12 @@ class Plan:
 def pairs(values: Mapping[str, object]) -> str:
     """Write values as NAME=VALUE."""
     return " ".join(f"{name}={'<default>' if value is None else value}" for name, value in values.items())
+
+
+def some_names(names: Sequence[str]) -> str:
+    """List the first names, and count the others."""
+    more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(names[:NAMES_MAX]) + more
 
 
 def limit_texts(limits: Mapping[str, float]) -> dict[str, str]:

@@ -2,7 +2,7 @@
 
 Pruning spares the login's own user and ALLOW ACLs. That leaves new ACLs: a DENY, or the first ACL of a resource that
 was open. So the login's rights are computed before and after them, by the broker's own `AclIndex`. It must keep those
-that the next run needs, on the cluster and on the file's topics and groups.
+that the next run needs, on the cluster and on the file's topics, groups and prefixes.
 
 A client cannot ask for its principal or for the address that brokers see. A login by a certificate or a token is taken
 for each principal that may change ACLs. A new DENY on the cluster counts whatever its host is.
@@ -11,6 +11,7 @@ for each principal that may change ACLs. A new DENY on the cluster counts whatev
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import product
 
 from kbroker.provisioning.acl_commands import command_for
 from kbroker.provisioning.definitions import Definitions, WrongDefinition
@@ -74,6 +75,7 @@ def _resources(wanted: Definitions) -> Iterator[tuple[Resource, str]]:
     yield Resource.CLUSTER, CLUSTER_NAME
     yield from ((Resource.TOPIC, topic.name) for topic in wanted.topics)
     yield from ((Resource.GROUP, group.name) for group in wanted.groups)
+    yield from product((Resource.TOPIC, Resource.GROUP), wanted.prefixes)
 
 
 def _refusal(

@@ -21,7 +21,7 @@ from kbroker.config.options import BadValue, Option
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
 from kbroker.provisioning import lockout, pruning
 from kbroker.provisioning.acl_commands import command_for
-from kbroker.provisioning.changes import Change, Plan, Step, limit_texts, pairs
+from kbroker.provisioning.changes import Change, Plan, Step, limit_texts, pairs, some_names
 from kbroker.provisioning.definitions import (
     SECTIONS,
     Definitions,
@@ -39,8 +39,6 @@ from kbroker.security.acls import WILDCARD, Acl, Pattern, Permission, Resource
 from kbroker.security.sasl.scram import BY_NAME as MECHANISMS
 
 MIN_ISR = "min.insync.replicas"
-# Names in one warning. The others are counted.
-NAMES_MAX = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,15 +105,15 @@ class _Planner:
         names = (pruning.foreign_name(self._wanted, change.entry) for change in self._plan.changes)
         if self._wanted.prefixes and (foreign := list(dict.fromkeys(filter(None, names)))):
             self._plan.warnings.append(
-                f"the plan changes what is outside the file's prefixes, so another file may undo it: {_some(foreign)}; "
-                "move the entries to the file with their prefix, or add that to `prefixes`"
+                "the plan changes what is outside the file's prefixes, so another file may undo it: "
+                f"{some_names(foreign)}; move the entries to the file with their prefix, or add that to `prefixes`"
             )
 
     def _note_hidden_entries(self) -> None:
         if hidden := self._state.hidden_topics:
             self._plan.uncompared.append(
-                f"topics with the file's prefixes cannot be compared, since this login may not describe {_some(hidden)}: "
-                "allow it that, or log in as a super user"
+                "topics with the file's prefixes cannot be compared, since this login may not describe "
+                f"{some_names(hidden)}: allow it that, or log in as a super user"
             )
         if why := self._state.missing_groups:
             self._plan.uncompared.append(
@@ -283,6 +281,10 @@ class _Planner:
         self._configure(Step.CONFIGURE_TOPIC, topic, configs, present.configs)
         if partitions > present.partitions:
             self._resize(Step.ADD_PARTITIONS, topic, "partitions", present.partitions)
+            if "compact" in (present.configs | topic.configs).get("cleanup.policy", ""):
+                self._plan.warnings.append(
+                    f"{topic} is compacted: with more partitions, a key's new records may not replace its old ones"
+                )
         elif partitions < present.partitions:
             if not self._choices.only_adds:
                 raise WrongDefinition(
@@ -361,11 +363,6 @@ class _Planner:
             self._add(
                 Change(Step.SET_QUOTA, quota, {**limit_texts(quota.limits), **dict.fromkeys(unset)}, before)
             )
-
-
-def _some(names: Sequence[str]) -> str:
-    more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
-    return ", ".join(names[:NAMES_MAX]) + more
 
 
 def _why_without_effect(acl: Acl) -> str | None:

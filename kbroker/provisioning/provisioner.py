@@ -30,7 +30,7 @@ from kbroker.client.errors import ClientError
 from kbroker.client.retention import find_losses
 from kbroker.client.schemas.registry import Registry
 from kbroker.errors import KafkaError
-from kbroker.provisioning import acl_names, applying, logins, registry_check
+from kbroker.provisioning import acl_names, applying, dead_letters, logins, registry_check
 from kbroker.provisioning.changes import ALLOW_DELETE, Change, Plan, Step
 from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition
 from kbroker.provisioning.files import File
@@ -104,11 +104,12 @@ class Provisioner:
         records = await self._records_in_deleted_topics(plan.changes)
         plan.filled_topics.update(records)
         plan.warnings.extend([*self._skipped, *records.values()])
-        if not self._choices.only_adds:  # an export's ACLs have been in use
+        if not self._choices.only_adds:  # an export's entries have been in use
             new = [
                 each.entry for each in plan.changes if isinstance(each.entry, Acl) and not each.step.deletes
             ]
             plan.warnings.extend(await acl_names.unknown_names(self._cluster, self._wanted, new))
+            plan.warnings.extend(await dead_letters.stalls(self._cluster, plan.changes))
         return plan
 
     async def require_unchanged(self, plan: Plan) -> None:
@@ -190,9 +191,11 @@ class Provisioner:
     async def _add_losses(self, plan: Plan) -> None:
         configured = {each.name: each.values for each in plan.changes if each.step is Step.CONFIGURE_TOPIC}
         losses = await find_losses(self._cluster, admin.TOPIC, configured)
-        plan.losses.extend(losses.sentences)
+        given_up = await dead_letters.losses(self._cluster, plan.changes)
+        plan.losses.extend([*losses.sentences, *given_up.values()])
+        losing = {Step.CONFIGURE_TOPIC: set(losses.topics), Step.CONFIGURE_GROUP: set(given_up)}
         for at, change in enumerate(plan.changes):
-            if change.step is Step.CONFIGURE_TOPIC and change.name in losses.topics:
+            if change.step in losing and change.name in losing[change.step]:
                 plan.changes[at] = replace(change, needs=ALLOW_DELETE)
 
     async def _records_in_deleted_topics(self, changes: Sequence[Change]) -> dict[str, str]:

@@ -11,10 +11,18 @@ may open access names its flag.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from kbroker.config.options import DEAD_LETTER_TOPIC
-from kbroker.provisioning.changes import ALLOW_DELETE, ALLOW_WIDER_ACCESS, Change, Plan, Step, limit_texts
+from kbroker.provisioning.changes import (
+    ALLOW_DELETE,
+    ALLOW_WIDER_ACCESS,
+    Change,
+    Plan,
+    Step,
+    limit_texts,
+    some_names,
+)
 from kbroker.provisioning.definitions import Definitions, Entry, Quota
 from kbroker.provisioning.state import State
 from kbroker.security.acls import EVERYBODY, WILDCARD, Acl, Pattern, Permission, Resource
@@ -26,7 +34,7 @@ _OF_STREAMS = (
     "-subscription-registration-topic",
     "-subscription-response-topic",
 )
-_TAKES_DEAD_LETTERS = "errors.deadletterqueue.group.enable"
+TAKES_DEAD_LETTERS = "errors.deadletterqueue.group.enable"
 _CLAIMED_RESOURCES = (Resource.TOPIC, Resource.GROUP, Resource.TRANSACTIONAL_ID)
 
 
@@ -61,16 +69,18 @@ def unlisted_topics(wanted: Definitions, state: State, plan: Plan) -> list[Chang
     if not wanted.prunes("topics"):
         return []
     listed, writers = {topic.name for topic in wanted.topics}, _dead_letter_groups(wanted, state, plan)
-    deleted, why_unknown = [], state.missing_dead_letter_topics
+    deleted, of_streams, why_unknown = [], [], state.missing_dead_letter_topics
     for topic in state.definitions.topics:
-        if topic.name in listed or not wanted.claims(topic.name) or topic.name.endswith(_OF_STREAMS):
+        if topic.name in listed or not wanted.claims(topic.name):
             continue
-        if groups := writers.get(topic.name):
+        if topic.name.endswith(_OF_STREAMS):
+            of_streams.append(topic.name)
+        elif groups := writers.get(topic.name):
             more = f" and {len(groups) - 1:,} more" if len(groups) > 1 else ""
             plan.warnings.append(
                 f"the file lacks the {topic}, which stays because it has the dead letters of group {min(groups)}{more}"
             )
-        elif why_unknown and topic.configs.get(_TAKES_DEAD_LETTERS, "").lower() == "true":
+        elif why_unknown and takes_dead_letters(topic.configs):
             plan.uncompared.append(
                 f"the file lacks the {topic}, which stays because it takes dead letters, and the configs of some "
                 f"groups cannot be read: {why_unknown}"
@@ -79,12 +89,22 @@ def unlisted_topics(wanted: Definitions, state: State, plan: Plan) -> list[Chang
             deleted.append(
                 Change(Step.DELETE_TOPIC, topic, needs=ALLOW_DELETE, topic_id=state.topic_ids[topic.name])
             )
+    if of_streams:
+        plan.warnings.append(
+            f"the file lacks topics that stay for names like those of Kafka Streams: {some_names(of_streams)}; "
+            "`kbroker topic delete` deletes one that no application uses"
+        )
     if deleted and why_unknown:
         plan.warnings.append(
             "a group may name a topic that the file lacks for its dead letters, since the configs of some groups "
             f"cannot be read: {why_unknown}"
         )
     return deleted
+
+
+def takes_dead_letters(configs: Mapping[str, str | None]) -> bool:
+    """Tell whether a topic with these configs accepts dead letters."""
+    return (configs.get(TAKES_DEAD_LETTERS) or "").lower() == "true"
 
 
 def _dead_letter_groups(wanted: Definitions, state: State, plan: Plan) -> dict[str, list[str]]:

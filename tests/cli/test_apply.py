@@ -16,7 +16,10 @@ from kbroker.client.errors import ClientError
 from kbroker.provisioning import applying, provisioner
 from kbroker.testing import Broker, Cluster, SchemaRegistry
 from tests.support.acls import AUTHORIZER, PASSWORD
+from tests.support.failed_jobs import FailedJobs
 from tests.support.peers import free_ports
+from tests.support.raw_share import REJECT
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -349,6 +352,33 @@ def test_a_dead_letter_topic_stays_as_long_as_a_group_of_any_file_has_it(applied
 
     both = letters.replace("[dlq.shop.]", "[dlq.shop., shop.]")
     assert ["alter group shop.jobs", "delete topic dlq.shop.jobs"] == actions(applied(both, *ALL_FLAGS))
+
+
+def test_a_dead_letter_topic_that_is_missing_or_takes_no_letters_gets_a_warning(applied):
+    group = without(DEAD_LETTERS, "topics:")
+    warning = "no topic dlq.shop.jobs takes dead letters"
+
+    assert warning in applied(group, "--check", code=1).err
+    assert warning in applied(f"{group}topics: [{{name: dlq.shop.jobs}}]", "--check", code=1).err
+    assert "warning" not in applied(DEAD_LETTERS).err
+    assert "warning" not in applied(group.replace("name: shop.jobs", "name: shop.other")).err
+
+
+def test_failed_jobs_that_wait_for_their_letters_are_given_up_only_with_the_flag(applied, broker, cli, shop):
+    no_groups = "prefixes: [shop.]\ngroups: []"
+    with FailedJobs(broker, f"{shop}jobs") as queue:
+        pruned = applied("prefixes: [dlq.shop.]\ntopics: [{name: dlq.shop.jobs}]", "--prune")
+        assert "topic dlq.shop.jobs will take no dead letters" in pruned.err
+        assert "--allow-delete" not in applied(no_groups, "--prune", "--check", code=1).err
+        queue.send(b"a")
+        queue.member.take()
+        queue.member.acknowledge((0, 0, REJECT))
+        eventually(lambda: "could not be written" in cli("group", "resend", queue.name).err)
+
+        refused = applied(no_groups, "--prune", code=1)
+
+        assert "group shop.jobs: 1 failed job will be given up" in refused.err
+        assert ["alter group shop.jobs"] == actions(applied(no_groups, "--prune", "--allow-delete"))
 
 
 def test_a_topic_for_dead_letters_stays_if_the_groups_cannot_be_read(applied, broker, cli, shop):

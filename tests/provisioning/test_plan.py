@@ -142,6 +142,26 @@ def test_an_acl_that_locks_the_login_out_is_refused_unless_that_is_a_super_user(
     assert added in [change.entry for change in planned(Definitions(acls=present), **wanted).changes]
 
 
+def test_a_denial_of_the_files_prefix_is_refused_also_if_the_file_has_no_topics():
+    added = deny("ALL", "TOPIC", "shop.", user="*", prefixed=True)
+
+    with pytest.raises(WrongDefinition, match="would lock out"):
+        planned(Definitions(acls=ADMINISTERS), login=ANNE, acls=[added])
+
+
+def test_a_topic_that_stays_for_its_name_is_named():
+    [warning] = planned(Definitions([Topic("shop.price-changelog", 1, 1)])).warnings
+
+    assert "Kafka Streams: shop.price-changelog;" in warning
+
+
+@pytest.mark.parametrize("policy, warnings", [("compact,delete", 1), ("delete", 0)])
+def test_more_partitions_for_a_compacted_topic_get_a_warning(policy, warnings):
+    present, wanted = ([Topic("shop.a", count, 3, {"cleanup.policy": policy})] for count in (1, 4))
+
+    assert warnings == len(planned(Definitions(present), topics=wanted).warnings)
+
+
 def test_where_resources_are_open_the_login_is_allowed_before_anybody_is_denied():
     acls = [deny("ALL", "CLUSTER", user="bob"), allow("ALL", "CLUSTER")]
 
