@@ -8,6 +8,7 @@ import pytest
 from kbroker.cluster.names import INTERNAL_TOPICS
 from tests.sim.cluster import SimCluster
 from tests.sim.runs import churn
+from tests.support.cycles import collect_all
 
 # The cache of Metadata responses may hold as many deleted topics as there are live ones.
 CACHED = ("_CachedTopic", "MetadataResponsePartition", "Topic", "PartitionState")
@@ -42,6 +43,7 @@ def play(sim, rounds):
 @pytest.fixture
 def sim():
     """Three brokers that have served each kind of group."""
+    collect_all()
     with SimCluster(3, options=churn.OPTIONS) as cluster:
         cluster.start()
         cluster.wait(churn.begin(cluster))

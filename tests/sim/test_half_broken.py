@@ -87,9 +87,10 @@ def test_a_leader_that_no_follower_reaches_leads_nothing_until_they_do(sim, role
     for other in others:
         fault(sim, other, broker)
     write(sim, b"second")
-    sim.run(SESSION_SECONDS)
+    # If it was only fenced so far, a preferred election tries it once more.
+    sim.until(lambda: any(each.lines("leaders moved away") for each in sim.brokers), 2 * SESSION_SECONDS)
     epoch = view(sim).leader_epoch
-    sim.run(2 * SESSION_SECONDS)
+    sim.run(3 * SESSION_SECONDS)
 
     assert sim.leader_of("t") in others
     assert (epoch, 3) == (view(sim).leader_epoch, len(view(sim).isr))
