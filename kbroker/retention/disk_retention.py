@@ -3,7 +3,7 @@
 Each broker watches its own disk, in rounds:
 
 1. Measure the disk and the logs (`Survey`), and end active segments that have grown too large (`EarlyRolls`).
-2. Above the share, first remove what is deleted already. Then find the segments that may go.
+2. Above the share, first remove what is deleted already, and `TemporaryFiles`. Then find the segments that may go.
 3. `Feedback` decides the size of the step. The oldest segments of all logs make it up.
 4. Ask their leaders to move the log starts (`Deletions`), wait until this broker's files are gone, and measure again.
 
@@ -34,6 +34,7 @@ from kbroker.retention.deletions import Deletions
 from kbroker.retention.early_rolls import EarlyRolls
 from kbroker.retention.feedback import Feedback, Verdict
 from kbroker.retention.survey import Backup, Deletable, Survey
+from kbroker.retention.temporary_files import TemporaryFiles
 from kbroker.storage.retention import Old, bytes_below_start
 
 logger = logs.get_logger("replication")
@@ -76,6 +77,8 @@ class DiskRetention:
             partitions, settings=settings, state=state, backup=backup, can_ask=self._deletions.can_ask
         )
         self._early_rolls = EarlyRolls(self._directory)
+        self._temporary_files = TemporaryFiles(self._directory)
+        self._has_restarted = False  # with records and with the option
         self._feedback: Feedback | None = None  # while the option is set
         self._jobs = JobGroup(self._directory.queue)
         self._rounds: Job[None] | None = None
@@ -92,6 +95,7 @@ class DiskRetention:
     def start(self) -> None:
         """Start the rounds."""
         self._deletions.is_serving = True
+        self._has_restarted = any(log.size for log in self._directory.logs.values())
         self._measure_at = self._clock.monotonic() + MEASURE_SECONDS  # a new broker first writes its reserves
         self._rounds = self._jobs.every(CHECK_SECONDS, self._check)
 
@@ -112,6 +116,7 @@ class DiskRetention:
 
     def _round(self, space: Usage) -> Steps[bool]:
         """Do one round. Return whether the next step is due at once."""
+        self._temporary_files.limit(space)
         if not space.has_share:
             yield from self._round_without_share(space)
             return False
@@ -130,13 +135,14 @@ class DiskRetention:
             if is_above and self.survey.space().room_bytes() < 0:
                 self._note_obstacle(reasons.COPIED_AGAIN, reasons.COPIED_AGAIN, is_wait=True)
             return False
+        self._temporary_files.shrink_if_idle(feedback.reading)
         if self._state.feature_level < features.DISK_RETENTION:
             self._note_obstacle(reasons.OLD_BROKER, reasons.OLD_BROKER)
             return False
         return (yield from self._step(feedback, percent))
 
     def _round_without_share(self, space: Usage) -> Steps[None]:
-        self._feedback = None
+        self._feedback, self._has_restarted = None, False
         self._note_below()
         if space.room_bytes(NEARLY_FULL_PERCENT) < 0:
             yield from self.survey.mark_replicas()
@@ -154,6 +160,8 @@ class DiskRetention:
         self._measure_at = reading.at + MEASURE_SECONDS
         if self._feedback is None:
             self._feedback = Feedback(reading)
+            if self._has_restarted:
+                self._feedback.take_others_for_new(self.survey.space().share_percent)
         else:
             self._feedback.note(reading)
         return self._feedback

@@ -10,7 +10,8 @@ Three figures follow from the readings:
 - The *freed ratio* is the space that a deleted byte has freed in the last steps. It is 1 before the first.
 - The *excess* is the space in use above the share.
 - The *lasting excess* leaves out what others have taken lately. Each reading of the last 40 s tells what the excess
-  would be now if only the broker's own logs had changed since. The lowest of these counts.
+  would be now if only the broker's own segments had changed since. The lowest of these counts. A broker that has just
+  restarted does not know how old the others' files are, and takes them for new.
 
 The first row that holds decides:
 
@@ -67,6 +68,12 @@ class Reading(NamedTuple):
     removed_bytes: int = 0  # of all segments that were removed since the start
     # Free only for root, less what the broker's reserve lacks. On a full disk the first deletions refill these two.
     reserved_bytes: int = 0
+    journal_bytes: int = 0  # a part of `own_bytes`
+
+    @property
+    def other_bytes(self) -> int:
+        """The space in use beyond the broker's own bytes."""
+        return max(0, self.total_bytes - self.free_bytes - self.own_bytes)
 
     @property
     def kept_bytes(self) -> int:
@@ -135,6 +142,12 @@ class Feedback:
         removed = sum(each.removed_bytes for each in self._returns)
         return sum(each.freed_bytes for each in self._returns) / removed if removed else 1.0
 
+    def take_others_for_new(self, percent: int) -> None:
+        """Assume that others have just caused the first reading's excess, as far as their files explain it."""
+        first = self._readings[0]
+        new_bytes = min(first.other_bytes, max(0, first.excess_bytes(percent)))
+        self._readings.appendleft(first._replace(free_bytes=first.free_bytes + new_bytes))
+
     def note(self, reading: Reading) -> None:
         """Take a reading, and look whether the space of removed segments has returned."""
         if removed := reading.removed_bytes - self.reading.removed_bytes:
@@ -191,9 +204,10 @@ class Feedback:
             return Decision(Verdict.NO_HELP, self._trial_bytes())
         self._stopped_at = None
         kept = reading.kept_bytes
-        needed = ceil(
-            min(each.excess_bytes(percent) / rate + kept - each.own_bytes for each in self._readings)
+        fitting = max(
+            each.own_bytes - each.journal_bytes - each.excess_bytes(percent) / rate for each in self._readings
         )
+        needed = ceil(kept - reading.journal_bytes - fitting)
         if needed <= 0:
             return self._rest(Verdict.AWAITS_SPACE if missing <= 0 else Verdict.OTHERS)
         growth = min(max(0, kept - self._kept_bytes_max), kept // STEPS_PER_EXCESS)

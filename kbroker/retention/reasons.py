@@ -18,7 +18,7 @@ _BY_VERDICT = {
     ),
     Verdict.OTHERS: (
         "other files, a smaller pool or the file system's preallocation have taken the space, which counts after "
-        f"{LASTING_SECONDS:.0f} s"
+        f"{LASTING_SECONDS:.0f} s. So does the broker's journal"
     ),
     Verdict.TOO_LARGE: (
         "the oldest segment holds far more than must go, and can only go whole. It stays until half of the space beyond "
@@ -34,7 +34,8 @@ def reason(verdict: Verdict, feedback: Feedback, found: Deletable, percent: int)
         return _BY_VERDICT[verdict]
     reading = feedback.reading
     parts = {held.value: size for held, size in found.held_bytes.items()}
-    parts["in other files"] = reading.total_bytes - reading.free_bytes - reading.own_bytes
+    parts["in other files"] = reading.other_bytes
+    parts["in the journal, until a checkpoint"] = reading.journal_bytes
     largest = sorted(parts.items(), key=lambda each: -each[1])
     rest = "; ".join(f"{size_text(size)} {where}" for where, size in largest if size > 0)
     return (

@@ -143,6 +143,7 @@ class Survey:
             + sum(bytes_below_start(log.segments, log.start, log.end) for log in logs),
             removed_bytes=removals.removed_bytes,
             reserved_bytes=reserved_bytes - directory.health.reserve.missing,
+            journal_bytes=journal_bytes,
         )
 
     def deletable(self, *, bytes_max: int) -> Steps[Deletable]:

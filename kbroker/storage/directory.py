@@ -411,6 +411,11 @@ class LogDirectory:
         self.tails.checkpoint()
         self._checkpointer.begin()
 
+    def limit_journal(self, size_bytes: int) -> None:
+        """Let the journal and the tails' reserve grow only to about this size together, whatever their option allows."""
+        self.journal.limit(size_bytes * 3 // 4)
+        self.tails.reserve.limit(size_bytes // 4)
+
     @property
     def all_flushed(self) -> bool:
         """Whether no records are being written or flushed."""

@@ -135,6 +135,14 @@ def test_a_temporary_file_beside_a_load_costs_no_more_than_the_load(by):
     assert volume.own >= own - 2 * SEGMENT
 
 
+def test_after_a_restart_the_logs_own_excess_and_growth_go_at_once():
+    volume = Volume(800, other_mb=150)
+    volume.feedback.take_others_for_new(SHARE)
+
+    assert 595 * MB < volume.run(39, written_mb=2).own <= 600 * MB
+    assert SHARE - 1 < volume.run(40).percent <= SHARE
+
+
 def test_a_neighbour_that_grows_for_ever_is_not_taken_for_a_snapshot():
     volume = Volume(600)
 

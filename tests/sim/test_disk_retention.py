@@ -194,6 +194,41 @@ def test_another_file_costs_records_only_if_it_stays(seconds, start):
         assert [start] == starts(sim)
 
 
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_another_file_gets_its_40_seconds_after_a_restart_too(size, end):
+    with loaded(size) as sim:
+        sim.run(10)
+        exceed(sim[0], 0)
+        sim[0].disk.open("/other", create=True).append([VALUE * 3])
+        getattr(sim[0], end)()
+        sim.until(lambda: not sim[0].running)
+        sim.start()
+
+        sim.run(30)
+        assert [0] * size == starts(sim)
+        sim.run(25)
+        assert [3] * size == starts(sim)
+
+
+def test_the_journal_of_a_short_load_stays_small_and_costs_no_records():
+    options = {PERCENT: "20", MIN_AGE: "0", "kbroker.journal.bytes": str(256 << 20)}
+    options["log.flush.offset.checkpoint.interval.ms"] = "600000"
+    with SimCluster(1, voters=0, options=options) as sim:
+        disk = sim[0].disk
+        disk.capacity = 150_000_000
+        sim.start()
+        create(sim, [0])
+        sim.run(10)
+        for _ in range((29_000_000 - disk.used()) // 8300):
+            write(sim, bytes(8200))
+        assert 50_000_000 < disk.used() < 70_000_000
+
+        sim.run(60)
+
+        assert ([0], True) == (starts(sim), disk.used() < 30_000_000)
+
+
 def test_space_that_the_file_system_frees_late_costs_no_further_records():
     with loaded() as sim:
         exceed(sim[0], 3)

@@ -57,7 +57,7 @@ class TailReserve:
         self._pacer = pacer
         self._health = health
         self._reserve = Reserve(disk, self._path)  # synced, or the system would write all of it at once
-        self._bytes_max = min(TAILS_BYTES_MAX, journal_bytes)
+        self._bytes_max = self._configured_bytes_max = min(TAILS_BYTES_MAX, journal_bytes)
         self._begins_at = journal_bytes // BEGINS_AT_PART
         self._wanted = 0  # the allowance that the file was last written for
         self._journalled = 0  # bytes since the last checkpoint
@@ -71,6 +71,15 @@ class TailReserve:
         """Bytes that all tails together may have."""
         return 0 if self._suspended else self._allowance
 
+    @property
+    def size_bytes(self) -> int:
+        """The size that the file has, or grows to. A full disk takes it in portions, of which some get lost."""
+        return self._wanted + self._wanted // 4
+
+    def limit(self, size_bytes: int) -> None:
+        """Let the file grow to this size at most."""
+        self._bytes_max = min(self._configured_bytes_max, size_bytes * 4 // 5)
+
     def note_journalled(self, size: int) -> None:
         """Take note of bytes that have gone through the journal. The file grows to twice their sum."""
         self._journalled += size
@@ -81,7 +90,7 @@ class TailReserve:
         if self.idle and not self._suspended:
             before = self._wanted
             wanted = self._wanted = min(self._bytes_max, max(2 * self._journalled, TAILS_BYTES_MIN))
-            self._reserve.resize(wanted + wanted // 4)  # a full disk takes it in portions, and some get lost
+            self._reserve.resize(self.size_bytes)
             self._unfilled, self.idle = wanted - before + (wanted - before) // 4, False
             Job(self._growth(wanted), self._queue, partial(self._grown, wanted)).start()
 

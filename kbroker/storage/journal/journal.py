@@ -138,7 +138,9 @@ class Journal:
         self._random = random
         self._health = health
         self._mark = mark  # writes the journal's id into meta.properties, durably; 0: there is no journal
-        self._file_bytes = size_bytes // 2 // BLOCK_BYTES * BLOCK_BYTES
+        self._size_bytes = size_bytes
+        self._file_bytes = 0
+        self.limit(size_bytes)
         self._files: JournalFiles | None = None
         self._state = _ABSENT
         self._made = False  # the files and the mark are durable
@@ -178,6 +180,10 @@ class Journal:
     def paths(self) -> list[str]:
         """The files, if the journal has any."""
         return self._files.paths if self._made and self._files is not None else []
+
+    def limit(self, size_bytes: int) -> None:
+        """Keep further groups within this size of both files, and within the configured one."""
+        self._file_bytes = min(size_bytes, self._size_bytes) // 2 // BLOCK_BYTES * BLOCK_BYTES
 
     def first_offset(self, topic_id: UUID, partition: int) -> int | None:
         """Return the offset from which a log has live entries; None if it has none."""
