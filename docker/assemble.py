@@ -145,6 +145,8 @@ def add_standard_library(image: Image) -> None:
 
 def add_packages(image: Image, packages: Path) -> None:
     shutil.copytree(packages, image.at(SITE), ignore=shutil.ignore_patterns(*UNUSED_PACKAGES))
+    for extension in image.at(SITE).glob("kbroker/**/*.so"):  # Python imports it in place of its source
+        extension.with_name(f"{extension.name.partition('.')[0]}.py").unlink()
     keep_only_bytecode(image, SITE)
     for pattern in (
         "kbroker*.so",
