@@ -35,13 +35,11 @@ def dirty_bytes() -> float:
 
 def boot_id() -> str:
     """Return a name of the running kernel, which its containers share; "" if it has none."""
-    if os.uname().sysname == "Darwin":  # it has no containers
-        return os.uname().nodename
     try:
         with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
             return file.read().strip()
     except OSError:
-        return ""
+        return os.uname().nodename if sys.platform == "darwin" else ""  # macOS has no containers
 
 
 def linux_version() -> list[int]:
