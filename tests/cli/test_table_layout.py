@@ -23,6 +23,7 @@ from kbroker.mirror.reports import TopicReport
 from kbroker.testing import Broker, SchemaRegistry
 from tests.cli.conftest import LIMIT_S
 from tests.support.acls import AUTHORIZER, PASSWORD
+from tests.support.failed_jobs import FailedJobs
 from tests.support.peers import Endpoint
 from tests.support.points import HandMade, batch_at
 from tests.support.raw_streams import RawStreamer, StreamsScene, word_count
@@ -174,6 +175,9 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
             cli(*line.replace("NAME", name).split())
         with StreamsScene(Endpoint(broker.bootstrap_servers), "counting") as scene:
             RawStreamer(scene, name, word_count("counting")).join()
+        with FailedJobs(broker, f"jobs-{name}") as queue:
+            queue.fail(b"job")
+        (tmp_path / "kafka.yaml").write_text(f"topics: [{{name: {name}, configs: {{retention.ms: 7d}}}}]")
         backup = HandMade(tmp_path / "backup")
         backup.point(flaw="broker 1 did not answer in time, and so its partitions lack records")
         backup.point(entry := backup.entry(batch_at(0)))
@@ -181,6 +185,7 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
 
         for screen.is_terminal in (False, True):
             shown = [cli(*line.replace("NAME", name).split()).out for line in TABLES]
+            shown.append(cli("apply", "kafka.yaml", "--check", code=1).out)
             shown.append(dry_run_with_a_move(name))
             shown.append(tables_of_a_mirror(name))
             cli("group", "reset-offsets", "idle", "--to", "0", "--topic", name, "--execute")
@@ -219,6 +224,7 @@ TABLES = [
     "group describe NAME",
     "group describe counting",
     "group reset-offsets NAME --to end --topic NAME",
+    "group resend jobs-NAME",
     "transaction list",
     "transaction describe NAME",
     "transaction find-hanging",
