@@ -14,7 +14,7 @@ STAGES := $(BIN)/python -m tools.stages
 # idle time. Both lanes of the last stage end with WITH_CLIENTS, so that they end together.
 WITH_CLIENTS := browser,compiled-cluster-tenth,compiled-tenth
 WITH_FAULTS := compiled-faults,compiled-power-cuts
-SLOW := slow-unit,python-clients
+SLOW := slow-storage,slow-released,slow-others,python-clients
 # The Python of Debian 13, which docker/Dockerfile builds on.
 IMAGE_PYTHON := 3.13
 
@@ -28,8 +28,8 @@ slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scena
 
 integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
 	@SHORT=yes $(STAGES) --keep-going \
-		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,python-clients,aimed-others+kubernetes-programs \
-		chart-installed,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_CLIENTS)+chart-rendered,oldest,macos,more-seeds
+		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,python-clients,aimed-others+slow-storage,kubernetes-programs \
+		chart-installed,slow-released,$(WITH_CLIENTS)+containers,slow-others,$(WITH_CLIENTS)+chart-rendered,oldest,macos,more-seeds
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
@@ -64,8 +64,14 @@ test-macos:
 quick-unit:
 	@$(MAKE) unit SHORT=yes MARKED="not slow"
 
-slow-unit:
-	@$(MAKE) unit SHORT=yes MARKED=slow UNIT_TESTS="$(UNIT_TESTS) --slow-files"
+slow-unit: slow-storage slow-released slow-others
+
+# The two largest folders go where a lane has time. The first needs no real clock, so it runs beside the builds.
+slow-storage slow-released:
+	@$(MAKE) unit SHORT=yes MARKED=slow UNIT_TESTS="tests/$(@:slow-%=%) --slow-files"
+
+slow-others:
+	@$(MAKE) unit SHORT=yes MARKED=slow UNIT_TESTS="$(UNIT_TESTS) --ignore=tests/storage --ignore=tests/released --slow-files"
 
 python-clients:
 	@$(MAKE) compat COMPAT_TESTS="tests/compat --python-clients"
