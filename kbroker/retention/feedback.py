@@ -27,7 +27,8 @@ The first row that holds decides:
 Until space has returned once, that part is the smallest: under a snapshot, each restart costs one such step.
 
 A step is rounded up to whole segments. One of those may be very large, if it was written with a `segment.bytes` before the
-share was set. Such a step waits (TOO_LARGE) until half of the space beyond the share is in use.
+share was set. Such a step waits (TOO_LARGE) until half of the space beyond the share is in use. Until then the
+broker's journal also counts as the others' space, since it shrinks after a load.
 
 Invariant: no step is larger than the lasting excess at the measured ratio, except for rounding up to a segment.
 """
@@ -92,6 +93,10 @@ class Reading(NamedTuple):
         """Return the space in use above a share; negative below it."""
         return self.total_bytes - self.free_bytes - self.total_bytes * percent // 100
 
+    def can_wait(self, percent: int) -> bool:
+        """Tell whether less than half of the space beyond a share is in use."""
+        return self.free_bytes > self.excess_bytes(percent)
+
 
 class Verdict(Enum):
     """A row of the module's table."""
@@ -124,7 +129,8 @@ class Feedback:
     def __init__(self, first: Reading) -> None:
         self._readings = deque([first])
         self._returns: deque[_Return] = deque()
-        self._fullest = first  # since the removal of the bytes whose space is awaited
+        self._before = first  # the last reading before the removal of the bytes whose space is awaited
+        self._fullest = first  # since then
         self._awaited_bytes = 0  # removed, while the free space has not risen
         self.awaited_since: float | None = None
         self._kept_bytes_max = first.kept_bytes  # more is growth since the last step
@@ -151,6 +157,8 @@ class Feedback:
     def note(self, reading: Reading) -> None:
         """Take a reading, and look whether the space of removed segments has returned."""
         if removed := reading.removed_bytes - self.reading.removed_bytes:
+            if not self._awaited_bytes:
+                self._before = self._fullest
             self._awaited_bytes += removed
             if self.awaited_since is None:
                 self.awaited_since = reading.at
@@ -175,8 +183,15 @@ class Feedback:
         return has_held and 2 * reading.written_since(fullest) >= self._awaited_bytes
 
     def _note_return(self, reading: Reading) -> None:
-        fullest, removed = self._fullest, self._awaited_bytes
-        freed = reading.freed_since(fullest) + self.freed_ratio * reading.written_since(fullest)
+        """Measure from two readings, since each alone can show too little.
+
+        A load may have used the space of earlier steps before the fullest one, and others may have written since the first.
+        """
+        removed, rate = self._awaited_bytes, self.freed_ratio
+        freed = max(
+            reading.freed_since(each) + rate * reading.written_since(each)
+            for each in (self._before, self._fullest)
+        )
         self._returns.append(_Return(reading.at, removed, min(freed, FREED_RATIO_MAX * removed)))
         while self._returns[0].at < reading.at - LASTING_SECONDS:
             self._returns.popleft()
@@ -204,10 +219,7 @@ class Feedback:
             return Decision(Verdict.NO_HELP, self._trial_bytes())
         self._stopped_at = None
         kept = reading.kept_bytes
-        fitting = max(
-            each.own_bytes - each.journal_bytes - each.excess_bytes(percent) / rate for each in self._readings
-        )
-        needed = ceil(kept - reading.journal_bytes - fitting)
+        needed = self._needed_bytes(percent)
         if needed <= 0:
             return self._rest(Verdict.AWAITS_SPACE if missing <= 0 else Verdict.OTHERS)
         growth = min(max(0, kept - self._kept_bytes_max), kept // STEPS_PER_EXCESS)
@@ -218,12 +230,22 @@ class Feedback:
             part = min(max(needed // STEPS_PER_EXCESS, part), kept // STEPS_PER_LOGS_MIN)
         return Decision(Verdict.STEP, min(needed, growth + max(part, 1)))
 
+    def _needed_bytes(self, percent: int) -> int:
+        """Return the bytes of segments that make up the lasting excess."""
+        now, rate = self.reading, self.freed_ratio
+        can_wait = now.can_wait(percent)
+
+        def excess_by(earlier: Reading) -> float:
+            temporary_bytes = now.journal_bytes - earlier.journal_bytes if can_wait else 0
+            return earlier.excess_bytes(percent) / rate + now.kept_bytes - earlier.own_bytes - temporary_bytes
+
+        return ceil(min(map(excess_by, self._readings)))
+
     def is_too_large(self, percent: int, segment_bytes: int) -> bool:
         """Tell whether a step's segments hold far more than must go, while the disk can wait."""
         reading = self.reading
         beyond_bytes = segment_bytes * self.freed_ratio - self.missing_bytes(percent)
-        has_room = reading.free_bytes > reading.excess_bytes(percent)
-        return has_room and beyond_bytes > reading.total_bytes // OVERSHOOT_PARTS
+        return reading.can_wait(percent) and beyond_bytes > reading.total_bytes // OVERSHOOT_PARTS
 
     def stepped(self, step_bytes: int) -> None:
         """Take note that the leaders have accepted the step that was decided last."""

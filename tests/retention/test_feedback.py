@@ -186,6 +186,28 @@ def test_the_table(later, deletable_mb, expected):
     assert expected == feedback.decide(SHARE, deletable_mb * MB)
 
 
+@pytest.mark.parametrize("free_mb, verdict", [(300, Verdict.OTHERS), (190, Verdict.STEP)])
+def test_a_new_journal_counts_at_once_only_on_a_disk_that_is_halfway_to_full(free_mb, verdict):
+    feedback = Feedback(Reading(0, 1000 * MB, 400 * MB, 600 * MB))
+
+    feedback.note(Reading(1, 1000 * MB, free_mb * MB, 700 * MB, journal_bytes=100 * MB))
+
+    assert verdict == feedback.decide(SHARE, 600 * MB).verdict
+
+
+def test_space_that_a_load_has_used_at_once_counts_as_freed():
+    """The load writes 20 MB a second. Five steps remove a little less than that, and the sixth a little more."""
+    own, removed = 680 * MB, 0
+    feedback = Feedback(Reading(0, 1000 * MB, 1000 * MB - own, own))
+
+    for second, step_mb in enumerate([19] * 5 + [25], 1):
+        own, removed = own + (20 - step_mb) * MB, removed + step_mb * MB
+        feedback.note(Reading(second, 1000 * MB, 1000 * MB - own, own, 0, removed))
+
+    assert (None, 1.0) == (feedback.awaited_since, feedback.freed_ratio)
+    assert Verdict.STEP == feedback.decide(SHARE, 300 * MB).verdict
+
+
 def test_a_step_after_one_that_has_helped_is_an_eighth_of_the_excess():
     feedback = Feedback(Reading(0, 1000 * MB, 310 * MB, 690 * MB))
 
