@@ -186,6 +186,7 @@ class DiskRetention:
         if chosen and feedback.is_too_large(percent, found.bytes_up_to(chosen)):
             for partition in chosen:  # so that later records do not go with these
                 partition.log.end_segment()
+            feedback.postponed()
             verdict, chosen = Verdict.TOO_LARGE, {}
         if not chosen:
             is_wait = verdict in (Verdict.OTHERS, Verdict.AWAITS_SPACE)

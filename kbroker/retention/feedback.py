@@ -52,8 +52,9 @@ FIRST_TRIAL_SECONDS = 300.0
 STEPS_PER_EXCESS = 8
 # Its bounds, as parts of the logs. Without the lower one the share would never be reached.
 STEPS_PER_LOGS_MIN, STEPS_PER_LOGS_MAX = 32, 512
-# A step is too large if its segments exceed it by this part of the disk.
-OVERSHOOT_PARTS = 4
+# A step is too large if its segments exceed it by this part of the disk, and by more than the broker's own segments
+# have on the smallest volumes.
+OVERSHOOT_PARTS, OVERSHOOT_BYTES_MIN = 4, 4 << 20
 # Space has returned if the freed ratio is at least the first of these. A rise beyond the second is another program's doing.
 FREED_RATIO_MIN, FREED_RATIO_MAX = 1 / 32, 8.0
 
@@ -245,7 +246,12 @@ class Feedback:
         """Tell whether a step's segments hold far more than must go, while the disk can wait."""
         reading = self.reading
         beyond_bytes = segment_bytes * self.freed_ratio - self.missing_bytes(percent)
-        return reading.can_wait(percent) and beyond_bytes > reading.total_bytes // OVERSHOOT_PARTS
+        bytes_max = max(reading.total_bytes // OVERSHOOT_PARTS, OVERSHOOT_BYTES_MIN)
+        return reading.can_wait(percent) and beyond_bytes > bytes_max
+
+    def postponed(self) -> None:
+        """Take note that a step waits for its size. Writes may hide earlier removals, and now no step shows their space."""
+        self._awaited_bytes, self.awaited_since = 0, None
 
     def stepped(self, step_bytes: int) -> None:
         """Take note that the leaders have accepted the step that was decided last."""

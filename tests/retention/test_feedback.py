@@ -208,6 +208,22 @@ def test_space_that_a_load_has_used_at_once_counts_as_freed():
     assert Verdict.STEP == feedback.decide(SHARE, 300 * MB).verdict
 
 
+def test_a_postponed_step_is_not_taken_for_a_snapshot_when_a_copy_has_hidden_the_last_removal():
+    feedback = Feedback(Reading(0, 1000 * MB, 500 * MB, 500 * MB))
+    after_the_copy = Reading(1, 1000 * MB, 350 * MB, 650 * MB, 0, MB)
+    feedback.note(after_the_copy)
+    assert feedback.is_too_large(SHARE, 400 * MB)
+
+    feedback.postponed()
+    feedback.note(after_the_copy._replace(at=60))
+
+    assert Verdict.STEP == feedback.decide(SHARE, 600 * MB).verdict
+
+
+def test_a_segment_that_a_rebuild_has_copied_in_one_piece_is_not_too_large_for_a_tiny_volume():
+    assert not Feedback(Reading(0, 6 * MB, 2 * MB, 4 * MB)).is_too_large(SHARE, 2 * MB)
+
+
 def test_a_step_after_one_that_has_helped_is_an_eighth_of_the_excess():
     feedback = Feedback(Reading(0, 1000 * MB, 310 * MB, 690 * MB))
 
