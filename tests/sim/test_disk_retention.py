@@ -477,6 +477,7 @@ DEFECTS = {
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)  # a rebuild that does not end is 200 simulated seconds under load
 @pytest.mark.parametrize("harm", DEFECTS)
 def test_the_random_runs_find_a_planted_defect(harm, monkeypatch):
     monkeypatch.setattr(*DEFECTS[harm])
