@@ -48,6 +48,11 @@ class DeadLetters(NamedTuple):
     topic: str  # empty: the user may not describe it
     waiting: dict[Place, WaitingLetters]
 
+    @property
+    def waiting_count(self) -> int:
+        """The number of letters that cannot be written."""
+        return sum(each.records for each in self.waiting.values())
+
 
 class Letter(NamedTuple):
     """A record of a dead-letter topic, with what its headers say. None: the header is missing or no number."""

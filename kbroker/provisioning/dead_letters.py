@@ -62,7 +62,7 @@ async def losses(cluster: Cluster, changes: Sequence[Change]) -> dict[str, str]:
         else:
             if told is None or not told.waiting:
                 continue
-            jobs = counted(sum(each.records for each in told.waiting.values()), "failed job")
+            jobs = counted(told.waiting_count, "failed job")
         sentences[change.name] = (
             f"{change.entry}: {jobs} will be given up without a dead letter; "
             "`kbroker group describe` tells why letters cannot be written"

@@ -113,15 +113,15 @@ async def count_partitions(cluster: Cluster, topic: str) -> int:
         return 0
 
 
-async def cleanup_policy(cluster: Cluster, topic: str) -> str:
-    """Return a topic's cleanup.policy, with "none" for an empty list; "" if the user may not read it."""
+async def cleanup_policy(cluster: Cluster, topic: str) -> str | None:
+    """Return a topic's cleanup.policy; None if the user may not read it."""
     try:
         [policy] = await admin.describe_configs(cluster, admin.TOPIC, topic, ["cleanup.policy"])
     except KafkaError as error:
         if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise
-        return ""
-    return policy.value or "none"
+        return None
+    return policy.value or ""
 
 
 async def open_reader(cluster: Cluster, topic: str, partitions: Iterable[int], **options: int) -> LogReader:
@@ -143,7 +143,7 @@ async def prepare(cluster: Cluster, topic: str, replicas: int) -> None:
                 why = (error.message or "you may not").rstrip(".")
                 raise KafkaError(error.code, f"{topic}, for the receipts, cannot be created: {why}") from None
         return
-    if await cleanup_policy(cluster, topic) not in ("", "compact"):
+    if await cleanup_policy(cluster, topic) not in (None, "compact"):
         raise ClientError(
             f"retention would delete the receipts in {topic}, and their jobs would be sent twice: run kbroker topic "
             f"alter {topic} --config cleanup.policy=compact"

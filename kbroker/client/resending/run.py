@@ -179,7 +179,7 @@ class Run:
                 f"{self._group} has no dead-letter topic that you may describe: see its "
                 "errors.deadletterqueue.topic.name"
             )
-        if waiting := sum(each.records for each in told.waiting.values()):
+        if waiting := told.waiting_count:
             self.report.notices.append(
                 f"{counted(waiting, 'dead letter')} could not be written yet: see kbroker group describe"
             )
@@ -223,7 +223,7 @@ class Run:
         compacted = {
             topic
             for topic in topics
-            if counts[topic] and "compact" in await receipts.cleanup_policy(self._cluster, topic)
+            if counts[topic] and "compact" in (await receipts.cleanup_policy(self._cluster, topic) or "")
         }
         judge = Judge(self._choice, sent, compacted)
         originals, copies = Records(self._cluster), Records(self._cluster)
