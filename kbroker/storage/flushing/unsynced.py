@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kbroker.model import TopicPartition
     from kbroker.seams import File
     from kbroker.storage.flushing.context import FlushContext
-    from kbroker.storage.journal.journal import NewGroup
+    from kbroker.storage.journal.generation import NewGroup
     from kbroker.storage.pacing.admission import Admission
     from kbroker.storage.segments.segment import Segment
 

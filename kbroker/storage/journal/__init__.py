@@ -1,7 +1,8 @@
 """The journal of a log directory: one sync makes the small writes of all its logs durable. Nobody reads records from it.
 
 - `format`: headers, groups and entries as bytes; `files`: the two files, as threads use them
-- `journal`: what is live, and where the next group goes; `segment_syncs` sync the segments whose entries become void
+- `journal` makes the files and gives each group its place; `generation`: the segments with entries in one file
+- `live_entries` retires a file, for which `segment_syncs` sync the segments
 - `replay` writes live entries into their segments at a start
 
 A *group* is the entries of one sync, as in group commit; it has nothing to do with consumer groups.

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from functools import partial
 from threading import Lock
 
-from kbroker.seams import Disk, File
-from kbroker.storage.files.failures import OF_DAMAGE, NotWritten
+from kbroker.seams import Disk, File, NotOpened
+from kbroker.storage.files.failures import OF_DAMAGE, NotWritten, passes
 from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.journal.format import (
     BLOCK_BYTES,
@@ -151,6 +151,16 @@ class JournalFiles:
     def _close(self) -> None:
         for file in self._files:
             file.close()
+
+
+def is_temporary(error: BaseException) -> bool:
+    """Tell whether no fsync has failed: space, memory or descriptors were lacking, or the directory is closed."""
+    return is_released(error) or (isinstance(error, NotWritten | NotOpened) and passes(error))
+
+
+def is_released(error: BaseException) -> bool:
+    """Tell whether nothing was written because the directory is closed."""
+    return isinstance(error, NotWritten) and error.errno == errno.ECANCELED
 
 
 def _write(file: File, parts: Sequence[bytes], at: int, *, uncached: bool = False) -> None:

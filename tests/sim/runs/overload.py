@@ -15,7 +15,7 @@ from unittest.mock import patch
 from kbroker.errors import KafkaError
 from kbroker.replication.leader import session
 from kbroker.storage.flushing import tail_reserve
-from kbroker.storage.journal import journal, segment_syncs
+from kbroker.storage.journal import journal, live_entries, segment_syncs
 from kbroker.storage.pacing import admission, pace
 from tests.sim.checks.cluster_log import StateCheck, checking_raft_messages
 from tests.sim.client import SimClient
@@ -43,7 +43,7 @@ def scaled_limits() -> Iterator[None]:
         patch.object(admission, "LIMIT_BYTES_MIN", admission.LIMIT_BYTES_MIN // SCALE),
         patch.object(tail_reserve, "TAILS_BYTES_MAX", tail_reserve.TAILS_BYTES_MAX // SCALE),
         patch.object(session, "ANSWER_BYTES_MAX", session.ANSWER_BYTES_MAX // SCALE),
-        patch.object(journal, "RETIRED_BYTES_MIN", journal.RETIRED_BYTES_MIN // SCALE),
+        patch.object(live_entries, "RETIRED_BYTES_MIN", live_entries.RETIRED_BYTES_MIN // SCALE),
         patch.object(segment_syncs, "BACKLOG_BYTES_MAX", segment_syncs.BACKLOG_BYTES_MAX // SCALE),
         patch.multiple(pace, STEP_BYTES=pace.STEP_BYTES // SCALE, BYTES_PER_SECOND_MIN=pace.BYTES_PER_SECOND_MIN // SCALE),
     ):  # fmt: skip

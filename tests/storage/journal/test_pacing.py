@@ -7,7 +7,7 @@ import errno
 import pytest
 
 from kbroker import is_compiled
-from kbroker.storage.journal import format, journal, segment_syncs
+from kbroker.storage.journal import format, live_entries, segment_syncs
 from kbroker.storage.pacing import pace
 from kbroker.storage.pacing.pace import STEP_BYTES, Pace, arising_rate
 from tests.support.journalled import JOURNAL_FILES, Logs, segment
@@ -172,7 +172,7 @@ def test_a_retirement_that_forgets_the_segments_behind_its_last_step_is_found(mo
 
 
 def test_a_checkpoint_erases_both_files_in_steps_and_never_the_one_that_takes_groups(monkeypatch):
-    monkeypatch.setattr(journal, "RETIRED_BYTES_MIN", 0)
+    monkeypatch.setattr(live_entries, "RETIRED_BYTES_MIN", 0)
     monkeypatch.setattr(pace, "STEP_BYTES", 100 << 10)
     logs = loaded()
     tick(logs, 1000)  # the first file is retired, and keeps its bytes
@@ -184,7 +184,7 @@ def test_a_checkpoint_erases_both_files_in_steps_and_never_the_one_that_takes_gr
 
     def note(what, path):
         if what == "truncate" and path in JOURNAL_FILES:
-            truncated.append((path, JOURNAL_FILES[logs.journal._active.number]))
+            truncated.append((path, JOURNAL_FILES[logs.journal._live.active.number]))
 
     logs.disk.fail = note
     logs.directory.checkpoint()

@@ -20,7 +20,7 @@ from kbroker.storage.checks.verification import verify
 from kbroker.storage.flushing import tail_reserve
 from kbroker.storage.flushing.tails import TAIL_DUE_BYTES, TAIL_SECONDS_MAX, Tails
 from kbroker.storage.health import DirectoryHealth
-from kbroker.storage.journal import journal, replay, segment_syncs
+from kbroker.storage.journal import journal, live_entries, replay, segment_syncs
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments import segment_file
 from kbroker.storage.segments.lookup import find_now
@@ -563,10 +563,10 @@ def test_a_replay_in_parts_gives_the_same_logs(logs, monkeypatch, keep):
 
 
 @pytest.mark.parametrize(
-    ("seconds", "files"), [(0, 1), (journal.RETIRED_SECONDS_MIN, 2)], ids=["quick", "slow"]
+    ("seconds", "files"), [(0, 1), (live_entries.RETIRED_SECONDS_MIN, 2)], ids=["quick", "slow"]
 )
 def test_only_a_quick_load_makes_a_file_grow_beyond_a_quarter(monkeypatch, seconds, files):
-    monkeypatch.setattr(journal, "RETIRED_BYTES_MIN", 0)
+    monkeypatch.setattr(live_entries, "RETIRED_BYTES_MIN", 0)
     logs = holding()
     wait(logs, seconds)
 

@@ -1,0 +1,301 @@
+"""`LiveEntries`: the journal's entries that a start would replay, and their retirement. Runs on the loop.
+
+Groups go to the *active* file. When that one is full they go to the other, and the first is *retired* in three stages:
+
+1. Threads sync the segments that its entries stand in for.
+2. Both headers get a new first sequence number, which makes the entries *void*.
+3. If a caller has asked for it, the file is truncated, so that deleted records cannot be read in it.
+
+The `Pacer` spreads that work, unless a caller waits for it or the journal is nearly full.
+
+Invariants
+----------
+- One file is retired at a time, and only the file that takes no groups is truncated in the background.
+- Entries become void only after their segments are synced (rule J2), and never after a failed fsync (rule J8).
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+from uuid import UUID
+
+from kbroker.cooperative import Done, Job, Queue, Steps, in_thread
+from kbroker.observe import logs
+from kbroker.storage.journal.files import JournalFiles, is_released, is_temporary
+from kbroker.storage.journal.format import BLOCK_BYTES, GROUP_HEAD_BYTES, whole_blocks
+from kbroker.storage.journal.generation import Generation
+from kbroker.storage.journal.segment_syncs import SegmentSyncs, with_backlog
+from kbroker.storage.pacing.pace import arising_rate
+
+if TYPE_CHECKING:
+    from kbroker.seams import Clock, Disk, Threads
+    from kbroker.storage.health import DirectoryHealth
+    from kbroker.storage.pacing.pacer import Pacer
+
+logger = logs.get_logger("storage")
+
+# Each retirement costs every busy log one sync. A file is retired before it is full, once it has a quarter of its largest
+# size and these bytes, and was in use for this time. So only a load that needs the rest makes it grow further.
+RETIRED_BYTES_MIN = 32 << 20
+RETIRED_SECONDS_MIN: Final = 1.0
+# The disk frees so many bytes of a file in the time in which it writes one.
+ERASED_PER_WRITTEN_BYTE: Final = 4
+# Each partition of a deleted topic waits for its entries to be void.
+_WAITERS_PER_TURN = 1000
+
+
+class LiveEntries:
+    """The generations of both files, and the callers that wait for entries to be void."""
+
+    def __init__(
+        self,
+        *,
+        disk: Disk,
+        clock: Clock,
+        threads: Threads,
+        queue: Queue,
+        pacer: Pacer,
+        health: DirectoryHealth,
+    ) -> None:
+        self._clock = clock
+        self._threads = threads
+        self._queue = queue
+        self._pacer = pacer
+        self._segment_syncs = SegmentSyncs(disk, threads, queue, pacer)
+        self._health = health
+        self._files: JournalFiles | None = None
+        self.file_bytes = 0  # the largest size of each file
+        self.takes_groups = False  # else logs sync their own files
+        self.sequence = 1  # of the next group
+        self._first = 1  # the groups before are void
+        self._oldest: dict[int, int] = {}  # by file: its first group since it was erased
+        self._urgent_to = 0  # somebody waits for the groups before to be void
+        self.active = Generation(0, clock.monotonic())
+        self._retiring: Generation | None = None
+        self._stalled = False  # its retirement has failed, and may be tried again
+        self._retiring_to = 0  # the sequence number behind its groups
+        # each waits for the groups before a sequence number to be void, or erased too
+        self._waiters: list[tuple[int, bool, Done]] = []
+        self._backlog_search_in = 0  # journalled bytes
+        self._group_bytes = 0  # a moving average
+        self._is_syncing_backlog = False
+
+    @property
+    def idle(self) -> bool:
+        """Whether no thread retires a file or syncs segments."""
+        return not self._is_syncing_backlog and (self._retiring is None or self._stalled)
+
+    @property
+    def size_bytes(self) -> int:
+        """Bytes that a start would have to replay."""
+        retiring = self._retiring
+        return self.active.end - BLOCK_BYTES + (0 if retiring is None else retiring.end - BLOCK_BYTES)
+
+    def first_offset(self, topic_id: UUID, partition: int) -> int | None:
+        """Return the offset from which a log has live entries; None if it has none."""
+        key, retiring = (topic_id, partition), self._retiring
+        if retiring is not None and key in retiring.offsets:
+            return retiring.offsets[key]
+        return self.active.offsets.get(key)
+
+    def begin(self, files: JournalFiles, sequence: int) -> None:
+        """Use files that have no live entries. The next group is `sequence`."""
+        self._files = files
+        self.sequence = self._first = sequence
+
+    # -- groups
+
+    def make_room(self, size: int) -> None:
+        """Go on in the other file, if that is free and this one is due or lacks room for `size` bytes."""
+        if self.active.segments and (self.active.end + size > self.file_bytes or self._is_due()):
+            self._retire()
+
+    def _is_due(self) -> bool:
+        active = self.active
+        is_large = active.end >= max(RETIRED_BYTES_MIN, self.file_bytes // 4)
+        return is_large and self._clock.monotonic() - active.began >= RETIRED_SECONDS_MIN
+
+    def add_group(self, size: int) -> None:
+        """Take note of a group at the end of the active file, with `size` bytes of entries."""
+        self._oldest.setdefault(self.active.number, self.sequence)
+        self._pacer.note_group(size)
+        self._backlog_search_in -= size
+        self._group_bytes += (size - self._group_bytes) // 4
+        self.sequence += 1
+        self.active.end += whole_blocks(GROUP_HEAD_BYTES + size)
+
+    def sync_backlog(self) -> None:
+        """Begin to sync the segments that have many unsynced bytes, if it is time to search for them."""
+        if self._backlog_search_in > 0 or self._is_syncing_backlog:
+            return
+        busy, self._backlog_search_in = with_backlog(
+            self.active.segments, group_bytes=self._group_bytes, burst_bytes_max=self._pacer.burst_bytes_max
+        )
+        if busy:
+            self._is_syncing_backlog = True
+            Job(
+                self._segment_syncs.sync_paced(busy, self._has_time), self._queue, self._backlog_synced
+            ).start()
+
+    def _backlog_synced(self, error: BaseException | None) -> None:
+        self._is_syncing_backlog = False
+        if error is not None and not is_temporary(error):
+            self._health.fsync_failed(error)
+
+    def _has_time(self) -> bool:
+        """Tell whether background work may be paced: nobody waits for it, and the journal is far from full."""
+        fullest = max(self.active.end, 0 if self._retiring is None else self._retiring.end)
+        return (
+            self.takes_groups
+            and self._health.failed is None
+            and self._urgent_to <= self._first
+            and fullest <= self.file_bytes * 3 // 4
+        )
+
+    # -- retiring
+
+    def retire(self, done: Done, *, erase: bool = False) -> None:
+        """Call `done` once all entries so far are void, and with `erase` gone from the files; or with an error."""
+        self._urgent_to = self.sequence
+        self.retire_paced(done, erase=erase)
+        self._pacer.wake()
+
+    def retire_paced(self, done: Done, *, erase: bool) -> None:
+        """Retire all entries so far as `retire` does, at the pace of background work."""
+        if self._health.failed is not None or self._is_over(self.sequence, erase):
+            done(self._health.failed)
+        else:
+            self._waiters.append((self.sequence, erase, done))
+            self._retire()
+
+    def _is_over(self, sequence: int, erase: bool) -> bool:
+        return sequence <= self._first and not (
+            erase and any(each < sequence for each in self._oldest.values())
+        )
+
+    def _serve_waiters(self, error: BaseException | None = None) -> None:
+        failure, waiters, self._waiters = self._health.failed or error, self._waiters, []
+        served = []
+        for sequence, erase, done in waiters:
+            if failure is not None or self._is_over(sequence, erase):
+                served.append(done)
+            else:
+                self._waiters.append((sequence, erase, done))
+        if self._waiters:
+            self._retire()
+        self._tell(served, failure)
+
+    def _tell(self, waiters: list[Done], failure: BaseException | None) -> None:
+        if later := waiters[_WAITERS_PER_TURN:]:
+            self._threads.run(_nothing, lambda result, error: self._tell(later, failure))
+        for done in waiters[:_WAITERS_PER_TURN]:
+            try:
+                done(failure)
+            except Exception as raised:  # a door: the other waiters are served
+                logger.exception("a wait for the journal failed", raised)
+
+    def _retire(self) -> None:
+        """Go on in the other file and retire this one, unless the other one is not free yet, or must be erased first."""
+        if self._retiring is not None:
+            return
+        other = Generation(1 - self.active.number, self._clock.monotonic())
+        if self._must_erase(other.number):
+            self._retiring, self._retiring_to = other, self._first
+        else:
+            self._retiring, self._retiring_to, self.active = self.active, self.sequence, other
+        self._begin_retirement(self._retiring)
+
+    def _must_erase(self, number: int) -> bool:
+        oldest = self._oldest.get(number, self.sequence)
+        return any(erase and oldest < sequence for sequence, erase, _ in self._waiters)
+
+    def _begin_retirement(self, old: Generation) -> None:
+        if old is self._retiring:
+            self._stalled = False
+            Job(
+                self._retirement(old),
+                self._queue,
+                partial(self._retirement_ended, old),
+                expected=(Exception,),
+            ).start()
+
+    def _retirement(self, old: Generation) -> Steps[None]:
+        """Sync a file's segments, make its entries void, and erase it on request. `retire_now` may overtake it."""
+        files, has_time = self._files, partial(self._may_pace, old)
+        assert files is not None
+        arising = arising_rate(old.end, len(old.segments), self.active.began - old.began)
+        yield from self._segment_syncs.sync_all(old.segments, has_time, arising)
+        if old is not self._retiring or self._health.failed is not None:  # rule J8: the entries stay
+            return
+        yield in_thread(self._threads, files.void, self._retiring_to)
+        old.segments, old.offsets = {}, {}  # their logs need not wait for the erasure
+        if self._must_erase(old.number):
+            yield from self._erasure(files, old)
+
+    def _erasure(self, files: JournalFiles, old: Generation) -> Steps[None]:
+        yield from self._pacer.run(
+            partial(self._erase_some, files, old), partial(self._is_erasing, files, old)
+        )
+        if old is self._retiring:
+            yield in_thread(self._threads, files.erase, old.number)
+        if old is self._retiring:
+            del self._oldest[old.number]
+
+    def _may_pace(self, old: Generation) -> bool:
+        return old is self._retiring and self._has_time()
+
+    def _is_erasing(self, files: JournalFiles, old: Generation) -> bool:
+        return self._may_pace(old) and files.void_bytes(old.number) > 0
+
+    def _erase_some(self, files: JournalFiles, old: Generation, step_bytes: int) -> Steps[int]:
+        yield in_thread(
+            self._threads, files.erase, old.number, whole_blocks(ERASED_PER_WRITTEN_BYTE * step_bytes)
+        )
+        return step_bytes
+
+    def _retirement_ended(self, old: Generation, error: BaseException | None) -> None:
+        if error is not None or self._health.failed is not None:
+            self._not_retired(old, error)
+        elif old is self._retiring:
+            self._retiring, self._first = None, self._retiring_to
+            self._serve_waiters()
+
+    def _not_retired(self, old: Generation, error: BaseException | None) -> None:
+        """Keep the entries, and tell the waiters: a stop must not wait for space or descriptors."""
+        if error is not None and not is_temporary(error):
+            self._health.fsync_failed(error)
+        if old is not self._retiring:
+            return
+        self._stalled = True
+        if self._health.failed is not None:
+            self.takes_groups = False
+        elif error is not None and not is_released(error):
+            self._health.try_again("journal not retired", partial(self._begin_retirement, old), error)
+        self._serve_waiters(error)
+
+    def retire_now(self, *, erase: bool = False) -> None:
+        """Sync all segments and make all entries void, on the loop. OSError."""
+        files, retiring = self._files, self._retiring
+        assert files is not None
+        try:
+            active = self.active.segments
+            self._segment_syncs.sync_now(active if retiring is None else retiring.segments | active)
+            if self._health.failed is not None:
+                raise OSError(str(self._health.failed))
+            files.void(self.sequence)
+            if erase:
+                for number in self._oldest:
+                    files.erase(number)
+        except OSError as error:
+            if not is_temporary(error) and self._health.failed is None:
+                self._health.fsync_failed(error)
+            raise
+        self._first, self._retiring = self.sequence, None
+        self.active = Generation(self.active.number, self._clock.monotonic())
+        if self._waiters:  # not from inside the caller's change
+            self._threads.run(_nothing, lambda result, error: self._serve_waiters())
+
+
+def _nothing() -> None:
+    """Do nothing in a thread: what follows it runs in a later turn."""
