@@ -3,7 +3,7 @@
 frames       requests as bytes, built once before the clock starts
 client       what a case needs beside its load: connect, create and delete topics, ask for ends
 generator    the loads: they cost as little as Python can, and say how busy they were
-librdkafka   the loads that go through confluent-kafka
+librdkafka   a consumer of confluent-kafka
 machine      CPU and memory of a process, the disk, what machine this is
 brokers      the two of them behind one interface
 cases        what is measured: one function each

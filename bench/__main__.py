@@ -18,7 +18,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import product
@@ -26,10 +26,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench import cloud_disk, common, comparison, keyed, keyed_rows, machine, report
-from bench.brokers import COMPILED, ROOT, Peer, alive, make_certificate
+from bench.brokers import COMPILED, ROOT, alive, make_certificate
 from bench.builds import build_of
 from bench.cases import (
-    BY_ROUNDS,
     COMPARED_ONCE,
     FRESH,
     FRESH_BY_ROUNDS,
@@ -37,7 +36,6 @@ from bench.cases import (
     KEYED,
     LOADED,
     ON_REQUEST,
-    OWN_BROKER_BY_ROUNDS,
     SIDE_BY_SIDE,
 )
 from bench.common import Bench, StallsChoice
@@ -59,7 +57,7 @@ QUICK = {"seconds": 1.0, "rounds": 1, "warm_kafka": 8.0, "warm_kbroker": 1.0}
 # Two builds of one broker differ by little: many short pairs show it.
 COMPARED = {"seconds": 1.5, "rounds": 12, "warm_kafka": 0.0, "warm_kbroker": 3.0}
 KEYED_PAIRS = 6  # the fewest that give a confidence interval
-COMPARED_CASES = ("produce", "sync", "small", "fetch")
+COMPARED_CASES = ("produce", "sync", "fetch")
 PAGE_RESULT = "page.json"
 
 Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, Scene, Profile, Client)
@@ -170,7 +168,7 @@ def options(argv: list[str]) -> argparse.Namespace:
         )
     else:
         asked.only = asked.only.split(",")
-    comparable = BY_ROUNDS | FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS | KEYED | COMPARED_ONCE | {*SIDE_BY_SIDE}
+    comparable = FRESH_BY_ROUNDS | KEYED | COMPARED_ONCE | {*SIDE_BY_SIDE, *LOADED}
     if asked.before and (single := set(asked.only) - comparable):
         parser.error(f"--before takes turns by rounds, which {', '.join(sorted(single))} cannot")
     if unknown := set(asked.only) - set(names):
@@ -264,21 +262,14 @@ def main(argv: list[str]) -> int:
 def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
     """All cases, each on one broker and right after it on the other, loads round by round: a machine that is slower for a
     while is so for both. One that fails is reported and does not stop the others."""
-    fresh_cases = dict(FRESH)
-    if BEFORE in names:
-        fresh_cases |= {
-            case: partial(run_on_new_broker, load)
-            for case, load in LOADED.items()
-            if case in OWN_BROKER_BY_ROUNDS
-        }
-    for case, fresh in fresh_cases.items():
+    for case, fresh in FRESH.items():
         if case not in asked.only:
             continue
         brokers = [name for name in names if name != "kafka" or case not in KBROKER_ONLY]
         turns, parts = 1, [bench]
         if BEFORE in names and case in KEYED:
             turns, parts = bench.keyed.rounds, [replace(bench, keyed=one) for one in bench.keyed.singles()]
-        elif BEFORE in names and case in FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS:
+        elif BEFORE in names and case in FRESH_BY_ROUNDS:
             turns, parts = bench.rounds, [replace(bench, rounds=1)]
         for part, turn in product(parts, range(turns)):
             for name in reversed(brokers) if turn % 2 else brokers:
@@ -286,7 +277,7 @@ def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
     for case, measure in SIDE_BY_SIDE.items():
         if case in asked.only:
             bench.attempt(" and ".join(names), case, partial(measure, bench, names))
-    wanted = [case for case in LOADED if case in asked.only and case not in fresh_cases]
+    wanted = [case for case in LOADED if case in asked.only]
     if wanted:
         bench.attempt(" and ".join(names), "loads", partial(run_loaded, bench, names, wanted, asked))
     return bench.failed
@@ -323,25 +314,19 @@ def run_page(
     bench.say(f"to write the pages: python -m bench.page {folder / PAGE_RESULT}")
 
 
-def run_on_new_broker(load: Callable[[Bench, Peer], None], bench: Bench, name: str) -> None:
-    with common.running(bench.new_peer(name)) as peer:
-        load(bench, peer)
-
-
 def run_loaded(bench: Bench, names: list[str], wanted: list[str], asked: argparse.Namespace) -> None:
     """Both brokers stand all the time, the one that is not measured has nothing to do."""
-    tls = any(case.startswith("tls") for case in wanted)
     with contextlib.ExitStack() as until_then:
         peers = {}
         for name in names:
-            peers[name] = until_then.enter_context(common.running(bench.new_peer(name, tls=tls)))
+            peers[name] = until_then.enter_context(common.running(bench.new_peer(name)))
             seconds = asked.warm_kafka if name == "kafka" else asked.warm_kbroker
             bench.say(f"{name}: warming, {seconds:g} s")
-            common.warm(peers[name], seconds, tls=tls)
+            common.warm(peers[name], seconds)
         others = machine.Others(*(peer.pid for peer in peers.values()))
         for case in wanted:
             working = dict(peers)
-            for turn in range(bench.rounds if case in BY_ROUNDS else 1):
+            for turn in range(bench.rounds):
                 order = list(working.items())
                 # who comes second finds the machine as the first one left it
                 for name, peer in reversed(order) if turn % 2 else order:

@@ -1,6 +1,6 @@
 """What is measured: the table of cases. A case knows a running broker and where its figures go, nothing else.
 
-LOADED cases run one after the other on one broker that has been warmed; FRESH ones start their own. SIDE_BY_SIDE
+LOADED cases measure one round on a broker that has been warmed; FRESH ones start their own. SIDE_BY_SIDE
 ones start all brokers, and let them take turns.
 """
 
@@ -10,19 +10,15 @@ from collections.abc import Callable
 from functools import partial
 
 from bench import (
-    authorization,
     balance,
     bucket,
     bursts,
     churn,
-    cluster_life,
     compaction,
     consumer_groups,
     fresh,
-    groups,
     keyed,
     loaded,
-    logins,
     neighbours,
     replicated,
     scrape,
@@ -46,16 +42,12 @@ KBROKER_ONLY = frozenset(
         "fsync-start",
         "fsync-memory",
         "fsync-latency",
-        "group-memory",
         "scrape",
         "counting",
         "failover",
         "silence",
-        "catch-up",
         "balance",
         "bucket",
-        "authorization",
-        "cluster-kills",
         "churn",
         "wide",
         "stalls",
@@ -64,13 +56,8 @@ KBROKER_ONLY = frozenset(
 )
 
 # They run only if --only names them.
-ON_REQUEST = frozenset({"disk", "bucket", "churn", "stalls", "profiles", "transaction-round", *bursts.CASES})
+ON_REQUEST = frozenset({"disk", "bucket", "churn", "stalls", "profiles", *bursts.CASES})
 
-# They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
-# do all of theirs at once.
-BY_ROUNDS = frozenset(
-    {"produce", "sync", "small", "fetch", "rdkafka", "latency", "rdkafka-latency", "tls-produce", "tls-fetch"}
-)
 
 # These start their own brokers, and can do so for each round: two builds take turns.
 FRESH_BY_ROUNDS = frozenset(
@@ -83,8 +70,6 @@ KEYED = frozenset({"keyed", "deployed"})
 # These are long. Of two builds, each runs all of the case once.
 COMPARED_ONCE = frozenset({"wide", "compaction", "silence"})
 
-# These loads leave groups behind. When two builds take turns, each round gets a new broker.
-OWN_BROKER_BY_ROUNDS = frozenset({"rebalance", "commits", "group-consume", "transaction-round"})
 
 FRESH: dict[str, Callable[[Bench, str], None]] = {
     "start": fresh.start_up,
@@ -96,7 +81,6 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "fsync-start": partial(fresh.start_up, fsync=True),
     "fsync-memory": partial(fresh.memory, fsync=True),
     "fsync-latency": fresh.fsync_latency,
-    "group-memory": groups.memory,
     "consumer-groups": consumer_groups.consumer_groups,
     "streams-groups": streams_groups.streams_groups,
     "transactions": transactions.transactions,
@@ -105,18 +89,13 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "deployed": keyed.deployed,
     "wide": wide.wide,
     "compaction": compaction.compaction,
-    "logins": logins.logins,
     "neighbours": neighbours.neighbours,
     "scrape": scrape.scrape,
     "counting": scrape.counting,
-    "authorization": authorization.authorization,
-    "cluster": cluster_life.life,
-    "cluster-kills": cluster_life.kills,
     "churn": churn.churn,
     "replicated": replicated.loads,
     "failover": replicated.failover,
     "silence": replicated.silence,
-    "catch-up": replicated.catch_up,
     "balance": balance.balance,
     "bucket": bucket.bucket,
     "stalls": stalls,
@@ -126,17 +105,6 @@ SIDE_BY_SIDE: dict[str, Callable[[Bench, list[str]], None]] = {"profiles": profi
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "produce": loaded.produce,
     "sync": loaded.sync,
-    "small": loaded.small,
     "fetch": loaded.fetch,
-    "rdkafka": loaded.rdkafka,
     "latency": loaded.latency,
-    "rdkafka-latency": loaded.rdkafka_latency,
-    "tls-produce": loaded.tls_produce,
-    "tls-fetch": loaded.tls_fetch,
-    "rebalance": groups.rebalance,
-    "commits": groups.commits,
-    "group-consume": groups.consume,
-    "transaction-round": transactions.one_round,
-    "topics": loaded.topics,
-    "loaded": loaded.loaded,
 }

@@ -37,13 +37,6 @@ def trusting(chain: str) -> ssl.SSLContext:
     return context
 
 
-def tls_of(address: Address) -> str:
-    """The version and cipher suite that a connection ends up with."""
-    with address.connect() as sock:
-        assert isinstance(sock, ssl.SSLSocket)
-        return f"{sock.version()}, {(sock.cipher() or ('none',))[0]}"
-
-
 def wait_in_kernel(sock: socket.socket, seconds: int) -> None:
     """Blocking with a limit, but without the poll() that Python adds to every call on a socket with a timeout."""
     sock.settimeout(None)

@@ -216,7 +216,7 @@ def sync_frames(name: str, connections: int) -> list[bytes]:
     return [frames.produce(name, i % PARTITIONS, record.data) for i in range(connections)]
 
 
-def warm(peer: Peer, seconds: float, *, tls: bool) -> None:
+def warm(peer: Peer, seconds: float) -> None:
     """All the loads in turn, little by little: what Kafka's compiler needs before it is itself."""
     batch, small = frames.batch_of_size(REQUEST_SIZE, 1024), frames.batch(100, 100)
     until = time.monotonic() + seconds
@@ -224,11 +224,10 @@ def warm(peer: Peer, seconds: float, *, tls: bool) -> None:
         size = frames.produce_answer_size(name)
         first = True
         while first or time.monotonic() < until:
-            for address in [peer.plain, peer.tls] if tls else [peer.plain]:
-                produced(address, name, batch, seconds=1, requests_max=1_000)
-                if first:
-                    plan = fetch_plan(address, name, batch)
-                generator.fetches(address, plan, seconds=0.5)
+            produced(peer.plain, name, batch, seconds=1, requests_max=1_000)
+            if first:
+                plan = fetch_plan(peer.plain, name, batch)
+            generator.fetches(peer.plain, plan, seconds=0.5)
             produced(peer.plain, name, small, seconds=0.5, requests_max=5_000)
             for connections in (1, 16):
                 sent = sync_frames(name, connections)

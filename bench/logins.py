@@ -1,103 +1,27 @@
-"""New connections a second: with a full mutual TLS handshake, and with a SCRAM login over TLS and without.
+"""A SCRAM login in steps, so that one thread can keep many logins under way.
 
 Each connection asks ApiVersions first, as clients do. The client derives its SCRAM key once, or it would measure itself.
 """
 
 from __future__ import annotations
 
-import select
 import socket
 import ssl
 import struct
-import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator
 from contextlib import closing
 from functools import partial
 from typing import Any
 
-from bench import client, frames, secured
-from bench.brokers import Certificate, Meter
-from bench.client import Address
-from bench.common import Bench, running
-from bench.generator import AGAIN, SILENCE_S_MAX, Run, Stopwatch
-from bench.secured import ITERATIONS, PASSWORD, SALT, USER
+from bench import frames
+from bench.generator import AGAIN
+from bench.secured import USER
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import RESPONSES, security
 from kbroker.security.sasl.scram import SHA_512, ScramClient
-from tools.kafka import free_port
-
-AT_ONCE = 16
-# Rounds of each kind before those that count: Kafka's compiler needs them.
-WARM_ROUNDS = {"kafka": 3.0, "kbroker": 0.2}
-ROUND_SHARE = 2 / 3  # of the usual length of a round
-PROTOCOLS = {
-    "mtls": "SSL",
-    "scram_tls": "SASL_SSL",
-    "scram": "SASL_PLAINTEXT",
-}  # by metric, which names the listener
 
 # Pauses until the descriptor that it yields is readable.
 Steps = Generator[int, None, Any]
-
-
-def logins(bench: Bench, name: str) -> None:
-    assert bench.certificate is not None
-    ports = {key: free_port() for key in PROTOCOLS}
-    peer = bench.new_peer(name, tls=True, config=_options(bench.certificate))
-    for key, port in ports.items():
-        peer.add_listener(key.upper(), PROTOCOLS[key], port)
-    salted = SHA_512.salted_password(PASSWORD, SALT, ITERATIONS)
-    tls = client.trusting(str(bench.certificate.chain))
-    tls.load_cert_chain(bench.certificate.chain, bench.certificate.key)
-    loads = {
-        "mtls": partial(log_in, ports["mtls"], tls, None),
-        "scram_tls": partial(log_in, ports["scram_tls"], tls, salted),
-        "scram": partial(log_in, ports["scram"], None, salted),
-    }
-    with running(peer):
-        secured.create_user(peer.plain)
-        client.create_topic(peer.plain, "after-the-user", 1)  # a broker that leads it knows the user, too
-        bench.notes.append(f"TLS of logins at {name}: {client.tls_of(Address(ports['mtls'], tls))}, RSA 2048")
-        for load in loads.values():
-            _repeat(load, WARM_ROUNDS[name] * bench.seconds)
-        for key, load in loads.items():
-            for _ in range(bench.rounds):
-                meter = Meter(peer)
-                run = _repeat(load, ROUND_SHARE * bench.seconds)
-                bench.put(name, key, run.requests / run.seconds)
-                bench.put(name, f"{key}_cpu", meter.cpu_s() / run.requests * 1e6)
-                bench.put_run(name, key, run)
-            bench.told(name, key, f"{key}_cpu")
-
-
-def _options(certificate: Certificate) -> dict[str, str]:
-    return secured.login_options(certificate) | {
-        "listener.name.scram.scram-sha-512.sasl.jaas.config": secured.JAAS,
-        "listener.name.mtls.ssl.client.auth": "required",
-    }
-
-
-def _repeat(begin: Callable[[], Iterator[int]], seconds: float) -> Run:
-    """Keep AT_ONCE connections under way until the time is over."""
-    waiting: dict[int, Iterator[int]] = {}
-    poll, watch, done = select.poll(), Stopwatch(), 0
-    while (more := time.perf_counter() < watch.wall + seconds) or waiting:
-        if more and len(waiting) < AT_ONCE:
-            ready = [begin()]
-        else:
-            descriptors = [fd for fd, _ in poll.poll(SILENCE_S_MAX * 1000)]
-            if not descriptors:
-                raise TimeoutError(f"no answer for {SILENCE_S_MAX} s")
-            ready = [waiting.pop(fd) for fd in descriptors]
-            for fd in descriptors:
-                poll.unregister(fd)
-        for steps in ready:
-            if (fd := next(steps, None)) is None:
-                done += 1
-            else:
-                waiting[fd] = steps
-                poll.register(fd, select.POLLIN)
-    return watch.run(done, 0)
 
 
 def log_in(port: int, tls: ssl.SSLContext | None, salted: bytes | None) -> Steps:

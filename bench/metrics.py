@@ -265,22 +265,10 @@ METRICS = (
     _less("sync1_cpu", "the same: server CPU", "us/request", 0.5, digits=1),
     _more("sync16", "sync round trips, 100 B, acks=all, 16 connections", "requests/s", 1.6),
     _less("sync16_cpu", "the same: server CPU", "us/request", 0.5, digits=1),
-    _more("small", "produce, 100 B records, 100 in a request, 6 connections x 5 in flight", "records/s"),
-    _less("small_cpu", "the same: server CPU", "s/million records", digits=2),
     _more("fetch", "fetch, 1 MiB answers, warm page cache, 6 connections", "MB/s", 0.9),
     _less("fetch_cpu", "the same: server CPU", "s/GB", 1.1, digits=3),
-    _more("rd_produce", "produce by librdkafka, 1 KiB records, acks=all", "MB/s", 1.2),
-    _less("rd_produce_cpu", "the same: server CPU", "s/GB", digits=2),
-    _more("rd_consume", "consume by librdkafka, 1 KiB records", "MB/s", 1.0),
-    _less("rd_consume_cpu", "the same: server CPU", "s/GB", digits=2),
     _less("e2e_p50", "end to end at 1,000 records/s, long poll, median", "ms", 0.6, digits=2),
     _less("e2e_p99", "the same: 99th percentile", "ms", 0.6, digits=2),
-    _less("rd_e2e_p50", "end to end at 1,000 records/s by librdkafka, median", "ms", 0.6, digits=2),
-    _less("rd_e2e_p99", "the same: 99th percentile", "ms", 0.6, digits=2),
-    _less(
-        "rebalance", "one member more in a group of 99: until all have their assignments", "ms", 0.7, digits=1
-    ),
-    _less("rebalance_cpu", "one member more, and one less again: server CPU", "ms", digits=1),
     _less(
         "heartbeat_cpu",
         "consumer protocol, 5,000 heartbeats/s: server CPU",
@@ -296,31 +284,9 @@ METRICS = (
         digits=1,
     ),
     _less("streams_join", "a member joins a streams group: until it has its tasks", "s", 0.5, digits=2),
-    _less(
-        "commit_cpu",
-        "1,000 groups that commit 10 partitions each second: server CPU",
-        "us/commit",
-        0.7,
-        digits=1,
-    ),
-    _more("group_consume", "consume by librdkafka through a group, 1 KiB records", "MB/s", 1.0),
-    _less("group_consume_cpu", "the same: server CPU", "s/GB", digits=2),
     _less("start", "start to first acknowledged produce", "s", 0.1, limit=0.4, digits=3),
     _less("idle", "memory after the start (proportional set size)", "MB", 0.12),
     _less("connections", "memory with 2,000 idle connections, nothing else done", "MB"),
-    _less("connections_loaded", "memory after all the loads, with 2,000 connections", "MB", 0.05),
-    _less("loaded", "memory after all the loads", "MB"),
-    _less("topics", "1,000 topics in one request", "s", 1.0, digits=2),
-    _more("tls_produce", "produce over TLS 1.3, as above", "MB/s", 1.0),
-    _less("tls_produce_cpu", "the same: server CPU", "s/GB", digits=2),
-    _more("tls_fetch", "fetch over TLS 1.3, as above", "MB/s", 1.0),
-    _less("tls_fetch_cpu", "the same: server CPU", "s/GB", digits=2),
-    _more("mtls", "mutual TLS 1.3 handshakes, 16 at a time", "connections/s", 1.0),
-    _less("mtls_cpu", "the same: server CPU", "us/connection"),
-    _more("scram_tls", "SCRAM-SHA-512 logins over TLS 1.3, 16 at a time", "connections/s", 1.0),
-    _less("scram_tls_cpu", "the same: server CPU", "us/connection"),
-    _more("scram", "SCRAM-SHA-512 logins without TLS, 16 at a time", "connections/s", 1.0),
-    _less("scram_cpu", "the same: server CPU", "us/connection"),
     _more(
         "fsync_produce",
         "produce with fsync before ack, against Kafka without",
@@ -393,26 +359,9 @@ METRICS = (
         "counting_cpu", "server CPU that metrics add to a small Produce", "us/request", limit=0.5, digits=2
     ),
     _less("counting_large", "the same for one of 64 KiB", "%", limit=1.0, digits=1),
-    _less(
-        "acl_produce", "server CPU that 10,000 ACLs add to a small Produce", "us/request", limit=0.3, digits=2
-    ),
-    _less("acl_produce_common", "the same by the handler", "us/request", limit=0.3, digits=2),
-    _less("acl_fetch", "the same for a small Fetch", "us/request", limit=0.3, digits=2),
     _less("scrape", "scrape of 10,000 partitions with a group's lag in each", "ms", limit=200.0),
     _less("scrape_p99", "the same: 99th percentile of a produce during scrapes", "ms", digits=2),
     _less("scrape_p99_without", "the same without scrapes", "ms", digits=2),
-    _less(
-        "cluster_start",
-        "three brokers: from the first start to an acknowledged record",
-        "s",
-        limit=1.5,
-        digits=2,
-    ),
-    _less("cluster_restart", "the same after all three were killed", "s", limit=3.0, digits=2),
-    _less("cluster_idle", "three idle brokers: memory", "MB", limit=150.0),
-    _less("cluster_idle_cpu", "the same: CPU", "% of a core", limit=5.0, digits=1),
-    _less("cluster_topics", "three brokers: 1,000 topics in one request", "s", 1.0, digits=3),
-    _less("cluster_kill", "from the kill of a broker to a new topic, the worst", "s", limit=3.0, digits=2),
     _less(
         "churn_memory", "topics, groups and transactional ids come and go: a broker's memory", "MB", digits=1
     ),
@@ -439,10 +388,6 @@ METRICS = (
     ),
     _less("failover_silent_worst", "the same: the worst", "s", limit=15.0, digits=1),
     _less("failover_many", "failover with 10,000 partitions that hold a record", "s", limit=5.0, digits=2),
-    _more("catch_up", "a follower catches up, against the bare loop", "MB/s", 0.7, against="catch_up_bare"),
-    _more(
-        "catch_up_bare", "bare loop: 12 appends of 1 MiB, then four threads fdatasync the six files", "MB/s"
-    ),
     _less("settled_p50", "500 records/s with acks=all and fsync before a balance, median", "ms", digits=1),
     _less("settled_p99", "the same: 99th percentile", "ms", digits=1),
     _less("balance_p50", "the same during a balance from 3 to 5 brokers, median", "ms", digits=1),
@@ -489,12 +434,6 @@ METRICS = (
         digits=2,
     ),
     _less("partition_used_kb", "memory per idle partition that holds a record", "KB", limit=4.0, digits=2),
-    _less(
-        "groups_partition_kb", "memory per idle partition of __consumer_offsets", "KB", limit=4.0, digits=2
-    ),
-    _less(
-        "member_kb", "memory per member of a group of 100, its connection closed", "KB", limit=10.0, digits=2
-    ),
     _less("txn_id_kb", "memory per idle transactional id", "KB", limit=2.0, digits=2),
     _less("connection_kb", "memory per idle connection", "KB", limit=3.0, digits=2),
 )

@@ -1,4 +1,4 @@
-"""Partitions with three replicas and acks=all: throughput, latency, failover and catching up."""
+"""Partitions with three replicas and acks=all: throughput, latency and failover."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from functools import partial
 
 from bench import client, frames, generator, machine
 from bench.brokers import ROOT
-from bench.cluster_life import kills_of
 from bench.clusters import NODES, WAIT_S_MAX, Cluster, running_cluster, until
 from bench.common import GB, IN_FLIGHT, MB, PARTITIONS, REQUEST_SIZE, Bench, disk_beside, put_delays
 from bench.generator import Run
@@ -25,6 +24,7 @@ from kbroker.cluster.sessions import LONG_SESSION_SECONDS
 KAFKA_WARM_ROUNDS = 24
 # Records per second of the latency case where Kafka has not run; else a tenth of its round trips.
 LATENCY_RATE = 100
+KILLS = 50
 
 
 def loads(bench: Bench, name: str) -> None:
@@ -145,6 +145,11 @@ def failover(bench: Bench, name: str) -> None:
     bench.told(name, "failover", "failover_worst")
 
 
+def kills_of(bench: Bench) -> int:
+    """Return the number of kills: fewer in a quick run."""
+    return KILLS if bench.rounds > 1 else 4
+
+
 def silence(bench: Bench, name: str) -> None:
     """Time the next acknowledged record after a leader goes silent. A round stops the controller, then another broker."""
     took = []
@@ -195,24 +200,3 @@ def _send(producer: subprocess.Popen[str]) -> float:
         if not (seconds := producer.stdout.readline()):
             raise RuntimeError("librdkafka did not deliver its record; its output is above")
     return float(seconds)
-
-
-def catch_up(bench: Bench, name: str) -> None:
-    """Write while a broker is away; time it from serving again until it is in sync."""
-    with running_cluster(bench, name, fsync=True) as cluster:
-        for _ in range(bench.rounds):
-            with _topic(cluster, "behind") as topic:
-                cluster.brokers[2].kill()
-                for partition in range(PARTITIONS):
-                    until(partial(cluster.takes_record, topic, partition))
-                run = _produce(cluster, topic, seconds=60, requests_max=bench.requests_max(2 * REQUEST_SIZE))
-                with bench.page_cache():
-                    cluster.brokers[2].launch()
-                    until(lambda: cluster.metadata("none").brokers == len(NODES))
-                    began = time.perf_counter()
-                    cluster.until_in_sync(topic)
-                    bench.put(name, "catch_up", run.bytes / (time.perf_counter() - began) / MB)
-            with bench.page_cache():
-                appends = machine.grouped_appends(bench.folder, bytes(1 << 20), seconds=1, group=12)
-            bench.put(name, "catch_up_bare", appends * (1 << 20) / MB)
-    bench.told(name, "catch_up", "catch_up_bare")

@@ -16,7 +16,7 @@ LISTENER, PROTOCOL = "SCRAM_TLS", "SASL_SSL"
 USER, PASSWORD, SALT, ITERATIONS = "bench", "secret", b"salt", 4096
 JAAS = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-CREATE_ACLS, TOPIC, GROUP, LITERAL, PREFIXED, ALL, ALLOW = 30, 2, 3, 3, 4, 2, 3
+CREATE_ACLS, TOPIC, GROUP, PREFIXED, ALL, ALLOW = 30, 2, 3, 4, 2, 3
 
 Acl = tuple[int, str, int, str]  # resource type, name, pattern type, user
 

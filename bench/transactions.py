@@ -37,13 +37,6 @@ def transactions(bench: Bench, name: str) -> None:
     bench.told(name, *(key for key in bench.values if "txn" in key))
 
 
-def one_round(bench: Bench, peer: Peer) -> None:
-    """Measure the row of many producers alone, so that two builds can take turns at it."""
-    client.create_topic(peer.plain, "warm-txn", PARTITIONS)
-    _run(peer, "warm-txn", producers=max(PRODUCERS), seconds=bench.seconds / 2)
-    _round(bench, peer, f"txn{max(PRODUCERS)}", 0, max(PRODUCERS))
-
-
 def _round(bench: Bench, peer: Peer, key: str, turn: int, producers: int) -> None:
     """Run one round. Afterwards each committed transaction must have its records and markers in the logs."""
     limit = bench.requests_max(RECORDS * VALUE_BYTES)

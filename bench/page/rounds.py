@@ -48,7 +48,7 @@ def _loaded(bench: Bench, step: Step, warm_s: Mapping[str, float]) -> Iterator[R
             peers[broker] = stack.enter_context(
                 common.running(bench.new_peer(broker, fsync=broker in SYNCED))
             )
-            common.warm(peers[broker], warm_s[KAFKA if broker == KAFKA else KBROKER], tls=False)
+            common.warm(peers[broker], warm_s[KAFKA if broker == KAFKA else KBROKER])
 
         def one_round(load: Load, broker: str) -> None:
             os.sync()

@@ -15,11 +15,11 @@ from pathlib import Path
 import kbroker
 from bench import keyed, machine, report
 from bench.brokers import ROOT
-from bench.cluster_life import kills_of
 from bench.common import OTHERS, Bench
 from bench.page.plan import KBROKER, Step
 from bench.page.result import Method, Result
 from bench.page.rounds import Round, latency_s
+from bench.replicated import kills_of
 from tools import kafka
 
 # A step may take this many times its usual length, and this much more.
