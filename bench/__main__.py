@@ -25,8 +25,8 @@ from itertools import product
 from pathlib import Path
 from typing import TypeVar
 
-from bench import cloud_disk, common, comparison, keyed, keyed_rows, machine, report
-from bench.brokers import COMPILED, ROOT, alive, make_certificate
+from bench import cloud_disk, common, comparison, keyed, keyed_rows, loaded, machine, report
+from bench.brokers import COMPILED, ROOT, make_certificate
 from bench.builds import build_of
 from bench.cases import (
     COMPARED_ONCE,
@@ -49,15 +49,13 @@ from bench.stalls.case import SCENES
 from bench.stalls.stage import Scene
 from tools import kafka
 
-# Others' share of the machine from which on the figures are not to be trusted.
-QUIET = 0.10
-
 FULL = {"seconds": 3.0, "rounds": 3, "warm_kafka": 25.0, "warm_kbroker": 3.0}
 QUICK = {"seconds": 1.0, "rounds": 1, "warm_kafka": 8.0, "warm_kbroker": 1.0}
 # Two builds of one broker differ by little: many short pairs show it.
 COMPARED = {"seconds": 1.5, "rounds": 12, "warm_kafka": 0.0, "warm_kbroker": 3.0}
 KEYED_PAIRS = 6  # the fewest that give a confidence interval
 COMPARED_CASES = ("produce", "sync", "fetch")
+FSYNC_CASES = ", ".join(("start", "memory", *LOADED))
 PAGE_RESULT = "page.json"
 
 Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, Scene, Profile, Client)
@@ -84,12 +82,25 @@ def options(argv: list[str]) -> argparse.Namespace:
         type=float,
         help="for --page: end within this time, and leave out the steps that do not fit",
     )
+    parser.add_argument(
+        "--fsync",
+        action="store_true",
+        help=f"for {FSYNC_CASES}: kbroker syncs before it acknowledges, as with --page",
+    )
+    parser.add_argument(
+        "--option",
+        type=_option,
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="a broker option for kbroker in all cases, but not for the build of --before; may be repeated",
+    )
     parser.add_argument("--peer", choices=("both", "kbroker", "kafka"), default="both")
     parser.add_argument(
         "--quick", action="store_true", help="one short round of each: to see that all of it runs"
     )
     parser.add_argument(
-        "--seconds", type=float, help="length of a round (3; keyed: 62 at a fixed rate, else 6)"
+        "--seconds", type=float, help="length of a round (3; latency: 62; keyed: 62 at a fixed rate, else 6)"
     )
     parser.add_argument(
         "--rounds",
@@ -150,6 +161,9 @@ def options(argv: list[str]) -> argparse.Namespace:
     for name, value in (QUICK if asked.quick else COMPARED if asked.before else FULL).items():
         if getattr(asked, name, None) is None:
             setattr(asked, name, value)
+    asked.warm_s = {"kafka": asked.warm_kafka, "kbroker": asked.warm_kbroker}
+    if asked.page and (asked.fsync or asked.option):
+        parser.error("--page sets the brokers' options itself: leave out --fsync and --option")
     if asked.page and asked.before:
         parser.error("--page compares with Kafka: leave out --before")
     if asked.page and asked.disk == CLOUD:
@@ -176,6 +190,13 @@ def options(argv: list[str]) -> argparse.Namespace:
     if set(asked.only) <= KBROKER_ONLY:
         asked.peer = "kbroker"
     return asked
+
+
+def _option(text: str) -> tuple[str, str]:
+    name, equals, value = text.partition("=")
+    if not (name and equals):
+        raise argparse.ArgumentTypeError(f"write NAME=VALUE, not {text!r}")
+    return name, value
 
 
 def _chosen(known: Sequence[Named], text: str) -> tuple[Named, ...]:
@@ -220,11 +241,14 @@ def main(argv: list[str]) -> int:
     facts["kbroker's Python"] = machine.python_facts(asked.kbroker_python)
     facts["kbroker"] = "from its sources" if asked.source else "compiled"
     facts["rounds"] = f"{asked.rounds} of {asked.seconds:g} s, medians"
+    facts[f"kbroker in {FSYNC_CASES}"] = "with fsync" if asked.fsync else "without fsync"
+    if asked.option:
+        facts["options of today's kbroker"] = " ".join(map("=".join, asked.option))
     if KEYED & set(asked.only):
         length = (
             f"{asked.keyed.seconds:g} s"
             if asked.keyed.seconds
-            else f"at least {keyed.ROW_BYTES_MIN >> 20} MiB, and {keyed.LATENCY_S_MIN:g} s at a fixed rate"
+            else f"at least {keyed.ROW_BYTES_MIN >> 20} MiB, and {common.LATENCY_S_MIN:g} s at a fixed rate"
         )
         facts["rounds of keyed"] = f"{asked.keyed.rounds} of {length}"
     if not asked.no_touch and asked.only != ["stalls"]:
@@ -244,6 +268,8 @@ def main(argv: list[str]) -> int:
             builds=builds,
             certificate=make_certificate(folder),
             say=say,
+            synced=plan.SYNCED if asked.page else (BEFORE, "kbroker") if asked.fsync else (),
+            options=dict(asked.option),
             keyed=asked.keyed,
             stalls=StallsChoice(tuple(each.name for each in asked.scenes), asked.size, asked.profile),
             profiles=ProfilesChoice(asked.profiles, asked.clients),
@@ -294,8 +320,7 @@ def run_page(
         or asked.keyed.seconds is not None
         or asked.size != StallsChoice().size
     )
-    warm_s = {"kafka": asked.warm_kafka, "kbroker": asked.warm_kbroker}
-    method = page_run.method_of(bench, facts, warm_s, touched=not asked.no_touch, short=short)
+    method = page_run.method_of(bench, facts, asked.warm_s, touched=not asked.no_touch, short=short)
     if method.trial:
         bench.say(f"a trial, whose figures must not be published: {'; '.join(method.trial)}")
     folder = asked.out or asked.data
@@ -305,7 +330,7 @@ def run_page(
         plan.steps(names, asked.only, asked.keyed),
         Result(method),
         folder / PAGE_RESULT,
-        started=partial(page_rounds.started, bench, warm_s),
+        started=partial(page_rounds.started, bench, asked.warm_s),
         length=asked.seconds / FULL["seconds"],
         deadline=began + 60 * (math.inf if asked.minutes is None else asked.minutes),
     )
@@ -315,27 +340,15 @@ def run_page(
 
 
 def run_loaded(bench: Bench, names: list[str], wanted: list[str], asked: argparse.Namespace) -> None:
-    """Both brokers stand all the time, the one that is not measured has nothing to do."""
-    with contextlib.ExitStack() as until_then:
-        peers = {}
-        for name in names:
-            peers[name] = until_then.enter_context(common.running(bench.new_peer(name)))
-            seconds = asked.warm_kafka if name == "kafka" else asked.warm_kbroker
-            bench.say(f"{name}: warming, {seconds:g} s")
-            common.warm(peers[name], seconds)
-        others = machine.Others(*(peer.pid for peer in peers.values()))
+    """Let the brokers take turns at each case. A broker that fails a round leaves that case."""
+    with loaded.taking_turns(bench, names, asked.warm_s) as one_round:
         for case in wanted:
-            working = dict(peers)
+            working = list(names)
             for turn in range(bench.rounds):
-                order = list(working.items())
-                # who comes second finds the machine as the first one left it
-                for name, peer in reversed(order) if turn % 2 else order:
-                    if not bench.attempt(name, case, partial(LOADED[case], bench, peer)):
-                        del working[name]
-        if all(alive(peer) for peer in peers.values()):
-            bench.put(common.OTHERS, common.OTHERS, others.share())
-            noise = f"other processes took {others.share():.0%} of the machine during the loads"
-            bench.notes.append(noise + (": NOT A QUIET MACHINE" if others.share() > QUIET else ""))
+                # The order alternates, because the second broker finds the machine as the first one left it.
+                for name in working[::-1] if turn % 2 else working[:]:
+                    if not bench.attempt(name, case, partial(one_round, LOADED[case], name)):
+                        working.remove(name)
 
 
 def write(bench: Bench, facts: dict[str, str], folder: Path, disk: str) -> None:

@@ -191,6 +191,7 @@ class Kbroker:
         code: Path = ROOT,
         fsync: bool = False,
         config: Mapping[str, str] | None = None,
+        overrides: Mapping[str, str] | None = None,
         probe: str | None = None,
     ) -> None:
         self.name = name
@@ -201,6 +202,7 @@ class Kbroker:
         self._code = code
         self._fsync = fsync
         self._config = config or {}
+        self._overrides = overrides or {}  # they win over the options of a case
         self._port = self._tls_port = 0
         self._listeners: list[tuple[str, str, int]] = []
         self._process: subprocess.Popen[bytes] | None = None
@@ -295,7 +297,7 @@ class Kbroker:
             settings |= {"listeners": listeners, "advertised.listeners": listeners}
             settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": str(both)}
             settings |= {"ssl.enabled.protocols": "TLSv1.3"}
-        return settings
+        return {**settings, **self._overrides}
 
 
 def _program_with(probe: str | None) -> list[str]:

@@ -7,7 +7,6 @@ ones start all brokers, and let them take turns.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 from bench import (
     balance,
@@ -38,10 +37,6 @@ KBROKER_ONLY = frozenset(
         "scaling",
         "partitions",
         "disk",
-        "fsync",
-        "fsync-start",
-        "fsync-memory",
-        "fsync-latency",
         "scrape",
         "counting",
         "failover",
@@ -60,9 +55,7 @@ ON_REQUEST = frozenset({"disk", "bucket", "churn", "stalls", "profiles", *bursts
 
 
 # These start their own brokers, and can do so for each round: two builds take turns.
-FRESH_BY_ROUNDS = frozenset(
-    {"start", "memory", "fsync", "fsync-start", "fsync-memory", "fsync-latency", "neighbours", "replicated"}
-).union(bursts.CASES)
+FRESH_BY_ROUNDS = frozenset({"start", "memory", "neighbours", "replicated"}).union(bursts.CASES)
 
 # Two builds take turns at each row of these, on new brokers.
 KEYED = frozenset({"keyed", "deployed"})
@@ -77,10 +70,6 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "scaling": fresh.scaling,
     "partitions": fresh.partitions,
     "disk": fresh.disk,
-    "fsync": fresh.fsync,
-    "fsync-start": partial(fresh.start_up, fsync=True),
-    "fsync-memory": partial(fresh.memory, fsync=True),
-    "fsync-latency": fresh.fsync_latency,
     "consumer-groups": consumer_groups.consumer_groups,
     "streams-groups": streams_groups.streams_groups,
     "transactions": transactions.transactions,

@@ -56,6 +56,7 @@ class Cluster:
             code=self._bench.builds[self.name],
             fsync=self._fsync,
             config={**self._config, "node.id": str(node)},
+            overrides=self._bench.options_of(self.name),
             probe=self._probe,
         )
         if self._certificate is not None:

@@ -18,6 +18,7 @@ from bench.client import Address
 from bench.generator import Run
 from bench.keyed_rows import Choice
 from bench.limits import limited
+from bench.metrics import BEFORE
 from bench.profiles.table import ProfilesChoice
 
 MB, GB = 1e6, 1e9
@@ -28,6 +29,8 @@ REQUEST_SIZE = 64 << 10
 FETCH_SIZE = 1 << 20
 CONNECTIONS = 2_000
 SETTLE_S = 2.0
+# A row of latency includes a checkpoint, which comes every 60 s.
+LATENCY_S_MIN = 62.0
 OTHERS = "others"  # the key and the "broker" of the share of the machine that other processes took
 
 # Bytes that one round may write. Below what the kernel lets stand dirty before it slows the writers down, else the
@@ -57,6 +60,8 @@ class Bench:
     builds: Mapping[str, Path]  # of kbroker, by the name of the broker that runs them
     certificate: Certificate | None
     say: Callable[[str], None]
+    synced: tuple[str, ...] = ()  # the brokers with fsync in `start`, `memory` and the cases of `loaded`
+    options: Mapping[str, str] = field(default_factory=dict)  # of every kbroker but the earlier build
     keyed: Choice = field(default_factory=Choice)
     stalls: StallsChoice = field(default_factory=StallsChoice)
     profiles: ProfilesChoice = field(default_factory=ProfilesChoice)
@@ -69,8 +74,8 @@ class Bench:
 
     @property
     def latency_s(self) -> float:
-        """The length of a round of end-to-end latency: a 99th percentile needs thousands of records."""
-        return max(2.0, 2 * self.seconds)
+        """The length of a round of end-to-end latency."""
+        return self.keyed.seconds or LATENCY_S_MIN
 
     def attempt(
         self, peer: str, case: str, measure: Callable[[], None], *, limit_s: float = math.inf
@@ -108,6 +113,10 @@ class Bench:
         """Have the memory ready that one round may write to."""
         return machine.touched_memory(self.requests_max(1))
 
+    def options_of(self, name: str) -> Mapping[str, str]:
+        """Return the command line's options for a kbroker. The earlier build gets none: it may not know them."""
+        return {} if name == BEFORE else self.options
+
     def new_peer(
         self,
         name: str,
@@ -128,6 +137,7 @@ class Bench:
             code=self.builds[name],
             fsync=fsync,
             config=config,
+            overrides=self.options_of(name),
             probe=probe,
         )
 

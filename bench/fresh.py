@@ -17,22 +17,15 @@ from bench.common import (
     Bench,
     Growth,
     check_produce,
-    disk_beside,
-    produced,
-    put_delays,
-    put_rate,
     running,
-    sync_frames,
-    synced,
-    topic,
 )
 
 
-def start_up(bench: Bench, name: str, *, fsync: bool = False) -> None:
+def start_up(bench: Bench, name: str) -> None:
     """From the start of the process to a record acknowledged by acks=all, topic creation included."""
-    frame, key = frames.produce("first", 0, frames.batch(1, 100).data), f"{'fsync_' * fsync}start"
+    frame, key = frames.produce("first", 0, frames.batch(1, 100).data), "start"
     for _ in range(bench.rounds):
-        peer = bench.new_peer(name, fsync=fsync)
+        peer = bench.new_peer(name, fsync=name in bench.synced)
         peer.prepare()
         began = time.perf_counter()
         peer.launch()
@@ -61,9 +54,9 @@ def _until_produced(peer: Peer, frame: bytes) -> None:
     raise RuntimeError(f"{peer.name} {what}")
 
 
-def memory(bench: Bench, name: str, *, fsync: bool = False) -> None:
+def memory(bench: Bench, name: str) -> None:
     """Idle, and with idle connections."""
-    with running(bench.new_peer(name, fsync=fsync)) as peer:
+    with running(bench.new_peer(name, fsync=name in bench.synced)) as peer:
         time.sleep(SETTLE_S)
         idle = machine.memory(peer.pid).pss
         socks = generator.idle_connections(peer.plain, CONNECTIONS)
@@ -71,11 +64,10 @@ def memory(bench: Bench, name: str, *, fsync: bool = False) -> None:
         connected = machine.memory(peer.pid).pss
         for sock in socks:
             sock.close()
-    prefix = "fsync_" * fsync
-    bench.put(name, f"{prefix}idle", idle / MB)
-    bench.put(name, f"{prefix}connections", connected / MB)
-    bench.put(name, f"{prefix}connection_kb", (connected - idle) / CONNECTIONS / 1e3)
-    bench.told(name, *(prefix + key for key in ("idle", "connections", "connection_kb")))
+    bench.put(name, "idle", idle / MB)
+    bench.put(name, "connections", connected / MB)
+    bench.put(name, "connection_kb", (connected - idle) / CONNECTIONS / 1e3)
+    bench.told(name, "idle", "connections", "connection_kb")
 
 
 def scaling(bench: Bench, name: str) -> None:
@@ -152,47 +144,3 @@ def disk(bench: Bench, name: str) -> None:
             bench.folder, batch, seconds=bench.seconds, group=PARTITIONS * IN_FLIGHT
         )
     bench.put(name, "bare_produce", appends * len(batch) / MB)
-
-
-def fsync(bench: Bench, name: str) -> None:
-    """kbroker with fsync before ack, and what the disk gives without any broker."""
-    batch = frames.batch_of_size(REQUEST_SIZE, 1024)
-    record = frames.batch(1, 100).data
-    bare = bench.folder / "bare"
-    bare.mkdir(parents=True, exist_ok=True)
-    with running(bench.new_peer(name, fsync=True)) as peer:
-        for i in range(bench.rounds):
-            with topic(peer, f"fsync-{i}", PARTITIONS) as of_round, bench.page_cache():
-                meter = Meter(peer)
-                most = bench.requests_max(len(batch.data))
-                run = produced(peer.plain, of_round, batch, seconds=bench.seconds, requests_max=most)
-                put_rate(bench, peer, "fsync_produce", run, meter)
-            disk(bench, name)
-            with topic(peer, f"fsync-sync-{i}", PARTITIONS) as of_round:
-                bench.put(name, "bare_synced", machine.synced_appends(bare, record, seconds=bench.seconds))
-                synced(bench, peer, of_round, "fsync_sync16", sync_frames(of_round, 16))
-                bench.put(name, "bare_grouped", machine.grouped_appends(bare, record, seconds=bench.seconds))
-    bench.told(
-        name,
-        "bare_produce",
-        "fsync_produce",
-        "fsync_produce_cpu",
-        "fsync_sync16",
-        "fsync_sync16_cpu",
-        "bare_synced",
-        "bare_grouped",
-    )
-
-
-def fsync_latency(bench: Bench, name: str) -> None:
-    """The round trips of one connection and the end-to-end latency, as in `loaded`, with fsync before ack."""
-    with running(bench.new_peer(name, fsync=True)) as peer:
-        for i in range(bench.rounds):
-            trips, timed = f"round-trips-{i}", f"latency-{i}"
-            client.create_topic(peer.plain, trips, PARTITIONS)
-            synced(bench, peer, trips, "fsync_sync1", sync_frames(trips, 1))
-            client.create_topic(peer.plain, timed, 1)
-            with disk_beside(bench, peer, "fsync_e2e", fsync=True):
-                delays = generator.end_to_end(peer.plain, timed, per_second=1_000, seconds=bench.latency_s)
-            put_delays(bench, peer, "fsync_e2e", delays)
-    bench.told(name, "fsync_sync1", "fsync_e2e_p50", "fsync_e2e_p99", "fsync_e2e_bare_p99")

@@ -20,7 +20,17 @@ from typing import Any, NamedTuple
 from bench import client, machine, secured, segment_syncs
 from bench.brokers import Peer
 from bench.clusters import NODES, Cluster, running_cluster, until
-from bench.common import GB, MB, Bench, disk_beside, franz_program, percentiles, put_delays, running
+from bench.common import (
+    GB,
+    LATENCY_S_MIN,
+    MB,
+    Bench,
+    disk_beside,
+    franz_program,
+    percentiles,
+    put_delays,
+    running,
+)
 from bench.keyed_rows import PAUSE_PERIOD_S, PAUSE_S, ROWS, Row, Setup
 from bench.limits import limited
 from tools.kafka import free_port
@@ -28,8 +38,6 @@ from tools.kafka import free_port
 # A row lasts until it has written both. A broker that syncs through a journal reuses its space twice in these bytes.
 ROW_BYTES_MIN = 128 << 20
 ROW_S_MIN = 6.0
-# A row of latency includes a checkpoint, which comes every 60 s.
-LATENCY_S_MIN = 62.0
 CONTROL_S = 3.0
 VALUE_BYTES = 1024  # as in franz/keyed/main.go
 # Kafka's warming, in lengths of the shortest row.

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from bench import frames, generator
-from bench.brokers import Meter, Peer
+import contextlib
+import os
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from bench import frames, generator, machine
+from bench.brokers import Meter, Peer, alive
 from bench.common import (
     FETCHED_BYTES,
+    OTHERS,
     PARTITIONS,
     REQUEST_SIZE,
     Bench,
@@ -13,10 +18,43 @@ from bench.common import (
     produced,
     put_delays,
     put_rate,
+    running,
     sync_frames,
     synced,
     topic,
+    warm,
 )
+
+# Others' share of the machine from which on the figures are not to be trusted.
+QUIET = 0.10
+
+Case = Callable[[Bench, Peer], None]
+
+
+@contextlib.contextmanager
+def taking_turns(
+    bench: Bench, names: Iterable[str], warm_s: Mapping[str, float]
+) -> Iterator[Callable[[Case, str], None]]:
+    """Start and warm the brokers, and yield the call for one round on one of them. The others idle meanwhile."""
+    peers = {}
+
+    def one_round(case: Case, name: str) -> None:
+        os.sync()
+        case(bench, peers[name])
+
+    with contextlib.ExitStack() as stack:
+        for name in names:
+            peers[name] = stack.enter_context(running(bench.new_peer(name, fsync=name in bench.synced)))
+            seconds = warm_s["kafka" if name == "kafka" else "kbroker"]
+            bench.say(f"{name}: warming, {seconds:g} s")
+            warm(peers[name], seconds)
+        others = machine.Others(*(peer.pid for peer in peers.values()))
+        yield one_round
+        if all(alive(peer) for peer in peers.values()):
+            share = others.share()
+            bench.put(OTHERS, OTHERS, share)
+            noise = f"other processes took {share:.0%} of the machine during the loads"
+            bench.notes.append(noise + (": NOT A QUIET MACHINE" if share > QUIET else ""))
 
 
 def produce(bench: Bench, peer: Peer) -> None:
@@ -50,8 +88,8 @@ def fetch(bench: Bench, peer: Peer) -> None:
     bench.told(peer.name, key, f"{key}_cpu")
 
 
-def latency(bench: Bench, peer: Peer, *, seconds: float | None = None) -> None:
+def latency(bench: Bench, peer: Peer) -> None:
     with topic(peer, "latency", 1) as name:
-        delays = generator.end_to_end(peer.plain, name, per_second=1_000, seconds=seconds or bench.latency_s)
+        delays = generator.end_to_end(peer.plain, name, per_second=1_000, seconds=bench.latency_s)
         put_delays(bench, peer, "e2e", delays)
     bench.told(peer.name, "e2e_p50", "e2e_p99")

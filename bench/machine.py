@@ -181,27 +181,6 @@ def allow_many_files(count: int) -> None:
         raise RuntimeError(f"the hard limit of open files is {hard}, {count} are needed: see ulimit -Hn")
 
 
-def synced_appends(
-    folder: Path, payload: bytes, *, seconds: float, files: int = 6, threads: int = 4
-) -> float:
-    """Appends a second that four threads reach which each append and fdatasync, one file after the other."""
-    counts = [0] * threads
-    with _open_files(folder, files) as (handles, locks):
-        until = time.perf_counter() + seconds
-
-        def work(thread: int) -> None:
-            turn = thread
-            while time.perf_counter() < until:
-                with locks[turn % files]:
-                    os.write(handles[turn % files], payload)
-                    os.fdatasync(handles[turn % files])
-                counts[thread] += 1
-                turn += threads
-
-        _run_threads(work, threads)
-    return sum(counts) / seconds
-
-
 def synced_delays(
     folder: Path,
     payload: bytes,

@@ -288,37 +288,8 @@ METRICS = (
     _less("idle", "memory after the start (proportional set size)", "MB", 0.12),
     _less("connections", "memory with 2,000 idle connections, nothing else done", "MB"),
     _more(
-        "fsync_produce",
-        "produce with fsync before ack, against Kafka without",
-        "MB/s",
-        0.8,
-        against="produce",
-    ),
-    _less("fsync_produce_cpu", "the same: server CPU", "s/GB", digits=2),
-    _more(
-        "fsync_sync16",
-        "sync round trips with fsync before ack, 16 connections, 6 partitions, against the bare loop",
-        "requests/s",
-        0.75,
-        against="bare_synced",
-    ),
-    _less("fsync_sync16_cpu", "the same: server CPU", "us/request", digits=1),
-    _more("fsync_sync1", "sync round trips with fsync, 1 connection", "requests/s", against="sync1"),
-    _less("fsync_sync1_cpu", "the same: server CPU", "us/request", digits=1),
-    _less(
-        "fsync_e2e_p50", "end to end with fsync at 1,000 records/s, median", "ms", digits=2, against="e2e_p50"
-    ),
-    _less("fsync_e2e_p99", "the same: 99th percentile", "ms", digits=2, against="e2e_p99"),
-    *_bare("fsync_e2e"),
-    _less("fsync_start", "start with fsync to first acknowledged produce", "s", digits=3, against="start"),
-    _less("fsync_idle", "memory after that start", "MB", against="idle"),
-    _less("fsync_connections", "the same with 2,000 idle connections", "MB", against="connections"),
-    _less("fsync_connection_kb", "the same per idle connection", "KB", digits=2, against="connection_kb"),
-    _more(
         "bare_produce", "bare loop: 30 appends of 64 KiB, then four threads fdatasync the six files", "MB/s"
     ),
-    _more("bare_synced", "bare loop: four threads append and fdatasync, six files", "appends/s"),
-    _more("bare_grouped", "bare loop: 16 appends, then four threads fdatasync the six files", "appends/s"),
     _more("compaction_1k", "compaction of 1 KiB records, a tenth stays", "MB/s", 0.5),
     _less("compaction_1k_p99", "the same: 99th percentile of a produce beside it", "ms", digits=2),
     _less("compaction_1k_p99_without", "the same without compaction", "ms", digits=2),

@@ -18,7 +18,7 @@ from bench.brokers import ROOT
 from bench.common import OTHERS, Bench
 from bench.page.plan import KBROKER, Step
 from bench.page.result import Method, Result
-from bench.page.rounds import Round, latency_s
+from bench.page.rounds import Round
 from bench.replicated import kills_of
 from tools import kafka
 
@@ -96,7 +96,7 @@ def method_of(
         java=f"{java[1].replace('openjdk', 'OpenJDK')} {java[2]}" if java else "Java",
         rounds=bench.rounds,
         seconds=bench.seconds,
-        latency_s=latency_s(bench),
+        latency_s=bench.latency_s,
         keyed_s_min=keyed_s,
         keyed_bytes_min=0 if bench.keyed.seconds else keyed.ROW_BYTES_MIN,
         kafka_warm_s=warm_s["kafka"],

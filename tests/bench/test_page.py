@@ -93,6 +93,9 @@ def test_the_command_line_narrows_the_steps():
     [
         (["--page", "--before=HEAD"], "leave out --before"),
         (["--page", "--only=shares"], "the page has no shares"),
+        (["--page", "--fsync"], "leave out --fsync and --option"),
+        (["--page", "--option=a=b"], "leave out --fsync and --option"),
+        (["--option=a"], "write NAME=VALUE"),
         (["--minutes=5"], "--minutes needs --page"),
     ],
 )

@@ -9,6 +9,7 @@ import pytest
 from bench import report
 from bench.__main__ import options, run
 from bench.cases import FRESH, KBROKER_ONLY, LOADED
+from bench.clusters import Cluster
 from bench.common import Bench
 from bench.metrics import (
     BEFORE,
@@ -43,15 +44,9 @@ def test_the_median_of_the_rounds_counts():
 
 
 def test_fsync_is_compared_with_kafka_without_it():
-    values = {"produce": {"kafka": [100.0], "kbroker": [200.0]}, "fsync_produce": {"kbroker": [80.0]}}
+    values = {"txn1": {"kafka": [100.0], "kbroker": [200.0]}, "fsync_txn1": {"kbroker": [110.0]}}
 
-    assert ("0.80x", "reached") == (row("fsync_produce", values)[4], row("fsync_produce", values)[-1])
-
-
-def test_fsync_round_trips_are_compared_with_the_bare_loop():
-    values = {"fsync_sync16": {"kbroker": [70.0]}, "bare_synced": {"kbroker": [100.0]}}
-
-    assert ("0.70x", "missed") == (row("fsync_sync16", values)[4], row("fsync_sync16", values)[-1])
+    assert ("1.10x", "reached") == (row("fsync_txn1", values)[4], row("fsync_txn1", values)[-1])
 
 
 def verdicts(values: dict[str, dict[str, list[float]]]) -> list[tuple[str, ...]]:
@@ -100,6 +95,21 @@ def test_two_builds_take_turns_at_each_keyed_row(monkeypatch, tmp_path):
 
     assert [] == run(bench, [BEFORE, "kbroker"], asked)
     assert [(row, name) for row in ("lz4", "16k") for name in (BEFORE, "kbroker", "kbroker", BEFORE)] == turns
+
+
+@pytest.mark.parametrize(("name", "value"), [("kbroker", "chosen"), (BEFORE, "usual")])
+def test_an_option_reaches_todays_build_only_alone_and_in_a_cluster(name, value, monkeypatch, tmp_path):
+    commands = []
+    monkeypatch.setattr("subprocess.Popen", lambda command, **_: commands.append(command))
+    chosen = dict(options(["--option", "some.name=chosen"]).option)
+    bench = Bench(1.0, 1, tmp_path, "python", {name: tmp_path}, None, say=lambda line: None, options=chosen)
+    single = bench.new_peer(name, config={"some.name": "usual"})
+    single.prepare()
+
+    single.launch()
+    Cluster(bench, name, fsync=True, config={"some.name": "usual"}).launch()
+
+    assert [f"some.name={value}"] * 4 == [word for each in commands for word in each if "some.name" in word]
 
 
 def test_one_broker_alone_gives_figures_without_a_ratio():
