@@ -271,12 +271,13 @@ def _pausing(cluster: Cluster, topic: str) -> Iterator[None]:
 
 
 def _delete_topics(bench: Bench, target: _Target) -> None:
-    """Delete a single broker's topics, so that their disk work cannot slow the next broker's round."""
-    if target.topics and not isinstance(peer := target.brokers, Cluster):
+    """Delete the topics, so that their disk work cannot slow the next round."""
+    if target.topics:
+        peers = _peers(target.brokers)
         with limited(2 * SLACK_S):
-            client.delete_topics(peer.plain, target.topics)
+            client.delete_topics(peers[0].plain, target.topics)
             target.topics.clear()
-            while any(peer.data.glob(f"{PREFIX}*")):
+            while any(any(peer.data.glob(f"{PREFIX}*")) for peer in peers):
                 time.sleep(0.1)
             machine.until_freed(bench.folder)
 
@@ -331,8 +332,12 @@ def _load(
     return json.loads(result), before, after
 
 
+def _peers(brokers: Peer | Cluster) -> Sequence[Peer]:
+    return brokers.brokers if isinstance(brokers, Cluster) else [brokers]
+
+
 def _pids(brokers: Peer | Cluster) -> list[int]:
-    return [each.pid for each in (brokers.brokers if isinstance(brokers, Cluster) else [brokers])]
+    return [each.pid for each in _peers(brokers)]
 
 
 def _usage(bench: Bench, target: _Target) -> _Usage:

@@ -114,6 +114,8 @@ COMPARED = {
 ALONE = {
     "replicas": (
         Line("full speed", "keyed3_full"),
+        Line("5,000 records/s: median", "keyed3_5k_p50"),
+        Line("5,000 records/s: 99th percentile", "keyed3_5k_p99"),
         Line("10,000 records/s: median", "keyed3_10k_p50"),
         Line("10,000 records/s: 99th percentile", "keyed3_10k_p99"),
         Line("secured, full speed", "deployed3_full"),
@@ -137,7 +139,9 @@ ALONE = {
 CONTROLLED = (
     Line("10,000 records/s", "keyed1_10k_p99"),
     Line("the same, secured", "deployed1_10k_p99"),
-    Line("secured, with three replicas", "deployed3_10k_p99"),
+    Line("three replicas, 5,000 records/s", "keyed3_5k_p99"),
+    Line("three replicas, 10,000 records/s", "keyed3_10k_p99"),
+    Line("three replicas, 10,000 records/s, secured", "deployed3_10k_p99"),
 )
 DISK = (Line("synced appends of 64 KiB", "bare_produce"),)
 

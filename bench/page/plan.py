@@ -39,7 +39,7 @@ class Load:
     usual_s: int  # of one round, on two quiet cores with the default lengths
     row: Row | None = None
     replicas: int = 1
-    once: bool = False  # it is compared with nothing, and is long or repeats itself
+    repeats_itself: bool = False  # one call makes many trials, and gives their median and the worst
 
     @property
     def title(self) -> str:
@@ -60,7 +60,7 @@ class Load:
     def turns(self, rounds: int) -> list[str]:
         """Return the brokers in the order of their rounds. Each round has another one first."""
         count = len(self.brokers)
-        firsts = range(1 if self.once else rounds)
+        firsts = range(1 if self.repeats_itself else rounds)
         return [self.brokers[(first + at) % count] for first in firsts for at in range(count)]
 
 
@@ -84,9 +84,9 @@ class Step:
         return self.start_s + sum(load.usual_s * len(load.turns(rounds)) for load in self.loads)
 
 
-def _replicated(case: str) -> Step:
-    at_a_rate = Load(case, ALONE, 70, _ROWS["10k"], replicas=3, once=True)
-    return Step((at_a_rate, Load(case, ALONE, 10, _ROWS["full"], replicas=3)), 5)
+def _replicated(case: str, *rows: str) -> Step:
+    usual_s = {"5k": 70, "10k": 70, "full": 12}
+    return Step(tuple(Load(case, ALONE, usual_s[row], _ROWS[row], replicas=3) for row in rows), 5)
 
 
 # The most important come first: a run that is short of time leaves out the last ones. Within a step, a long load comes
@@ -121,12 +121,12 @@ STEPS = (
         ),
         90,
     ),
-    _replicated("keyed"),
-    _replicated("deployed"),
-    Step((Load("failover", ALONE, 35, once=True),)),
-    Step((Load("silence", ALONE, 50, once=True),)),
-    Step((Load("wide", ALONE, 40, once=True),)),
-    Step((Load("partitions", ALONE, 38, once=True),)),
+    _replicated("keyed", "5k", "10k", "full"),
+    _replicated("deployed", "10k", "full"),
+    Step((Load("failover", ALONE, 35, repeats_itself=True),)),
+    Step((Load("silence", ALONE, 50, repeats_itself=True),)),
+    Step((Load("wide", ALONE, 40),)),
+    Step((Load("partitions", ALONE, 38),)),
 )
 CASES = tuple(dict.fromkeys(load.case for step in STEPS for load in step.loads))
 

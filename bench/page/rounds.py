@@ -26,7 +26,7 @@ def started(
 
 
 def _fresh(bench: Bench, load: Load, broker: str) -> None:
-    FRESH[load.case](bench if load.once else replace(bench, rounds=1), broker)
+    FRESH[load.case](bench if load.repeats_itself else replace(bench, rounds=1), broker)
 
 
 @contextlib.contextmanager

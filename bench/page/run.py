@@ -43,7 +43,7 @@ def measure(
 
     def save(step: Step) -> None:
         for load in step.loads:
-            wanted = dict.fromkeys(load.figures, 1 if load.once else bench.rounds)
+            wanted = dict.fromkeys(load.figures, 1 if load.repeats_itself else bench.rounds)
             for broker in load.brokers:
                 result.take(broker, wanted, bench.values, bench.not_carried)
         if OTHERS in bench.values:

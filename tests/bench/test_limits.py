@@ -79,7 +79,7 @@ def test_a_keyed_row_that_fails_leaves_the_brokers_to_the_next_row(bench, monkey
     keyed.keyed(bench, "kbroker")
 
     assert ["kbroker: keyed1_2k: RuntimeError: no answer"] == bench.failed
-    assert ["keyed1_10k"] == list(bench.values)
+    assert ["keyed1_5k"] == list(bench.values)
 
 
 def test_a_broker_whose_start_hangs_is_ended(hang):

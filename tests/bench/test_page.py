@@ -77,6 +77,25 @@ def test_the_steps_measure_each_row_of_the_pages():
         assert len(wanted) == len(rows(WHOLE, block))
 
 
+def test_each_load_has_all_rounds_unless_it_repeats_itself():
+    assert ["failover", "silence"] == [load.case for load in LOADS if load.turns(3).count("kbroker") != 3]
+
+
+def test_each_latency_of_three_brokers_has_its_control():
+    latencies = {line.key for line in lines.ALONE["replicas"] if line.key.endswith("_p99")}
+
+    assert latencies <= {line.key for line in lines.CONTROLLED}
+    assert all(row.endswith("| 3.0 | 3.0 |") for row in rows(WHOLE, "control"))
+
+
+@pytest.mark.parametrize("rounds, admitted", [([9], True), ([9, 8, 7], False)])
+def test_the_method_mentions_single_rounds_only_if_the_result_has_them(rounds, admitted):
+    result = result_with({}, {"keyed3_10k_p99": rounds})
+    result.method.rounds = 3
+
+    assert admitted == ("measured once" in text.blocks(result)["method"])
+
+
 def test_the_command_line_narrows_the_steps():
     asked = options(["--page", "--only=deployed,silence", "--rows=10k", "--setups=one,one-fsync"])
 
