@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import select
 import socket
-import ssl
 import time
 from collections import deque
 from dataclasses import dataclass
@@ -16,7 +15,7 @@ from dataclasses import dataclass
 from bench import frames
 from bench.client import Address, read_answer, read_exactly, wait_in_kernel
 
-AGAIN = (BlockingIOError, InterruptedError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+AGAIN = (BlockingIOError, InterruptedError)
 
 # Nothing here takes longer than this; a broker that is silent for so long has lost a request.
 SILENCE_S_MAX = 30
@@ -100,13 +99,13 @@ def pipelined(
         sock = to.connect()
         pipes[sock.fileno()] = Pipe(sock, frame, depth)
     try:
-        return _pipelined(pipes, addresses[0].tls is not None, answer_size, seconds, requests_max)
+        return _pipelined(pipes, answer_size, seconds, requests_max)
     finally:
         for pipe in pipes.values():
             pipe.sock.close()
 
 
-def _pipelined(pipes: dict[int, Pipe], tls: bool, answer_size: int, seconds: float, requests_max: int) -> Run:
+def _pipelined(pipes: dict[int, Pipe], answer_size: int, seconds: float, requests_max: int) -> Run:
     inbox = bytearray(64 << 10)
     read, write = select.EPOLLIN, select.EPOLLIN | select.EPOLLOUT
     answered = 0
@@ -126,7 +125,7 @@ def _pipelined(pipes: dict[int, Pipe], tls: bool, answer_size: int, seconds: flo
                 pipe = pipes[fd]
                 was_blocked = pipe.blocked
                 if events != select.EPOLLOUT:
-                    done = _take_answers(pipe, inbox, tls, answer_size)
+                    done = _take_answers(pipe, inbox, answer_size)
                     answered += done
                     if more:
                         pipe.owed += done * pipe.frame_size
@@ -139,19 +138,14 @@ def _pipelined(pipes: dict[int, Pipe], tls: bool, answer_size: int, seconds: flo
         return watch.run(answered, answered * size)
 
 
-def _take_answers(pipe: Pipe, inbox: bytearray, tls: bool, answer_size: int) -> int:
-    got = pipe.partial
+def _take_answers(pipe: Pipe, inbox: bytearray, answer_size: int) -> int:
     try:
-        while True:
-            size = pipe.sock.recv_into(inbox)
-            if not size:
-                raise ConnectionError("the broker closed the connection")
-            got += size
-            if not tls:  # with TLS more may wait inside, where epoll does not see it
-                break
+        size = pipe.sock.recv_into(inbox)
     except AGAIN:
-        pass
-    done, pipe.partial = divmod(got, answer_size)
+        return 0
+    if not size:
+        raise ConnectionError("the broker closed the connection")
+    done, pipe.partial = divmod(pipe.partial + size, answer_size)
     return done
 
 
@@ -245,13 +239,13 @@ def fetches(address: Address, asked: list[list[bytes]], *, seconds: float) -> Ru
         sock = address.connect()
         readers[sock.fileno()] = Reader(sock, frames_of_one)
     try:
-        return _fetches(readers, address.tls is not None, seconds)
+        return _fetches(readers, seconds)
     finally:
         for reader in readers.values():
             reader.sock.close()
 
 
-def _fetches(readers: dict[int, Reader], tls: bool, seconds: float) -> Run:
+def _fetches(readers: dict[int, Reader], seconds: float) -> Run:
     inbox = memoryview(bytearray(INBOX))
     answered = total = 0
     with select.epoll() as epoll:
@@ -269,7 +263,7 @@ def _fetches(readers: dict[int, Reader], tls: bool, seconds: float) -> Run:
             more = time.perf_counter() < until
             for fd, _ in ready:
                 reader = readers[fd]
-                size, whole = _take_fetched(reader, inbox, tls)
+                size, whole = _take_fetched(reader, inbox)
                 total += size
                 if whole:
                     answered += 1
@@ -280,29 +274,23 @@ def _fetches(readers: dict[int, Reader], tls: bool, seconds: float) -> Run:
         return watch.run(answered, total)
 
 
-def _take_fetched(reader: Reader, inbox: memoryview, tls: bool) -> tuple[int, bool]:
+def _take_fetched(reader: Reader, inbox: memoryview) -> tuple[int, bool]:
     """(bytes read, is the answer whole)."""
-    total = 0
     try:
-        while True:
-            size = reader.sock.recv_into(inbox)
-            if not size:
-                raise ConnectionError("the broker closed the connection")
-            if not reader.left:
-                while size < 4:
-                    try:
-                        size += reader.sock.recv_into(inbox[size:])
-                    except AGAIN:
-                        continue
-                reader.left = int.from_bytes(inbox[:4], "big") + 4
-            total += size
-            reader.left -= size
-            if not reader.left:
-                return total, True
-            if not tls:
-                return total, False
+        size = reader.sock.recv_into(inbox)
     except AGAIN:
-        return total, False
+        return 0, False
+    if not size:
+        raise ConnectionError("the broker closed the connection")
+    if not reader.left:
+        while size < 4:
+            try:
+                size += reader.sock.recv_into(inbox[size:])
+            except AGAIN:
+                continue
+        reader.left = int.from_bytes(inbox[:4], "big") + 4
+    reader.left -= size
+    return size, not reader.left
 
 
 def end_to_end(address: Address, topic: str, *, per_second: int, seconds: float) -> list[float]:

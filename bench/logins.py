@@ -72,5 +72,5 @@ def _when_ready(sock: socket.socket, act: Callable[[], Any]) -> Steps:
     while True:
         try:
             return act()
-        except AGAIN:
+        except (*AGAIN, ssl.SSLWantReadError, ssl.SSLWantWriteError):
             yield sock.fileno()

@@ -194,7 +194,7 @@ def synced_delays(
     Records that become due during a sync wait for it and share the next one, as they do in a broker.
     """
     delays: list[float] = []
-    with _open_files(folder, 1) as ((handle,), _):
+    with _open_files(folder, 1) as (handle,):
         due = began = time.perf_counter()
         while due < began + seconds and not (delays and over is not None and over.is_set()):
             if (early := due - time.perf_counter()) > 0:
@@ -232,7 +232,7 @@ def grouped_appends(
 ) -> float:
     """Appends a second when `group` of them are written, all files synced by four threads, and again."""
     done, over = 0, False
-    with _open_files(folder, files) as (handles, _):
+    with _open_files(folder, files) as handles:
         until = time.perf_counter() + seconds
 
         def append() -> None:
@@ -266,7 +266,7 @@ while payload := os.read(0, 65536):
 
 def replicated_appends(folder: Path, payload: bytes, *, seconds: float) -> float:
     """Return the appends per second when three processes append and fdatasync each one at the same time."""
-    with _open_files(folder, 3) as ((own, *others), _), contextlib.ExitStack() as stack:
+    with _open_files(folder, 3) as (own, *others), contextlib.ExitStack() as stack:
         links = []
         for handle in others:
             ours, theirs = socket.socketpair()
@@ -298,7 +298,7 @@ def _open_files(folder: Path, count: int):  # type: ignore[no-untyped-def]
     flags = os.O_CREAT | os.O_TRUNC | os.O_WRONLY | os.O_APPEND
     handles = [os.open(path, flags, 0o600) for path in paths]
     try:
-        yield handles, [threading.Lock() for _ in paths]
+        yield handles
     finally:
         for handle, path in zip(handles, paths, strict=True):
             os.close(handle)
