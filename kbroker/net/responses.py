@@ -40,6 +40,10 @@ SLOT_BYTES_UNCOUNTED_MAX: Final = 1 << 10
 # Gathered for one send; the system takes 1,024 pieces.
 GATHER_BYTES_MAX: Final = 1 << 16
 GATHER_PIECES_MAX: Final = 1 << 10
+# Regions below this size leave together. Within a share, one send takes up to SHARE_BYTES of them.
+SMALL_REGION_BYTES_MAX: Final = 128 << 10
+# Pieces that are smaller on average are joined: that copy costs less than passing each.
+JOINED_PIECE_BYTES_MAX: Final = 2 << 10
 # A smaller send counts as this many bytes of a share: its system calls cost as much as copying them.
 SEND_BYTES_COUNTED_MIN: Final = 4 << 10
 # A piece of a send counts as this many bytes at least: a small region is read from its file, which may have to be opened.
@@ -70,6 +74,7 @@ class ResponseQueue(Sender, Sharer):
         "_loading",
         "_on_first",
         "_owner",
+        "_region_bytes_max",
         "_send_one",
         "_share_asked",
         "_stream",
@@ -105,6 +110,8 @@ class ResponseQueue(Sender, Sharer):
         self._loading = False  # a thread reads the next piece of a region into the page cache
         self._active = True  # bytes were sent since the last `was_active`
         self._share_asked = False  # the turn will call `take_share`
+        # of small regions in the next send. It falls only after a complete one: TLS may repeat a send.
+        self._region_bytes_max = GATHER_BYTES_MAX
         self._on_first: Callable[[None], None] | None = None  # of `when_first`
 
     def are_many(self) -> bool:
@@ -271,10 +278,13 @@ class ResponseQueue(Sender, Sharer):
                 if bytes_left <= 0 or (not in_share and self._large_region_is_next()):
                     self._ask_for_share()
                     break
+                if in_share:
+                    self._region_bytes_max = SHARE_BYTES
                 pieces = len(waiting)
                 sent = self._send_gathered()
                 if sent < 0:
                     break
+                self._region_bytes_max = GATHER_BYTES_MAX
                 bytes_left -= max(sent, SEND_BYTES_COUNTED_MIN, (pieces - len(waiting)) * PIECE_BYTES_COUNTED)
         except AGAIN:
             self.socket_full = True
@@ -313,7 +323,7 @@ class ResponseQueue(Sender, Sharer):
         pieces: list[Buffer] = []
         # Counted apart: a large region becomes small while it is sent, and TLS must get no fewer pieces when it repeats.
         size = taken = 0  # bytes that are no regions; bytes of small regions
-        has_large = must_load = False
+        has_large = may_be_mapped = must_load = False
         for index in range(min(len(waiting), GATHER_PIECES_MAX)):
             item = waiting[index]
             if type(item) is Slot and type(item.encoded) is bytes:
@@ -322,7 +332,7 @@ class ResponseQueue(Sender, Sharer):
             if type(item) is bytes or type(item) is memoryview:
                 pieces.append(item)
                 size += len(item)
-            elif type(item) is Region and not has_large and (item.size < REGION_MAP_MIN or not taken):
+            elif type(item) is Region and not has_large and (item.size < SMALL_REGION_BYTES_MAX or not taken):
                 data: Buffer | None = piece_in_memory(item)
                 if data is None and needs_no_copy(item, self._stream):
                     if pieces:
@@ -340,19 +350,21 @@ class ResponseQueue(Sender, Sharer):
                     must_load = True
                     break
                 pieces.append(data)
-                has_large = item.size >= REGION_MAP_MIN
+                has_large = item.size >= SMALL_REGION_BYTES_MAX
+                may_be_mapped = may_be_mapped or item.size >= REGION_MAP_MIN
                 if len(data) < item.size:
                     break
                 if not has_large:
                     taken += item.size
             else:
                 break
-            if size > GATHER_BYTES_MAX or taken > GATHER_BYTES_MAX:
+            if size > GATHER_BYTES_MAX or taken > self._region_bytes_max:
                 break
         # TLS may have to repeat a send with the same bytes behind its first, so there a header does not leave alone.
         if not pieces or (must_load and self._tls):
             return -1
-        if taken and size <= GATHER_BYTES_MAX:  # to copy many small pieces is cheaper than to pass each
+        # Only the kernel may read a memory map.
+        if taken and not may_be_mapped and size + taken < JOINED_PIECE_BYTES_MAX * len(pieces):
             sent = self._send_one(b"".join(pieces))
         else:
             sent = self._stream.send(pieces)

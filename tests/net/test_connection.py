@@ -873,13 +873,47 @@ def test_the_small_regions_of_many_partitions_are_sent_with_one_call():
 @pytest.mark.parametrize("mapped", [True, False])
 @pytest.mark.parametrize("send_max", [1 << 40, 1_001])
 def test_small_and_large_regions_arrive_in_order_however_little_the_socket_takes(send_max, mapped):
-    sizes = [1, 700, 40_000, 3, 32_767, 32_767, 32_767, 32_768, 9, *[10] * 1_200, *[5_000] * 30]
+    sizes = [
+        1,
+        700,
+        40_000,
+        3,
+        32_767,
+        32_767,
+        32_767,
+        32_768,
+        131_071,
+        131_072,
+        9,
+        *[10] * 1_200,
+        *[5_000] * 30,
+    ]
     answer, whole = many_regions(FakeFile(DATA, mapped=mapped), sizes)
     wire = Wire(lambda *_: answer, sock=FakeSocket(send_max=send_max))
 
     wire.arrive(frame(ONE))
 
     assert whole == wire.sent
+
+
+def test_a_share_sends_the_full_batches_of_many_partitions_with_one_call():
+    answer, whole = many_regions(FakeFile(DATA), [40_000] * 16)
+    wire = Wire(lambda *_: answer)
+
+    wire.arrive(frame(ONE))
+
+    assert (whole, 3) == (wire.sent, wire.sock.sends)  # two regions at once, and seven in each share
+
+
+def test_a_mapped_region_among_tiny_ones_is_not_copied_since_its_file_may_be_truncated():
+    answer, whole = many_regions(FakeFile(DATA), [*[10] * 100, 40_000])
+    wire = Wire(lambda *_: answer)
+
+    with mock.patch.object(wire.sock, "sendmsg", wraps=wire.sock.sendmsg) as sendmsg:
+        wire.arrive(frame(ONE))
+
+    assert whole == wire.sent
+    assert sendmsg.call_args.args[0][-1].obj is DATA
 
 
 def test_small_regions_before_a_cold_one_are_sent_and_the_rest_follows():

@@ -4,11 +4,13 @@ import random
 import socket
 import ssl
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pytest
 import trustme
 
 from kbroker.net.tls_stream import TlsStream
+from kbroker.storage.segments.region import Region
 from tests.support.fake_net import Wire, frame
 
 MIB = 1 << 20
@@ -168,6 +170,19 @@ def test_megabytes_go_both_ways_through_small_socket_buffers(pair_of):
     whole = b"head" + answer + b"tail"
     assert whole * 2 == pair.read_until(2 * len(whole))
     assert [body, body] == pair.wire.frames
+
+
+@pytest.mark.parametrize("size", [3_000, 40_000, 131_071, 200_000])
+def test_the_regions_of_many_partitions_arrive_once_although_sends_are_repeated(pair_of, size):
+    data = random.Random(1).randbytes(size * ((2 << 20) // size))
+    file = SimpleNamespace(from_memory=lambda at, size: data[at : at + size])
+    regions = [Region(SimpleNamespace(truncations=0), file, at, size) for at in range(0, len(data), size)]
+    pair = pair_of(lambda *_: [*regions, b"end"])
+    pair.shake_hands()
+
+    pair.client.write(frame(bytes(20)))
+
+    assert data + b"end" == pair.read_until(len(data) + 3)
 
 
 def test_plain_text_closes_the_connection_with_an_ssl_error(pair_of):
