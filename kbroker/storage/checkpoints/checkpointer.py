@@ -19,8 +19,8 @@ from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.journal.journal import Journal
 
-# Logs saved on the loop before their files are handed to a thread: 100 take about 15 ms when all have something new.
-LOGS_PER_STEP = 100
+# Logs saved on the loop before their files are handed to a thread. A busy log takes up to 0.5 ms, and producers wait.
+LOGS_PER_STEP = 8
 # A stop costs some three fsyncs per log that moved, and parallel ones share the disk's own group commit.
 STOP_THREADS_MAX = 6
 STOP_LOGS_PER_STEP = 16  # few, so that all threads end at about the same time
