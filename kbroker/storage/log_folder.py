@@ -44,10 +44,11 @@ class LogFolder:
         # A replica that was here before may have entries.
         self.context.journal.void_entries_of(self.topic_id, self.tp.partition)
         self.absent = False
-        if not disk.exists(self.path):
+        try:
             disk.mkdir(self.path)
-        elif disk.exists(path):
-            return disk.open(path)
+        except FileExistsError:
+            if disk.exists(path):
+                return disk.open(path)
         # under its name once it is whole: a part of it must not be taken for it
         file = write_beside(disk, path, partition_metadata(self.topic_id))
         put_in_place(disk, path)
