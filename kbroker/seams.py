@@ -112,6 +112,31 @@ class File(Protocol):
         """Follow the file to its new name."""
 
 
+class AsyncWriter(Protocol):
+    """Synced writes to some files, one at a time, which the kernel carries out without a thread of the broker."""
+
+    bytes_max: int  # of one write
+
+    def begin(
+        self, path: str, parts: Sequence[Buffer], at: int, done: Callable[[OSError | None], None]
+    ) -> None:
+        """Begin to write whole blocks over synced blocks of a file, past the page cache. OSError: nothing has begun.
+
+        Later the loop calls `done`: with None once these bytes, and perhaps no others, are durable. After an error any of
+        them may be written. BlockingIOError says that the loop would have had to wait.
+        """
+
+    def wait(self) -> OSError | None:
+        """Block until the last write has ended, and return its error. Safe in any thread; `done` still follows."""
+
+    def close(self) -> None:
+        """Wait for a write in progress, for a limited time. Its `done` is not called."""
+
+
+# Opens a writer for the files at these paths, on the loop. The text of an OSError says why there is none.
+OpenAsyncWriter = Callable[[Sequence[str]], AsyncWriter]
+
+
 class HeldFolder(Protocol):
     """A folder that stays open until `close`. One thread uses it."""
 
@@ -205,6 +230,9 @@ class Disk(Protocol):
 
     def file_system(self, folder: str) -> FileSystem:
         """Open the file system of a folder, before the writes that it is to sync."""
+
+    def async_writer(self, net: Net, paths: Sequence[str]) -> AsyncWriter:
+        """Open a writer whose results arrive on the loop of `net`. See `OpenAsyncWriter`."""
 
     def write_back(self, path: str) -> None:
         """Hand a file's dirty pages to the disk, where the system has a call for it. Makes nothing durable; may block."""

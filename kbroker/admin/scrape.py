@@ -128,6 +128,7 @@ def _storage(sources: Sources) -> Parts:
     yield render(m.UNSYNCED, admission.backlog_bytes) + render(m.UNSYNCED_LIMIT, admission.limit_bytes)
     yield render(m.DISK_WAIT, admission.waited_seconds)
     yield render(m.JOURNAL_SYNCS, directory.journal.syncs)
+    yield render(m.JOURNAL_ASYNC_SYNCS, directory.journal.writer.async_writes)
     yield render(m.JOURNAL_LIVE, directory.journal.live_bytes)
     yield render(m.TAIL_BYTES, directory.tails.size)
     yield render(m.PARTITION_SYNCS, directory.flusher.own_syncs)

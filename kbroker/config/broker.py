@@ -1084,6 +1084,11 @@ class BrokerOptions:
         doc="Largest size of the journal, through which one fsync serves the small writes of all partitions. Only a "
         "heavy load uses more than a quarter of it. With 0, every write syncs its own segment.",
     )  # fmt: skip
+    kbroker_journal_async_io: bool = option(
+        "kbroker.journal.async.io", BOOLEAN, True,
+        doc="Whether Linux writes and syncs the journal asynchronously, on ext4 and xfs. Otherwise a thread does, which "
+        "is as durable and slower.",
+    )  # fmt: skip
     kbroker_batch_decompressed_bytes_max: int = option(
         "kbroker.batch.decompressed.bytes.max", INT, 16 << 20, at_least=1024,
         doc="Largest size of a batch's records after decompression.",

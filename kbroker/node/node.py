@@ -118,6 +118,7 @@ class Node:
             random=random,
             fsync=settings.kbroker_fsync_before_ack,
             journal_bytes=settings.kbroker_journal_bytes,
+            open_async=partial(disk.async_writer, net) if settings.kbroker_journal_async_io else None,
             producer_expiration_ms=lambda: settings.producer_id_expiration_ms,
             alone=settings.cluster is None,
         )

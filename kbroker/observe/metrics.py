@@ -228,6 +228,10 @@ JOURNAL_SYNCS = _storage.add(
     Counter, "kbroker_journal_syncs_total",
     help="Syncs of the journal (the write-ahead log), each for the small writes of all partitions that waited.",
 )
+JOURNAL_ASYNC_SYNCS = _storage.add(
+    Counter, "kbroker_journal_async_syncs_total",
+    help="Syncs of the journal by asynchronous I/O (kbroker.journal.async.io). A thread has done the others.",
+)
 PARTITION_SYNCS = _storage.add(
     Counter, "kbroker_partition_syncs_total",
     help="Flushes that synced a partition's own files: large writes, new segments, and every flush while the "

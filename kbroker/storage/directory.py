@@ -15,7 +15,7 @@ from kbroker.cooperative import Queue, Work, run_now
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition, new_uuid
 from kbroker.observe import logs
-from kbroker.seams import Clock, Disk, Lock, Random, Threads
+from kbroker.seams import Clock, Disk, Lock, OpenAsyncWriter, Random, Threads
 from kbroker.storage.checkpoints.checkpointer import Checkpointer
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
@@ -38,6 +38,7 @@ from kbroker.storage.identity import (
     write_identity,
 )
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
+from kbroker.storage.journal.group_writer import GroupWriter
 from kbroker.storage.journal.journal import JOURNAL_BYTES, Journal
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.pacing.admission import Admission
@@ -92,6 +93,7 @@ class LogDirectory:
         random: Random,
         fsync: bool,
         journal_bytes: int = JOURNAL_BYTES,
+        open_async: OpenAsyncWriter | None = None,  # None: a thread writes the journal
         producer_expiration_ms: Callable[[], int] = lambda: PRODUCER_EXPIRATION_MS,
         alone: bool = True,  # False: of a broker in a cluster, which calls `join` and `begin_writing`
     ) -> None:
@@ -111,7 +113,7 @@ class LogDirectory:
         self.removals = Removals(
             disk=disk, clock=clock, threads=threads, reserve=self.health.reserve, freeing=freeing
         )
-        self.journal, self.tails, self.flusher = self._build_flushing(journal_bytes)
+        self.journal, self.tails, self.flusher = self._build_flushing(journal_bytes, open_async)
         self.checkpoints, self._checkpointer = self._build_checkpoints(checksums=not alone)
         self.gaps = Gaps(path, disk, self.checkpoints, lists=not alone)
         self.context = self._build_context(producer_expiration_ms, alone=alone)
@@ -134,7 +136,9 @@ class LogDirectory:
         # Only the last run's journal has shown their loss. A checkpoint must save them before `finish_recovery`.
         self.unsaved_losses: list[PartitionLog] = []
 
-    def _build_flushing(self, journal_bytes: int) -> tuple[Journal, Tails, Flusher]:
+    def _build_flushing(
+        self, journal_bytes: int, open_async: OpenAsyncWriter | None
+    ) -> tuple[Journal, Tails, Flusher]:
         health = self.health
         journal = Journal(
             self.path,
@@ -145,6 +149,7 @@ class LogDirectory:
             pacer=self.pacer,
             random=self.random,
             health=health,
+            writer=GroupWriter(self.clock, self.threads, open_async),
             size_bytes=journal_bytes,
             mark=lambda journal_id: self._identify(lambda old: old._replace(journal_id=journal_id)),
         )

@@ -94,6 +94,7 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.max.unauthenticated.connections.per.ip",
         "kbroker.fsync.before.ack",
         "kbroker.journal.bytes",
+        "kbroker.journal.async.io",
         "kbroker.audit.log",
         "kbroker.repair.bytes.per.second",
         "kbroker.move.bytes.per.second",

@@ -296,6 +296,7 @@ class SimBroker:
     def _build(self) -> Node:
         clock = SimClock(self.process, rate=self.clock_rate, wall_skew_ms=lambda: self.wall_skew_ms)
         self.disk.wall_ms = clock.wall_ms
+        self.disk.kernel = self.threads.pool("journal-sync", 1)  # with the thread's delays and gates
         turn = Turn()
         turn.attach(self._scheduler.fail, partial(self._wake, turn, self.process), monotonic=clock.monotonic)
         return Node(

@@ -6,6 +6,7 @@ their bodies may change. Where a second guard would hide the harm, the defect ta
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -47,6 +48,7 @@ from kbroker.storage.checks import spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
 from kbroker.storage.flushing.unsynced import Unsynced
+from kbroker.storage.journal.files import JournalFiles
 from kbroker.storage.journal.segment_syncs import SegmentSyncs
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.recovery import last_run
@@ -87,6 +89,14 @@ def _wraps(defect: str, owner: object, name: str) -> Callable[[Wrapper], Wrapper
 def _returns(defect: str, owner: object, name: str, value: object) -> None:
     """Have a function do nothing, and return `value`."""
     DEFECTS[defect].append((owner, name, lambda *arguments, **named: value))
+
+
+@_wraps("answer-before-the-kernels-write", JournalFiles, "begin_write")
+def _report_an_asynchronous_write_at_once(begin_write, files, group, done):
+    is_free = files._async._done is None  # else the thread writes
+    if has_begun := is_free and begin_write(files, group, lambda error: None):
+        asyncio.get_running_loop().call_soon(done, None)
+    return has_begun
 
 
 @_wraps("marker-before-decision", HostedId, "_write")

@@ -21,6 +21,7 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
     [
         ("vote-before-fsync", "sent before its fsync: Vote"),
         ("answer-before-fsync", "not on a majority of disks"),
+        ("answer-before-the-kernels-write", "not on a majority of disks"),
         ("tail-never-written", "not on a majority of disks|record lost"),
         ("retirement-ends-with-its-pace", "not on a majority of disks|record lost"),
         ("election-outside-the-set", "record lost"),

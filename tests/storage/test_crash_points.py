@@ -184,6 +184,7 @@ def _operations(scenario: Callable[[Life], None]) -> int:
     "copied_max", long_except([COPIED_BATCH_BYTES_MAX, 150], 150), ids=["copied", "lent"]
 )
 @pytest.mark.parametrize("scenario", [scenario, transactional])
+@pytest.mark.usefixtures("both_journal_writers")
 def test_nothing_flushed_is_lost_whenever_the_power_goes(
     scenario: Callable[[Life], None], copied_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

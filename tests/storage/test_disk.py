@@ -508,9 +508,9 @@ def test_an_uncached_write_of_any_parts_is_read_back_between_cached_ones(tmp_pat
     if refused:
         monkeypatch.setattr(fcntl, "fcntl", refuse_direct)
     disk = RealDisk()
-    file, data = disk.open(f"{tmp_path}/f", create=True), random.Random(1).randbytes(5 << 20)
+    file, data = disk.open(f"{tmp_path}/f", create=True), random.Random(1).randbytes(9 << 20)
     file.write_at([b"a" * 8192], 0)
-    cuts = [0, 1, 1, 70_000, 2 << 20, (5 << 20) - 3, 5 << 20]
+    cuts = [0, 1, 1, 70_000, 2 << 20, (9 << 20) - 3, 9 << 20]
 
     file.write_uncached([data[at:after] for at, after in pairwise(cuts)], 4096)
     file.write_at([b"z"], 4096 + len(data))

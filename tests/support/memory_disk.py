@@ -13,7 +13,7 @@ import random
 import sys
 from collections.abc import Callable, Iterator, Sequence
 
-from kbroker.seams import Buffer, FolderSyncFailed, NotOpened
+from kbroker.seams import Buffer, FolderSyncFailed, NotOpened, Threads
 
 PAGE = 4096
 
@@ -219,6 +219,64 @@ class MemoryFile:
         return self._inode
 
 
+class MemoryAsyncWriter:
+    """As `LinuxAio`. A write happens when `disk.kernel` runs it or a caller waits, and syncs only its own bytes (FUA)."""
+
+    bytes_max = 8 << 20
+
+    def __init__(self, disk: MemoryDisk, paths: Sequence[str]) -> None:
+        self._disk, self._kernel = disk, disk.kernel
+        self._files = {path: disk.open(path) for path in paths}
+        for file in self._files.values():
+            file._open()
+            file.is_held = True
+        self._pending: tuple[MemoryFile, bytes, int] | None = None
+        self._done = self._error = None
+
+    def begin(
+        self, path: str, parts: Sequence[Buffer], at: int, done: Callable[[OSError | None], None]
+    ) -> None:
+        assert self._done is None, "one write at a time"
+        self._pending, self._done = (self._files[path], b"".join(parts), at), done
+        self._kernel.run(self.wait, self._deliver)
+
+    def wait(self) -> OSError | None:
+        if self._pending is not None:
+            pending, self._pending, self._error = self._pending, None, None
+            try:
+                self._write(*pending)
+            except OSError as error:
+                self._error = OSError(error.errno, error.strerror, error.filename)
+        return self._error
+
+    def _write(self, file: MemoryFile, raw: bytes, at: int) -> None:
+        disk, inode, end = self._disk, file._open(), at + len(raw)
+        if (code := next(disk.async_refusals, None)) or end > len(inode.stable):
+            raise OSError(code or errno.EAGAIN, "refused", file.path)
+        file.write_uncached([raw], at)
+        inode.dirty_bytes -= len(raw)
+        try:
+            disk.operation("sync", file.path)
+        except OSError:
+            inode.unwritten = [*inode.unwritten, (at, end)]
+            raise
+        inode.stable = inode.stable[:at] + raw + inode.stable[end:]
+        disk.in_cache.pop(inode, None)
+        disk.synced_bytes += len(raw) + PAGE
+
+    def _deliver(self, result: OSError | None, error: BaseException | None) -> None:
+        if error is not None:
+            raise error
+        done, self._done = self._done, None
+        if done is not None:
+            done(result)
+
+    def close(self) -> None:
+        self._done = None
+        if not self._disk._dead:
+            self.wait()
+
+
 class MemoryHeldFolder:
     def __init__(self, disk: MemoryDisk, path: str, file: MemoryFile | None) -> None:
         self._disk, self._path, self._file = disk, path, file
@@ -281,6 +339,8 @@ class MemoryDisk:
         self.root = _Folder()
         self.capacity = capacity  # bytes; None: any
         self.copies_on_write = False  # a write in place needs room too
+        self.kernel: Threads | None = None  # runs asynchronous writes; None: the system has none
+        self.async_refusals: Iterator[int | None] = iter(())  # the errno of each such write to come
         self.ignores_case = False
         self.has_syncfs = False
         self.syncfs_reports_errors = True
@@ -437,6 +497,11 @@ class MemoryDisk:
             raise FolderSyncFailed(error.errno, error.strerror, folder) from error
         node.stable = dict(node.names)
         self.in_cache.pop(node, None)
+
+    def async_writer(self, net: object, paths: Sequence[str]) -> MemoryAsyncWriter:
+        if self.kernel is None:
+            raise OSError(errno.ENOSYS, "this disk has none")
+        return MemoryAsyncWriter(self, paths)
 
     def write_back(self, path: str) -> None:
         self.find(path)

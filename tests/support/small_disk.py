@@ -84,6 +84,11 @@ class SmallDisk:
         """Make all that was written to this file system durable."""
         run("sync", "--file-system", self.path)
 
+    def flushes(self) -> int:
+        """Count the flushes of the device's cache. The kernel adds one to each FUA write, which a loop device lacks."""
+        with opened_on_image(self.path, self._image) as fd:
+            return int((_device_of(fd) / "stat").read_text().split()[15])
+
     def turn_read_only(self) -> None:
         """What ext4 does when it finds an error in itself."""
         with opened_on_image(self.path, self._image) as fd:

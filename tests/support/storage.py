@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -14,6 +15,7 @@ from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.seams import Disk
 from kbroker.storage.directory import LogDirectory
 from kbroker.turn import Turn
+from tests.support.memory_disk import MemoryDisk
 
 TP = TopicPartition("orders", 0)
 TOPIC_ID = UUID(int=0x1234)
@@ -96,6 +98,8 @@ class ManualThreads:
 class Broker:
     """A log directory with its turn, clock and threads, driven by hand."""
 
+    async_io = True  # for the journal on a `MemoryDisk`; see the fixture `both_journal_writers`
+
     def __init__(
         self,
         disk: Disk,
@@ -110,6 +114,9 @@ class Broker:
         self.clock = clock or ManualClock()
         self.threads = ManualThreads()
         self.scheduler = scheduler_on(self.clock)
+        if self.async_io and isinstance(disk, MemoryDisk):
+            disk.kernel = self.threads
+            options.setdefault("open_async", partial(disk.async_writer, None))
         self.directory = LogDirectory(
             path,
             disk=disk,

@@ -10,18 +10,20 @@ import errno
 import fcntl
 import mmap
 import os
+import sys
 import threading
 from _thread import LockType
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from kbroker.seams import Buffer, File, FolderSyncFailed, NotOpened, RemovedFile
+from kbroker.seams import AsyncWriter, Buffer, File, FolderSyncFailed, Net, NotOpened, RemovedFile
 from kbroker.storage.files import page_cache, removed_file
 from kbroker.storage.files.failures import FoldersNotSynced
 from kbroker.storage.files.file_system import RealFileSystem
 from kbroker.storage.files.locks import RealLock
 from kbroker.storage.files.ownership import Ownership
+from kbroker.storage.files.write_buffers import WriteBuffers, new_pages
 
 T = TypeVar("T")
 
@@ -44,9 +46,6 @@ LAST_WRITE_BYTES_MAX: Final = 4 << 10
 
 # Direct reads of up to this size reuse their memory: a start after a kill makes up to three of them for each partition.
 SPARE_PAGES_BYTES: Final = 16 << 10
-
-# Direct writes go through aligned memory of this size.
-DIRECT_WRITE_BYTES: Final = 2 << 20
 
 _NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
 _DIRECT: int = getattr(os, "O_DIRECT", 0)
@@ -157,10 +156,10 @@ class RealFile:
         disk = self._disk
         if _DIRECT and disk._writes_direct:
             self._forget_last_write()
-            pages = disk._take_write_pages()
+            pages = disk._write_buffers.take(sum(map(len, parts)))
             fd = self._pin()
             try:
-                self.size = max(self.size, at + _write_direct(fd, parts, at, memoryview(pages)))
+                self.size = max(self.size, at + _write_direct(fd, parts, at, pages.view))
                 return
             except OSError as error:
                 if error.errno != errno.EINVAL:
@@ -168,7 +167,7 @@ class RealFile:
                 disk._writes_direct = False  # a file system without direct I/O, or with larger blocks
             finally:
                 self._unpin()
-                disk._write_pages.append(pages)
+                disk._write_buffers.give_back(pages)
         self.write_at(parts, at)
 
     def _keep(self, at: int, data: bytes) -> None:
@@ -385,10 +384,6 @@ def _write_direct(fd: int, parts: Sequence[Buffer], at: int, pages: memoryview) 
         fcntl.fcntl(fd, fcntl.F_SETFL, flags)
 
 
-def _new_pages(size: int) -> mmap.mmap:
-    return mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
-
-
 def _read_pages(path: str, at: int, size: int, flags: int, spare: list[mmap.mmap]) -> bytes:
     """Read whole pages into aligned memory, as direct I/O needs it, and return the wanted bytes."""
     before = at % mmap.PAGESIZE
@@ -399,9 +394,9 @@ def _read_pages(path: str, at: int, size: int, flags: int, spare: list[mmap.mmap
         length = -(-(before + size) // mmap.PAGESIZE) * mmap.PAGESIZE
         is_small = length <= SPARE_PAGES_BYTES
         try:
-            pages = spare.pop() if is_small else _new_pages(length)
+            pages = spare.pop() if is_small else new_pages(length)
         except IndexError:
-            pages = _new_pages(SPARE_PAGES_BYTES)
+            pages = new_pages(SPARE_PAGES_BYTES)
         done = os.preadv(fd, [memoryview(pages)[:length]], at - before)
         data = pages[before : min(done, before + size)]
         if is_small:
@@ -481,7 +476,7 @@ class RealDisk:
         # file can take seconds.
         self._mutex = threading.Lock()
         self._spare_pages: list[mmap.mmap] = []  # one for each thread that has read at the same time
-        self._write_pages: list[mmap.mmap] = []  # likewise, for direct writes
+        self._write_buffers = WriteBuffers()
         self._writes_direct = True
         self._sync_failed = threading.Event()  # of any file
         self._open: OrderedDict[RealFile, None] = OrderedDict()  # files that hold a descriptor, oldest first
@@ -573,6 +568,16 @@ class RealDisk:
         """Open the file system of a folder. See `seams.Disk`."""
         return RealFileSystem(_open_to_read(folder, os.O_DIRECTORY), self._sync_failed)
 
+    def async_writer(self, net: Net, paths: Sequence[str]) -> AsyncWriter:
+        """Open files for asynchronous writes. See `seams.Disk`."""
+        if sys.platform == "linux":
+            try:
+                from kbroker.storage.files.linux_aio import LinuxAio
+            except ImportError as error:
+                raise OSError(errno.ENOSYS, "this Python has no ctypes") from error
+            return LinuxAio(paths, net, self._write_buffers)
+        raise OSError(errno.ENOSYS, "it needs Linux")
+
     def write_back(self, path: str) -> None:
         """Hand a file's dirty pages to the disk. See `seams.Disk`."""
         _call_on(path, page_cache.begin_write_back)
@@ -618,7 +623,7 @@ class RealDisk:
 
     def drop_idle_maps(self) -> Callable[[], None] | None:
         """Drop the memory maps that were not used since the last call. See `seams.Disk`."""
-        idle = []
+        idle: deque[object] = deque(self._write_buffers.take_idle())
         with self._mutex:
             for file in tuple(self._maps):
                 if not file._map_used:
@@ -627,12 +632,6 @@ class RealDisk:
                     del self._maps[file]
                 file._map_used = False
         return idle.clear if idle else None
-
-    def _take_write_pages(self) -> mmap.mmap:
-        try:
-            return self._write_pages.pop()
-        except IndexError:
-            return _new_pages(DIRECT_WRITE_BYTES)
 
     def _open_and_pin(self, file: RealFile, flags: int = 0) -> int:
         """Give `file` a descriptor and a user. Of two threads that open it at once, the first one's descriptor stays."""

@@ -15,11 +15,12 @@ from typing import Any
 _BUFFER_WORDS = 11
 _STATFS_WORDS = 32  # more than C's statfs has. Its first word is the file system's type.
 _SYNC_FILE_RANGE_WRITE = 2
+EXT4, XFS = 0xEF53, 0x58465342
 # ext4, xfs, btrfs, overlayfs, tmpfs. On FUSE, for one, syncfs does not reach the disk.
-_SYNCFS_TYPES = frozenset({0xEF53, 0x58465342, 0x9123683E, 0x794C7630, 0x01021994})
+_SYNCFS_TYPES = frozenset({EXT4, XFS, 0x9123683E, 0x794C7630, 0x01021994})
 _SYNCFS_REPORTS_ERRORS = [5, 8]  # from this version of Linux on
 # Only ext4 and xfs report as much as an fsync of each file does. Before 5.17, Linux drops the error of their commit.
-_STRICT_SYNCFS_TYPES = frozenset({0xEF53, 0x58465342})
+_STRICT_SYNCFS_TYPES = frozenset({EXT4, XFS})
 _SYNCFS_REPORTS_ALL_ERRORS = [5, 17]
 
 
@@ -54,13 +55,18 @@ def sync_file_system(fd: int, *, strict: bool = False) -> bool:
     """
     types = _STRICT_SYNCFS_TYPES if strict else _SYNCFS_TYPES
     since = _SYNCFS_REPORTS_ALL_ERRORS if strict else _SYNCFS_REPORTS_ERRORS
-    libc = _libc() if linux_version() >= since else None
+    return linux_version() >= since and file_system_type(fd) in types and not _libc().syncfs(fd)
+
+
+def file_system_type(fd: int) -> int | None:
+    """Return Linux's number for the type of a descriptor's file system; None where the system does not say."""
+    libc = _libc()
     if libc is None:
-        return False
+        return None
     from ctypes import c_ulong
 
     statfs = (c_ulong * _STATFS_WORDS)()
-    return not libc.fstatfs(fd, statfs) and statfs[0] in types and not libc.syncfs(fd)
+    return None if libc.fstatfs(fd, statfs) else statfs[0]
 
 
 def begin_write_back(fd: int) -> None:

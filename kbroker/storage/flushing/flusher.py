@@ -70,7 +70,6 @@ class Flusher(Syncer):
         "_has_urgent",
         "_in_group",
         "_journal",
-        "_journal_threads",
         "_large",
         "_large_in_flight",
         "_large_threads",
@@ -106,7 +105,6 @@ class Flusher(Syncer):
         self._clock = clock
         self._journal = journal
         self._admission = admission
-        self._journal_threads = threads.pool("journal-sync", 1)
         self._small_threads = threads.pool("sync", FLUSH_THREADS_MAX)
         self._large_threads = threads.pool("large-sync", FLUSH_THREADS_MAX)
         self._on_error = on_error
@@ -234,8 +232,7 @@ class Flusher(Syncer):
             else:
                 others.append(unsynced)
         if members:
-            steps: list[Callable[[], object]] = [self._journal.begin_write(group)]
-            self._journal_threads.run(partial(_sync, steps, self._meter), self._group_done)
+            self._journal.write(group, self._group_done)
             self._small_in_flight[self._journal] = now
             self._considerate_until = now + CONSIDERATE_SECONDS
         self._grouping = []  # last: where the group cannot begin, its logs are told as all that wait

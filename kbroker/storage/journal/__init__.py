@@ -1,6 +1,6 @@
 """The journal of a log directory: one sync makes the small writes of all its logs durable. Nobody reads records from it.
 
-- `format`: headers, groups and entries as bytes; `files`: the two files, as threads use them
+- `format`: headers, groups and entries as bytes; `files`: the two files; `group_writer` has the kernel or a thread write
 - `journal` makes the files and gives each group its place; `generation`: the segments with entries in one file
 - `live_entries` retires a file, for which `segment_syncs` sync the segments
 - `replay` writes live entries into their segments at a start

@@ -1,24 +1,33 @@
-"""The two files of a journal. Every method blocks, and any thread may call it. Knows nothing of logs."""
+"""`JournalFiles`: the two files of a journal. Knows nothing of logs.
+
+Methods block, and any thread may call them, unless they say otherwise. Each file has a lock for its content.
+
+The kernel writes a group without that lock, which the loop holds only while it begins the write. So whoever takes the
+lock then waits for that write. Else a truncation could overtake it, or a cached page with the header and old groups
+could be written over it.
+"""
 
 from __future__ import annotations
 
 import errno
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from threading import Lock
 
-from kbroker.seams import Disk, File, NotOpened
+from kbroker.seams import AsyncWriter, Disk, File, NotOpened, OpenAsyncWriter
 from kbroker.storage.files.failures import OF_DAMAGE, NotWritten, passes
 from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.journal.format import (
     BLOCK_BYTES,
     FILES,
+    GROUP_HEAD_BYTES,
     HEADER_BYTES,
     Header,
     decode_header,
     encode_group,
     encode_header,
+    whole_blocks,
 )
 
 # A file grows by its own size, up to this much at a time. A sync within the file then writes no metadata.
@@ -27,6 +36,25 @@ GROWTH_BYTES_MAX = 256 << 10
 UNCACHED_BYTES_MIN = 128 << 10
 # With less free space the files are not made and do not grow: the last bytes of a disk are for the segments.
 FREE_BYTES_MIN = 16 << 20
+# Errors of an asynchronous write that the file system or a sandbox does not support.
+UNSUPPORTED = frozenset({errno.EINVAL, errno.EOPNOTSUPP, errno.ENOSYS, errno.EPERM})
+
+
+class GroupWrite:
+    """A group's entries and its place."""
+
+    __slots__ = ("at", "end", "file_bytes_max", "number", "parts", "sequence", "size")
+
+    def __init__(
+        self, parts: list[bytes], size: int, *, number: int, at: int, sequence: int, file_bytes_max: int
+    ) -> None:
+        self.parts = parts
+        self.size = size  # of the parts
+        self.number = number  # of the file
+        self.at = at
+        self.end: int = at + whole_blocks(GROUP_HEAD_BYTES + size)
+        self.sequence = sequence
+        self.file_bytes_max = file_bytes_max
 
 
 class JournalFiles:
@@ -45,6 +73,8 @@ class JournalFiles:
         self._order = list(range(len(FILES)))  # of the headers' writes: one that may be torn comes first
         self._first = 0  # as both headers say
         self._released = False
+        self._async: AsyncWriter | None = None
+        self._async_number = -1  # the file of its last write
 
     def begin(self, first: int) -> None:
         """Open or create the files, durably and without live groups. The next group is `first`."""
@@ -59,26 +89,62 @@ class JournalFiles:
                 self.erase(number)
         self._disk.sync_dir(self._folder)
 
-    def write(
-        self, number: int, at: int, sequence: int, parts: Sequence[bytes], size: int, limit: int
-    ) -> None:
-        """Write a group at position `at` of a file, which may grow to `limit` bytes, and sync it. OSError."""
-        try:
-            file, blocks = self._files[number], encode_group(self.journal_id, sequence, parts, size)
-        except MemoryError as error:
-            raise NotWritten(errno.ENOMEM, "out of memory") from error
-        end = at + sum(map(len, blocks))
-        with self._locks[number]:
-            self._check_held()
-            if sequence < self._first:  # retired meanwhile, so its segments are synced
+    def write(self, group: GroupWrite) -> None:
+        """Write a group and sync it. OSError."""
+        file, blocks, end = self._files[group.number], self._encode(group), group.end
+        is_large = group.size >= UNCACHED_BYTES_MIN
+        with self._locks[group.number]:
+            self._wait_until_writable(group.number)
+            if group.sequence < self._first:  # retired meanwhile, so its segments are synced
                 return
             if end > file.size:
                 self.check_space()
-                if size < UNCACHED_BYTES_MIN:  # the next large group would pass these bytes at once
-                    blocks.append(bytes(min(end, GROWTH_BYTES_MAX, limit - end)))
-            self._newest[number] = (sequence, end)
-            _write(file, blocks, at, uncached=size >= UNCACHED_BYTES_MIN)
+                if not is_large:  # the next large group would pass these bytes at once
+                    blocks.append(bytes(min(end, GROWTH_BYTES_MAX, group.file_bytes_max - end)))
+            self._newest[group.number] = (group.sequence, end)
+            # The kernel refuses an asynchronous write to blocks that the page cache has.
+            _write(file, blocks, group.at, uncached=is_large or self.is_async)
             file.sync()
+
+    def _encode(self, group: GroupWrite) -> list[bytes]:
+        try:
+            return encode_group(self.journal_id, group.sequence, group.parts, group.size)
+        except MemoryError as error:
+            raise NotWritten(errno.ENOMEM, "out of memory") from error
+
+    # -- asynchronous writes, for the loop only
+
+    @property
+    def is_async(self) -> bool:
+        """Whether the files have an asynchronous writer."""
+        return self._async is not None
+
+    def open_async(self, open_writer: OpenAsyncWriter) -> None:
+        """Open a writer for `begin_write`, which is closed with the files. OSError."""
+        self._check_held()
+        self._async = open_writer(self.paths)
+
+    def begin_write(self, group: GroupWrite, done: Callable[[OSError | None], None]) -> bool:
+        """Have the kernel write and sync a group. Does not block. After False or an OSError the group needs `write`."""
+        writer, number, lock = self._async, group.number, self._locks[group.number]
+        if writer is None or group.end - group.at > writer.bytes_max or not lock.acquire(False):
+            return False
+        try:
+            if group.end > self._files[number].size:
+                return False
+            writer.begin(self.paths[number], self._encode(group), group.at, done)
+            self._async_number, self._newest[number] = number, (group.sequence, group.end)
+        finally:
+            lock.release()
+        return True
+
+    def close_async(self) -> None:
+        """Close the asynchronous writer, if there is one."""
+        if self._async is not None:
+            self._async.close()
+            self._async = None
+
+    # -- space, headers and truncation
 
     def check_space(self) -> None:
         """Raise NotWritten if the disk is nearly full."""
@@ -100,7 +166,7 @@ class JournalFiles:
         for number in self._order[:]:
             self._order = [number, 1 - number]  # if this write fails, the next try begins with it
             with self._locks[number]:
-                self._check_held()
+                self._wait_until_writable(number)
                 self._reserve.spend(partial(_write, self._files[number], [block], 0), after=NotWritten)
                 self._files[number].sync()
         self._first = first
@@ -121,7 +187,7 @@ class JournalFiles:
         """Truncate a file behind its live groups, by `bytes_max` at most. Its writer would wait."""
         file = self._files[number]
         with self._locks[number]:
-            self._check_held()
+            self._wait_until_writable(number)
             if size := self.void_bytes(number):
                 file.truncate(file.size - min(size, bytes_max))
                 file.sync()
@@ -130,6 +196,14 @@ class JournalFiles:
         """Return the bytes that `erase` can remove from a file. Does not block."""
         sequence, end = self._newest[number]
         return max(0, self._files[number].size - (end if sequence >= self._first else BLOCK_BYTES))
+
+    def _wait_until_writable(self, number: int) -> None:
+        """Wait for the kernel's write to a file whose lock the caller holds. Its failure stays, like that of an fsync."""
+        writer = self._async
+        error = writer.wait() if writer is not None and number == self._async_number else None
+        self._check_held()
+        if error is not None and not is_repeatable(error):
+            raise OSError(error.errno, error.strerror, error.filename)
 
     def _check_held(self) -> None:
         if self._released:
@@ -149,8 +223,14 @@ class JournalFiles:
         self._close()
 
     def _close(self) -> None:
+        self.close_async()
         for file in self._files:
             file.close()
+
+
+def is_repeatable(error: OSError) -> bool:
+    """Tell whether a thread may write a group again after this error of an asynchronous write."""
+    return isinstance(error, BlockingIOError) or error.errno in UNSUPPORTED or passes(error)
 
 
 def is_temporary(error: BaseException) -> bool:

@@ -30,6 +30,14 @@ class Generation:
         # by topic id and partition: where a log's entries begin
         self.offsets: dict[tuple[UUID, int], int] = {}
 
+    def extend_to(self, end: int) -> None:
+        """Take note of a group that ends at this position."""
+        self.end = end
+
+    def forget_entries(self) -> None:
+        """Forget the segments and logs, whose entries are void."""
+        self.segments, self.offsets = {}, {}
+
 
 class NewGroup:
     """Collects the entries that one sync is to make durable."""

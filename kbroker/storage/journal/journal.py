@@ -16,9 +16,10 @@ from uuid import UUID
 
 from kbroker.cooperative import Done, Queue
 from kbroker.observe import logs
-from kbroker.storage.journal.files import JournalFiles, is_released, is_temporary
+from kbroker.storage.journal.files import GroupWrite, JournalFiles, is_released, is_temporary
 from kbroker.storage.journal.format import BLOCK_BYTES, ENTRY_HEAD_BYTES, GROUP_HEAD_BYTES
 from kbroker.storage.journal.generation import NewGroup
+from kbroker.storage.journal.group_writer import GroupWriter, Written
 from kbroker.storage.journal.live_entries import LiveEntries
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ class Journal:
         pacer: Pacer,
         random: Random,
         health: DirectoryHealth,
+        writer: GroupWriter,
         size_bytes: int,
         mark: Callable[[int], None],
     ) -> None:
@@ -59,6 +61,7 @@ class Journal:
         self._live = LiveEntries(
             disk=disk, clock=clock, threads=threads, queue=queue, pacer=pacer, health=health
         )
+        self.writer = writer
         self._random = random
         self._health = health
         self._mark = mark  # writes the journal's id into meta.properties, durably; 0: there is no journal
@@ -92,7 +95,7 @@ class Journal:
 
     def limit(self, size_bytes: int) -> None:
         """Keep further groups within this size of both files, and within the configured one."""
-        self._live.file_bytes = min(size_bytes, self._size_bytes) // 2 // BLOCK_BYTES * BLOCK_BYTES
+        self._live.limit(min(size_bytes, self._size_bytes))
 
     def first_offset(self, topic_id: UUID, partition: int) -> int | None:
         """Return the offset from which a log has live entries; None if it has none."""
@@ -107,7 +110,7 @@ class Journal:
             if self._live.file_bytes <= BLOCK_BYTES:
                 return False
             if self._made:
-                self._live.takes_groups = True
+                self._live.resume()
             else:
                 self._files = self._files or self._open(self._random.getrandbits(63) + 1)
                 self._making = True
@@ -130,7 +133,8 @@ class Journal:
         self._making = False
         if error is None:
             self._live.begin(files, 1)
-            self._made = self._live.takes_groups = True
+            self._live.resume()
+            self._made = True
         elif not is_released(error):
             self._health.not_written("journal", error)
 
@@ -175,7 +179,8 @@ class Journal:
 
     def release(self) -> None:
         """Leave the files as they are, as a crash would."""
-        self._may_begin = self._live.takes_groups = False
+        self._may_begin = False
+        self._live.pause()
         if self._files is not None:
             self._files.release()
 
@@ -206,24 +211,23 @@ class Journal:
         live.make_room(GROUP_HEAD_BYTES + entries * ENTRY_HEAD_BYTES + size)
         return NewGroup(live.active, live.file_bytes - live.active.end - GROUP_HEAD_BYTES - ENTRY_HEAD_BYTES)
 
-    def begin_write(self, group: NewGroup) -> Callable[[], None]:
-        """Give a group its place. Return the call that writes and syncs it; `write_ended` follows before the next."""
-        files, active = self._files, self._live.active
+    def write(self, group: NewGroup, done: Written) -> None:
+        """Give a group its place, and begin to write and sync it. `done` must call `write_ended` before the next."""
+        files, live = self._files, self._live
         assert files is not None
-        work = partial(
-            files.write,
-            active.number,
-            active.end,
-            self._live.sequence,
+        placed = GroupWrite(
             group.parts,
             group.size,
-            self._live.file_bytes,
+            number=live.active.number,
+            at=live.active.end,
+            sequence=live.sequence,
+            file_bytes_max=live.file_bytes,
         )
-        self._live.add_group(group.size)
-        return work
+        live.add_group(group.size, placed.end)
+        self.writer.write(files, placed, done)
 
     def write_ended(self, error: BaseException | None) -> BaseException | None:
-        """Take note of how a group's call ended. Return the error that fails the directory, if there is one.
+        """Take note of how a group's write ended. Return the error that fails the directory, if there is one.
 
         Without one, the group is durable unless `error` is set: then its logs have to sync their own files.
         """
@@ -235,7 +239,8 @@ class Journal:
             return error
         # No group may follow one that is not whole, until that one is void.
         logger.warning("journal not used until the next checkpoint", path=self._path, error=str(error))
-        self._may_begin = self._live.takes_groups = False
+        self._may_begin = False
+        self._live.pause()
         self.retire(_nobody_waits, erase=True)
         return None
 

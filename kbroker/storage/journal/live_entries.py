@@ -23,7 +23,7 @@ from uuid import UUID
 from kbroker.cooperative import Done, Job, Queue, Steps, in_thread
 from kbroker.observe import logs
 from kbroker.storage.journal.files import JournalFiles, is_released, is_temporary
-from kbroker.storage.journal.format import BLOCK_BYTES, GROUP_HEAD_BYTES, whole_blocks
+from kbroker.storage.journal.format import BLOCK_BYTES, whole_blocks
 from kbroker.storage.journal.generation import Generation
 from kbroker.storage.journal.segment_syncs import SegmentSyncs, with_backlog
 from kbroker.storage.pacing.pace import arising_rate
@@ -104,6 +104,18 @@ class LiveEntries:
         self._files = files
         self.sequence = self._first = sequence
 
+    def limit(self, size_bytes: int) -> None:
+        """Keep further groups within this size of both files."""
+        self.file_bytes = size_bytes // 2 // BLOCK_BYTES * BLOCK_BYTES
+
+    def resume(self) -> None:
+        """Take groups."""
+        self.takes_groups = True
+
+    def pause(self) -> None:
+        """Take no groups, and retire at full speed."""
+        self.takes_groups = False
+
     # -- groups
 
     def make_room(self, size: int) -> None:
@@ -116,14 +128,14 @@ class LiveEntries:
         is_large = active.end >= max(RETIRED_BYTES_MIN, self.file_bytes // 4)
         return is_large and self._clock.monotonic() - active.began >= RETIRED_SECONDS_MIN
 
-    def add_group(self, size: int) -> None:
-        """Take note of a group at the end of the active file, with `size` bytes of entries."""
+    def add_group(self, size: int, end: int) -> None:
+        """Take note of a group with `size` bytes of entries, which ends at position `end` of the active file."""
         self._oldest.setdefault(self.active.number, self.sequence)
         self._pacer.note_group(size)
         self._backlog_search_in -= size
         self._group_bytes += (size - self._group_bytes) // 4
         self.sequence += 1
-        self.active.end += whole_blocks(GROUP_HEAD_BYTES + size)
+        self.active.extend_to(end)
 
     def sync_backlog(self) -> None:
         """Begin to sync the segments that have many unsynced bytes, if it is time to search for them."""
@@ -229,7 +241,7 @@ class LiveEntries:
         if old is not self._retiring or self._health.failed is not None:  # rule J8: the entries stay
             return
         yield in_thread(self._threads, files.void, self._retiring_to)
-        old.segments, old.offsets = {}, {}  # their logs need not wait for the erasure
+        old.forget_entries()  # their logs need not wait for the erasure
         if self._must_erase(old.number):
             yield from self._erasure(files, old)
 

@@ -60,6 +60,7 @@ class Sequences:
         stack.callback(self._print_logs)
         self.machines.cluster.config |= {
             "kbroker.journal.bytes": JOURNAL_BYTES[seed % len(JOURNAL_BYTES)],
+            "kbroker.journal.async.io": seed % 3 != 0,
             "log.flush.offset.checkpoint.interval.ms": self._chance.choice(CHECKPOINT_MS),
             **(config or {}),
         }

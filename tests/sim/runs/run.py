@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import traceback
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
-from itertools import product
+from itertools import cycle, product
 from random import Random
 from unittest.mock import patch
 
@@ -151,6 +152,7 @@ def run_seed(
     stays = random.random() < staying_share and size == 3 and any(kind in STAYING for kind in kinds)
     options = OPTIONS | {"kbroker.replica.absence.max.ms": random.choice(("500", "86400000"))}
     options["kbroker.journal.bytes"] = str(random.choice((24, 64, 256)) << 10)
+    options["kbroker.journal.async.io"] = "false" if seed % 5 == 4 else "true"
     if stays:
         options["broker.session.timeout.ms"] = f"{SESSION_SECONDS * 1000:.0f}"
     if with_backup:
@@ -178,6 +180,8 @@ def run_seed(
         for broker in sim.brokers[voters:]:
             if random.random() < 0.7:
                 give_only_a_seed(broker, sim[random.randrange(broker.id)])
+        for broker in sim.brokers:
+            broker.disk.async_refusals = cycle([None] * (seed % 7 + 1) + [errno.EAGAIN])
         sim.network.latency = (0.0001, random.choice((0.0005, 0.002, 0.02)))
         sim.network.window_bytes = random.choice((300, 1 << 20, 1 << 20))
         stage = Stage(sim)

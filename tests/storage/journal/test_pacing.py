@@ -15,6 +15,8 @@ from tests.support.journalled import JOURNAL_FILES, Logs, segment
 PARTITIONS = 20
 MB = 1 << 20
 
+pytestmark = pytest.mark.usefixtures("both_journal_writers")
+
 
 def segment_syncs_since(logs: Logs, before: int) -> list[str]:
     return [path for path in logs.syncs(before) if path.endswith(".log")]

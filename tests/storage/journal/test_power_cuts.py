@@ -15,7 +15,7 @@ from tests.support.journalled import JOURNAL_FILES, LARGE, Logs
 from tests.support.long import long_except
 from tests.support.memory_disk import Crashed, MemoryDisk
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("both_journal_writers")]
 
 
 def writing(logs: Logs) -> None:

@@ -18,6 +18,8 @@ from tests.support.journalled import JOURNAL_BYTES, JOURNAL_FILES, LARGE, Logs, 
 from tests.support.memory_disk import MemoryDisk, MemoryFile
 from tests.support.storage import TOPIC_ID
 
+pytestmark = pytest.mark.usefixtures("both_journal_writers")
+
 
 @pytest.fixture
 def logs() -> Logs:

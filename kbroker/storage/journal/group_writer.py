@@ -1,0 +1,110 @@
+"""`GroupWriter`: writes and syncs the journal's groups, one at a time, by asynchronous I/O or in a thread.
+
+A thread needs the interpreter's lock before and after each system call, and a busy event loop holds that lock. So where
+the system has an `AsyncWriter`, the loop hands a group to the kernel and is told when it is durable. The thread writes:
+
+- all groups where there is no such writer, or `kbroker.journal.async.io` is false;
+- a group that makes its file grow, is too large for one write, or finds another thread at work on the file;
+- a group that the kernel has refused, or that has lacked space or memory. The kernel does not say whether its write or
+  its sync has failed. The thread writes the whole group again, so a full disk has the same outcome on both paths;
+- all groups for a moment after a slow one. The kernel makes the loop wait if the device's queue is full, and beside a
+  slow disk the thread's delay does not count. The same holds after several refusals in a row, each of which costs a copy.
+
+Invariant: `done` gets no error only if the group is durable, or void.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from kbroker.observe import logs
+from kbroker.storage.journal.files import UNSUPPORTED, GroupWrite, JournalFiles, is_repeatable
+
+if TYPE_CHECKING:
+    from kbroker.seams import Clock, OpenAsyncWriter, Threads
+
+logger = logs.get_logger("storage")
+
+# After a group that took so long, or after so many refusals in a row, the thread writes all groups for this time.
+SLOW_SECONDS = 0.1
+REFUSALS_MAX: Final = 8
+THREAD_SECONDS: Final = 0.5
+
+# Gets the times at which a write began and ended, or its error.
+Written = Callable[[tuple[float, float] | None, BaseException | None], None]
+
+
+class GroupWriter:
+    """The choice between the kernel and the thread."""
+
+    def __init__(self, clock: Clock, threads: Threads, open_async: OpenAsyncWriter | None) -> None:
+        self._monotonic: Callable[[], float] = clock.monotonic
+        self._threads = threads.pool("journal-sync", 1)
+        self._open_async = open_async
+        self._has_chosen = False
+        self._thread_until = 0.0
+        self._refusals = 0  # in a row
+        self.async_writes = 0  # that went well, since the start
+
+    def write(self, files: JournalFiles, group: GroupWrite, done: Written) -> None:
+        """Write and sync a group. `done` is called on the loop, after this call has returned."""
+        if not self._has_chosen:  # not at the start: an idle broker needs no ctypes
+            self._choose(files)
+        now = self._monotonic()
+        if files.is_async and now >= self._thread_until:
+            try:
+                if files.begin_write(group, partial(self._async_ended, files, group, done, now)):
+                    return
+            except OSError as error:
+                self._note_refusal(files, error)
+        self._write_in_thread(files, group, done)
+
+    def _choose(self, files: JournalFiles) -> None:
+        self._has_chosen = True
+        if self._open_async is None:
+            return _log_thread("kbroker.journal.async.io is false")
+        try:
+            files.open_async(self._open_async)
+        except OSError as error:
+            return _log_thread(error.strerror)
+        logger.info("journal uses asynchronous I/O")
+
+    def _async_ended(
+        self, files: JournalFiles, group: GroupWrite, done: Written, began: float, error: OSError | None
+    ) -> None:
+        if error is None:
+            self.async_writes += 1
+            self._refusals = 0
+            self._ended(done, (began, self._monotonic()), None)
+        elif is_repeatable(error):
+            self._note_refusal(files, error)
+            self._write_in_thread(files, group, done)
+        else:
+            done(None, error)
+
+    def _note_refusal(self, files: JournalFiles, error: OSError) -> None:
+        self._refusals += 1
+        if error.errno in UNSUPPORTED:
+            files.close_async()
+            _log_thread(f"the system refuses such writes: {error.strerror}")
+        elif self._refusals >= REFUSALS_MAX:
+            self._thread_until = self._monotonic() + THREAD_SECONDS
+
+    def _write_in_thread(self, files: JournalFiles, group: GroupWrite, done: Written) -> None:
+        self._threads.run(partial(self._write_timed, files, group), partial(self._ended, done))
+
+    def _write_timed(self, files: JournalFiles, group: GroupWrite) -> tuple[float, float]:
+        began = self._monotonic()
+        files.write(group)
+        return began, self._monotonic()
+
+    def _ended(self, done: Written, times: tuple[float, float] | None, error: BaseException | None) -> None:
+        if times is not None and times[1] - times[0] >= SLOW_SECONDS:
+            self._thread_until = times[1] + THREAD_SECONDS
+        done(times, error)
+
+
+def _log_thread(reason: str | None) -> None:
+    logger.info("journal uses a thread, not asynchronous I/O", reason=reason)
