@@ -15,12 +15,16 @@ from kbroker.storage.journal.format import BLOCK_BYTES
 from kbroker.storage.segments.segment_file import BATCH_OVERHEAD_BYTES, SegmentFile, Spend
 
 if TYPE_CHECKING:
+    from uuid import UUID
+
     from kbroker.model import TopicPartition
     from kbroker.seams import Clock, Threads, Timer
     from kbroker.storage.health import DirectoryHealth
 
 # A tail is due after this time at the latest, so that programs which read the files lag little.
 TAIL_SECONDS_MAX: Final = 1.0
+# That time has so many steps, and each file is due in one of them. All tails at once would hold up the loop.
+TAIL_STEPS: Final = 20
 # A tail is due at this size: a larger write would save nothing more.
 TAIL_DUE_BYTES: Final = 512 << 10
 # The thread gets tails of so many bytes together at a time. Their memory is free when it has written all of them.
@@ -28,7 +32,10 @@ ROUND_BYTES: Final = 2 << 20
 
 
 class TailLog(Protocol):
-    """The part of a `PartitionLog` that a failed write of its tail needs."""
+    """The part of a `PartitionLog` that the writes of its tail need."""
+
+    @property
+    def topic_id(self) -> UUID: ...
 
     @property
     def tp(self) -> TopicPartition: ...
@@ -50,6 +57,8 @@ class Tails:
         self._health = health
         self._logs: dict[SegmentFile, TailLog] = {}
         self._due: dict[SegmentFile, None] = {}
+        self._steps: dict[int, dict[SegmentFile, None]] = {}  # the files that become due in each
+        self._step = 0  # the last one that was taken, counted from the clock's zero
         self._writing = False
         self._timer: Timer | None = None
         self.size = 0  # bytes of memory
@@ -70,8 +79,9 @@ class Tails:
     def hold(self, log: TailLog, file: SegmentFile, batches: list[bytes]) -> None:
         """Append batches to a file's tail."""
         if not file.counted_bytes:
-            self._logs[file] = log
+            self._add(log, file)
             if self._timer is None:
+                self._step = self._step_now()
                 self._set_timer()
         file.hold(batches, self._spend)
         self.size += file.recount()
@@ -84,16 +94,29 @@ class Tails:
         """Tell whether the oldest tails should be written. The rest of the allowance is for what comes meanwhile."""
         return 4 * self._disk_bytes > 3 * self.reserve.allowance
 
+    def _add(self, log: TailLog, file: SegmentFile) -> None:
+        """Note a new tail. A file keeps its step, so that it is written once in each period."""
+        self._logs[file] = log
+        self._steps.setdefault((log.topic_id.int + log.tp.partition) % TAIL_STEPS, {})[file] = None
+
+    def _step_now(self) -> int:
+        return int(self._clock.monotonic() * TAIL_STEPS / TAIL_SECONDS_MAX)
+
     def _set_timer(self) -> None:
-        self._timer = self._clock.call_at(self._clock.monotonic() + TAIL_SECONDS_MAX, self._on_timer)
+        self._timer = self._clock.call_at((self._step + 1) * TAIL_SECONDS_MAX / TAIL_STEPS, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer = None
-        if self._logs and self._health.failed is None:
-            self._set_timer()
-            self._due = dict.fromkeys(self._logs)
-            if not self._writing:
-                self._begin_round()
+        if not self._logs or self._health.failed is not None:
+            return self._steps.clear()
+        first, self._step = self._step + 1, max(self._step + 1, self._step_now())
+        for step in range(first, min(self._step + 1, first + TAIL_STEPS)):  # several if the timer is late
+            self._due.update(
+                {file: None for file in self._steps.pop(step % TAIL_STEPS, {}) if file in self._logs}
+            )
+        self._set_timer()
+        if self._due and not self._writing:
+            self._begin_round()
 
     def _begin_round(self) -> None:
         files: list[SegmentFile] = []
@@ -139,7 +162,7 @@ class Tails:
         file.trim_tail()
         self.size += file.recount()
         if file.counted_bytes:
-            self._logs[file] = log
+            self._add(log, file)
 
     def write_now(self) -> None:
         """Write all tails on the loop, as far as that works: the journal may be lost."""
@@ -154,7 +177,7 @@ class Tails:
         self.reserve.release()
         for file in self._logs:
             file.give_up_tail(NotWritten(errno.ECANCELED, "the log directory is closed"))
-        self._logs, self._due, self.size = {}, {}, 0
+        self._logs, self._due, self._steps, self.size = {}, {}, {}, 0
         if self._timer is not None:
             self._timer.cancel()
 

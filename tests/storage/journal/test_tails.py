@@ -18,7 +18,7 @@ from kbroker.protocol.records import RecordBatch
 from kbroker.storage.checks.log_check import LogCheck
 from kbroker.storage.checks.verification import verify
 from kbroker.storage.flushing import tail_reserve
-from kbroker.storage.flushing.tails import TAIL_DUE_BYTES, TAIL_SECONDS_MAX, Tails
+from kbroker.storage.flushing.tails import TAIL_DUE_BYTES, TAIL_SECONDS_MAX, TAIL_STEPS, Tails
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.journal import journal, live_entries, replay, segment_syncs
 from kbroker.storage.log import PartitionLog
@@ -33,6 +33,8 @@ JOURNAL_BYTES = 1 << 20
 RESERVE = "/data/tails.reserve"
 
 patches = pytest.mark.skipif(is_compiled(), reason="patches a compiled class")
+
+pytestmark = pytest.mark.usefixtures("both_journal_writers")
 
 
 def holding(partitions=3, **topic) -> Logs:
@@ -75,9 +77,26 @@ def test_many_small_batches_cost_their_segment_one_write(logs):
 
     wait(logs)
 
-    assert [segment(0), segment(1), segment(2)] == appends(logs, before)
+    assert [segment(0), segment(1), segment(2)] == sorted(appends(logs, before))
     wait(logs)
     assert (0, []) == (logs.directory.tails.size, logs.broker.clock.timers)
+
+
+def test_busy_partitions_take_turns_and_each_is_written_once_a_second():
+    logs = Logs(partitions=2 * TAIL_STEPS).start(journal_bytes=16 << 20)
+    logs.write(size=20_000)
+    wait(logs, 1.01)  # the reserve grows
+    steps = []
+
+    for _ in range(2 * TAIL_STEPS):
+        before = logs.disk.operations
+        logs.write()
+        wait(logs, TAIL_SECONDS_MAX / TAIL_STEPS)
+        steps.append(appends(logs, before))
+
+    assert {2} == set(map(len, steps))
+    assert steps[:TAIL_STEPS] == steps[TAIL_STEPS:]
+    assert set(map(segment, range(logs.partitions))) == {path for step in steps for path in step}
 
 
 def test_a_large_tail_is_written_before_its_second_is_over(monkeypatch):
@@ -399,7 +418,7 @@ def test_a_failed_append_behind_a_tail_takes_back_only_itself(logs):
 
 
 def test_an_error_of_the_disk_in_a_tail_fails_the_directory_and_the_journal_stays(logs):
-    logs.disk.fail = lambda what, path: errno.EIO if what == "append" else None
+    logs.disk.fail = lambda what, path: errno.EIO if (what, path) == ("append", segment(0)) else None
 
     wait(logs)
     logs.directory.close()
