@@ -40,7 +40,7 @@ SLOT_BYTES_UNCOUNTED_MAX: Final = 1 << 10
 # Gathered for one send; the system takes 1,024 pieces.
 GATHER_BYTES_MAX: Final = 1 << 16
 GATHER_PIECES_MAX: Final = 1 << 10
-# Regions below this size leave together. Within a share, one send takes up to SHARE_BYTES of them.
+# Without TLS, regions below this size leave together, up to a share. A larger one is worth a call of its own.
 SMALL_REGION_BYTES_MAX: Final = 128 << 10
 # Pieces that are smaller on average are joined: that copy costs less than passing each.
 JOINED_PIECE_BYTES_MAX: Final = 2 << 10
@@ -74,7 +74,6 @@ class ResponseQueue(Sender, Sharer):
         "_loading",
         "_on_first",
         "_owner",
-        "_region_bytes_max",
         "_send_one",
         "_share_asked",
         "_stream",
@@ -110,8 +109,6 @@ class ResponseQueue(Sender, Sharer):
         self._loading = False  # a thread reads the next piece of a region into the page cache
         self._active = True  # bytes were sent since the last `was_active`
         self._share_asked = False  # the turn will call `take_share`
-        # of small regions in the next send. It falls only after a complete one: TLS may repeat a send.
-        self._region_bytes_max = GATHER_BYTES_MAX
         self._on_first: Callable[[None], None] | None = None  # of `when_first`
 
     def are_many(self) -> bool:
@@ -278,13 +275,10 @@ class ResponseQueue(Sender, Sharer):
                 if bytes_left <= 0 or (not in_share and self._large_region_is_next()):
                     self._ask_for_share()
                     break
-                if in_share:
-                    self._region_bytes_max = SHARE_BYTES
                 pieces = len(waiting)
-                sent = self._send_gathered()
+                sent = self._send_gathered(in_share)
                 if sent < 0:
                     break
-                self._region_bytes_max = GATHER_BYTES_MAX
                 bytes_left -= max(sent, SEND_BYTES_COUNTED_MIN, (pieces - len(waiting)) * PIECE_BYTES_COUNTED)
         except AGAIN:
             self.socket_full = True
@@ -314,7 +308,7 @@ class ResponseQueue(Sender, Sharer):
         waiting.popleft()
         waiting.extendleft([part for part in parts[::-1] if len(part)])
 
-    def _send_gathered(self) -> int:
+    def _send_gathered(self, in_share: bool) -> int:
         """Send what stands in front with one call: responses that are ready, and small regions or one large one.
 
         Return the number of bytes; -1: the rest must wait.
@@ -324,6 +318,9 @@ class ResponseQueue(Sender, Sharer):
         # Counted apart: a large region becomes small while it is sent, and TLS must get no fewer pieces when it repeats.
         size = taken = 0  # bytes that are no regions; bytes of small regions
         has_large = may_be_mapped = must_load = False
+        # TLS gets less: it takes one share at most, and all is gathered again after each load.
+        small_max = REGION_MAP_MIN if self._tls else SMALL_REGION_BYTES_MAX
+        taken_max = SHARE_BYTES if in_share and not self._tls else GATHER_BYTES_MAX
         for index in range(min(len(waiting), GATHER_PIECES_MAX)):
             item = waiting[index]
             if type(item) is Slot and type(item.encoded) is bytes:
@@ -332,7 +329,7 @@ class ResponseQueue(Sender, Sharer):
             if type(item) is bytes or type(item) is memoryview:
                 pieces.append(item)
                 size += len(item)
-            elif type(item) is Region and not has_large and (item.size < SMALL_REGION_BYTES_MAX or not taken):
+            elif type(item) is Region and not has_large and (item.size < small_max or not taken):
                 data: Buffer | None = piece_in_memory(item)
                 if data is None and needs_no_copy(item, self._stream):
                     if pieces:
@@ -350,7 +347,7 @@ class ResponseQueue(Sender, Sharer):
                     must_load = True
                     break
                 pieces.append(data)
-                has_large = item.size >= SMALL_REGION_BYTES_MAX
+                has_large = item.size >= small_max
                 may_be_mapped = may_be_mapped or item.size >= REGION_MAP_MIN
                 if len(data) < item.size:
                     break
@@ -358,7 +355,7 @@ class ResponseQueue(Sender, Sharer):
                     taken += item.size
             else:
                 break
-            if size > GATHER_BYTES_MAX or taken > self._region_bytes_max:
+            if size > GATHER_BYTES_MAX or taken > taken_max:
                 break
         # TLS may have to repeat a send with the same bytes behind its first, so there a header does not leave alone.
         if not pieces or (must_load and self._tls):
