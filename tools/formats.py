@@ -25,6 +25,8 @@ def declared() -> list[str]:
     lines = set()
     for folder in FOLDERS:
         for path in (SOURCES / folder).rglob("[!_]*.py"):
+            if '\nassert sys.platform == "linux"' in path.read_text():  # no format depends on the system
+                continue
             module = importlib.import_module(".".join(path.relative_to(SOURCES.parent).with_suffix("").parts))
             for name in _ASSIGNED.findall(path.read_text()):
                 value = getattr(module, name, None)
