@@ -99,6 +99,9 @@ class File(Protocol):
 
     def truncate(self, size: int) -> None: ...
 
+    def allocate(self, size: int) -> None:
+        """Add `size` bytes that read as zeros, with blocks but without a write, where the system has a call for it."""
+
     def sync(self, check: Callable[[File, int, int], None] | None = None) -> None:
         """Put on the disk, with fdatasync, what was written before the call. After a failure all later calls fail.
 
@@ -120,7 +123,7 @@ class AsyncWriter(Protocol):
     def begin(
         self, path: str, parts: Sequence[Buffer], at: int, done: Callable[[OSError | None], None]
     ) -> None:
-        """Begin to write whole blocks over synced blocks of a file, past the page cache. OSError: nothing has begun.
+        """Begin to write whole blocks within the synced size of a file, past the page cache. OSError: nothing has begun.
 
         Later the loop calls `done`: with None once these bytes, and perhaps no others, are durable. After an error any of
         them may be written. BlockingIOError says that the loop would have had to wait.
@@ -251,7 +254,7 @@ class Disk(Protocol):
         """Return the free inodes of the folder's file system, and all. Both are 0 where it has no limit, as btrfs."""
 
     def drop_idle_maps(self) -> Callable[[], None] | None:
-        """Drop the memory maps that were not used since the last call: their pages count as memory of the process.
+        """Drop the memory maps and write buffers that were not used since the last call: they count as memory.
 
         Return the work that unmaps them, for a thread; None if there are none.
         """

@@ -79,7 +79,7 @@ def test_each_acknowledged_group_flushes_the_devices_cache(on_disk, file_system,
 
     syncs, async_syncs, flushes = one.counted(GROUPS)
 
-    assert (GROUPS, is_async) == (syncs, async_syncs > 0)
+    assert (GROUPS, is_async) == (syncs, async_syncs > (GROUPS // 10 if is_async else 0))
     assert flushes >= GROUPS
     assert is_async == ("journal uses asynchronous I/O" in one.broker.log_text())
     assert 0 == one.broker.stop()

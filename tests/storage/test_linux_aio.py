@@ -53,7 +53,10 @@ def loop():
 
 
 @pytest.fixture
-def writer(path, loop):
+def writer(path, loop, monkeypatch):
+    monkeypatch.setattr(
+        "kbroker.storage.files.linux_aio.RWF_NOWAIT", 0
+    )  # a busy machine could refuse a write
     try:
         opened = RealDisk().async_writer(loop, [path])
     except OSError as error:

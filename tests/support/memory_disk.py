@@ -200,6 +200,10 @@ class MemoryFile:
             inode.data.extend(bytes(size - len(inode.data)))
         self.size = size
 
+    def allocate(self, size: int) -> None:
+        self.write_at([bytes(size)], self.size)
+        self._open().dirty_bytes -= size
+
     def sync(self, check: Callable[..., None] | None = None) -> None:
         self._disk.sync_inode(self._open(), self.path)
 

@@ -267,6 +267,16 @@ class RealFile:
             self._unpin()
         self._disk._drop_map(self)
 
+    def allocate(self, size: int) -> None:
+        """Add bytes without writing them. See `seams.File`."""
+        if sys.platform == "linux" and size > 0:
+            fd = self._pin()
+            try:
+                os.posix_fallocate(fd, self.size, size)
+                self.size += size
+            finally:
+                self._unpin()
+
     def sync(self, check: Callable[[File, int, int], None] | None = None) -> None:
         """Sync the file's data to the disk (fdatasync). See `seams.File`.
 

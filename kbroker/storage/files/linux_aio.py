@@ -7,8 +7,9 @@ one write at a time, and container runtimes forbid it.
 With the flag `RWF_DSYNC` a write ends only when the device has it durably, as after `fdatasync`.
 
 On ext4 a write also has `RWF_NOWAIT`, so that it fails where it would be done within `io_submit`, such as under
-`data=journal`. With that flag xfs refuses each write that changes the file's timestamp, which nearly all do. So on both
-file systems the loop updates the timestamp, as it does when it writes a segment.
+`data=journal`. With that flag xfs refuses each write that changes the file's timestamp, which nearly all do.
+
+No flag keeps `io_submit` from waiting for a frozen file system or for room in the device's queue.
 
 Invariant: a buffer is reused only after its write's result has been collected.
 """

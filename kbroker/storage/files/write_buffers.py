@@ -14,7 +14,7 @@ from typing import Final
 
 from kbroker.seams import Buffer
 
-SMALL_BYTES: Final = 384 << 10
+SMALL_BYTES: Final = 256 << 10
 # A larger write goes in several pieces.
 LARGE_BYTES: Final = 8 << 20
 HUGE_PAGE_BYTES: Final = 2 << 20
@@ -86,6 +86,6 @@ def _new_large() -> WriteBuffer:
     whole = WriteBuffer(memoryview(pages))
     if _HUGE_PAGES is not None:
         with suppress(OSError, ImportError):  # a kernel without huge pages refuses the advice
-            pages.madvise(_HUGE_PAGES)
             first = -whole.address() % HUGE_PAGE_BYTES  # Linux aligns a map only from 6.7 on
+            pages.madvise(_HUGE_PAGES)
     return WriteBuffer(whole.view[first : first + LARGE_BYTES])

@@ -225,7 +225,8 @@ class Flusher(Syncer):
         self._gathering.group_began(is_shared=self._journal.is_shared, has_urgent=self._has_urgent)
         self._group_due = self._has_urgent = False
         others = []
-        for unsynced, size in zip(waiting, sizes, strict=True):
+        for number, unsynced in enumerate(waiting):  # a strict `zip` is not compiled
+            size = sizes[number]
             if size and size <= group.room:
                 unsynced.begin_in(group)
                 members.append(unsynced)

@@ -108,7 +108,8 @@ class Tails:
     def _on_timer(self) -> None:
         self._timer = None
         if not self._logs or self._health.failed is not None:
-            return self._steps.clear()
+            self._steps.clear()
+            return
         first, self._step = self._step + 1, max(self._step + 1, self._step_now())
         for step in range(first, min(self._step + 1, first + TAIL_STEPS)):  # several if the timer is late
             self._due.update(

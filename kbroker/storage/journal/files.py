@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from threading import Lock
 
@@ -34,6 +35,10 @@ from kbroker.storage.journal.format import (
 GROWTH_BYTES_MAX = 256 << 10
 # A group of this size is written past the page cache: nobody reads it, and its pages would cost more than its write.
 UNCACHED_BYTES_MIN = 128 << 10
+# A large group that makes its file grow allocates room for so many more, so that the kernel can write those. Zeros would
+# double their cost.
+GROUPS_AHEAD = 16
+AHEAD_BYTES_MAX = 8 << 20
 # With less free space the files are not made and do not grow: the last bytes of a disk are for the segments.
 FREE_BYTES_MIN = 16 << 20
 # Errors of an asynchronous write that the file system or a sandbox does not support.
@@ -97,13 +102,19 @@ class JournalFiles:
             self._wait_until_writable(group.number)
             if group.sequence < self._first:  # retired meanwhile, so its segments are synced
                 return
-            if end > file.size:
+            grows = end > file.size
+            if grows:
                 self.check_space()
                 if not is_large:  # the next large group would pass these bytes at once
                     blocks.append(bytes(min(end, GROWTH_BYTES_MAX, group.file_bytes_max - end)))
             self._newest[group.number] = (group.sequence, end)
             # The kernel refuses an asynchronous write to blocks that the page cache has.
             _write(file, blocks, group.at, uncached=is_large or self.is_async)
+            if grows and is_large and self.is_async:
+                with suppress(OSError):  # the next group finds out why
+                    file.allocate(
+                        min(GROUPS_AHEAD * (end - group.at), AHEAD_BYTES_MAX, group.file_bytes_max - end)
+                    )
             file.sync()
 
     def _encode(self, group: GroupWrite) -> list[bytes]:
@@ -125,7 +136,7 @@ class JournalFiles:
         self._async = open_writer(self.paths)
 
     def begin_write(self, group: GroupWrite, done: Callable[[OSError | None], None]) -> bool:
-        """Have the kernel write and sync a group. Does not block. After False or an OSError the group needs `write`."""
+        """Have the kernel write and sync a group. After False or an OSError the group needs `write`."""
         writer, number, lock = self._async, group.number, self._locks[group.number]
         if writer is None or group.end - group.at > writer.bytes_max or not lock.acquire(False):
             return False

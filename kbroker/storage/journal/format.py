@@ -96,12 +96,12 @@ def encode_group(journal_id: int, sequence: int, parts: Sequence[bytes], size: i
     body = [_GROUP.pack(journal_id, sequence, size), *parts]
     if size < JOINED_PART_BYTES_MAX * len(parts):
         body = [b"".join(body)]
-    assert sum(map(len, body)) == _GROUP.size + size, "no start could read this group"
-    crc = 0
+    crc = used = 0
     for part in body:
         crc = crc32c_from(part, crc)
-    used = GROUP_HEAD_BYTES + size
-    return [_CRC.pack(crc), *body, bytes(whole_blocks(used) - used)]
+        used += len(part)
+    assert used == _GROUP.size + size, "no start could read this group"
+    return [_CRC.pack(crc), *body, bytes(-(GROUP_HEAD_BYTES + size) % BLOCK_BYTES)]
 
 
 def groups_in(data: Source, journal_id: int, first: int) -> Iterator[Group]:

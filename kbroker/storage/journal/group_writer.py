@@ -6,7 +6,7 @@ the system has an `AsyncWriter`, the loop hands a group to the kernel and is tol
 - all groups where there is no such writer, or `kbroker.journal.async.io` is false;
 - a group that makes its file grow, is too large for one write, or finds another thread at work on the file;
 - a group that the kernel has refused, or that has lacked space or memory. The kernel does not say whether its write or
-  its sync has failed. The thread writes the whole group again, so a full disk has the same outcome on both paths;
+  its sync has failed. So the thread's attempt decides. Unlike a repeated fsync that is safe, as it writes all bytes again;
 - all groups for a moment after a slow one. The kernel makes the loop wait if the device's queue is full, and beside a
   slow disk the thread's delay does not count. The same holds after several refusals in a row, each of which costs a copy.
 
@@ -20,6 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kbroker.observe import logs
+from kbroker.storage.files.failures import SCARCE
 from kbroker.storage.journal.files import UNSUPPORTED, GroupWrite, JournalFiles, is_repeatable
 
 if TYPE_CHECKING:
@@ -50,9 +51,11 @@ class GroupWriter:
 
     def write(self, files: JournalFiles, group: GroupWrite, done: Written) -> None:
         """Write and sync a group. `done` is called on the loop, after this call has returned."""
-        if not self._has_chosen:  # not at the start: an idle broker needs no ctypes
-            self._choose(files)
         now = self._monotonic()
+        if (
+            not self._has_chosen and now >= self._thread_until
+        ):  # not at the start: an idle broker needs no ctypes
+            self._choose(files, now)
         if files.is_async and now >= self._thread_until:
             try:
                 if files.begin_write(group, partial(self._async_ended, files, group, done, now)):
@@ -61,15 +64,19 @@ class GroupWriter:
                 self._note_refusal(files, error)
         self._write_in_thread(files, group, done)
 
-    def _choose(self, files: JournalFiles) -> None:
-        self._has_chosen = True
-        if self._open_async is None:
-            return _log_thread("kbroker.journal.async.io is false")
+    def _choose(self, files: JournalFiles, now: float) -> None:
         try:
-            files.open_async(self._open_async)
+            if self._open_async is None:
+                _log_thread("kbroker.journal.async.io is false")
+            else:
+                files.open_async(self._open_async)
+                logger.info("journal uses asynchronous I/O")
         except OSError as error:
-            return _log_thread(error.strerror)
-        logger.info("journal uses asynchronous I/O")
+            if error.errno in SCARCE:  # descriptors or memory may be free soon
+                self._thread_until = now + THREAD_SECONDS
+                return
+            _log_thread(error.strerror)
+        self._has_chosen = True
 
     def _async_ended(
         self, files: JournalFiles, group: GroupWrite, done: Written, began: float, error: OSError | None

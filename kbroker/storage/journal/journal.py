@@ -212,7 +212,7 @@ class Journal:
         return NewGroup(live.active, live.file_bytes - live.active.end - GROUP_HEAD_BYTES - ENTRY_HEAD_BYTES)
 
     def write(self, group: NewGroup, done: Written) -> None:
-        """Give a group its place, and begin to write and sync it. `done` must call `write_ended` before the next."""
+        """Give a group its place, and begin to write and sync it. `done` must call `write_ended`."""
         files, live = self._files, self._live
         assert files is not None
         placed = GroupWrite(

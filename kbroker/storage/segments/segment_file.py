@@ -194,6 +194,9 @@ class SegmentFile:
         file.truncate(size)
         self.size, self._synced_size = size, min(size, self._synced_size)
 
+    def allocate(self, size: int) -> None:
+        """Do nothing: a segment ends with its last batch."""
+
     def sync(self, check: Callable[[File, int, int], None] | None = None) -> None:
         """Write the tail, then sync the file (rule J12). After NotWritten no fsync has failed."""
         self.write_tail()

@@ -20,7 +20,7 @@ from kbroker.cluster.state import Topic
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import AlterMovesRequest
 from kbroker.share import state_shard
-from kbroker.storage.journal import live_entries, segment_syncs
+from kbroker.storage.journal import files, live_entries, segment_syncs
 from kbroker.storage.pacing import admission, pace
 from tests.sim.broker import SimBroker
 from tests.sim.checks.cluster_log import checking_raft_messages
@@ -172,6 +172,7 @@ def run_seed(
         patch.object(segment_syncs, "BACKLOG_GROUPS_MAX", 0),
         patch.object(segment_syncs, "SEARCH_BYTES_PER_SEGMENT", 1),
         patch.object(live_entries, "RETIRED_BYTES_MIN", 0 if seed % 3 else live_entries.RETIRED_BYTES_MIN),
+        patch.object(files, "UNCACHED_BYTES_MIN", 500),
         # in half of the runs a few batches fill the admission
         patch.object(admission, "LIMIT_BYTES_MIN", 200 if seed % 4 < 2 else admission.LIMIT_BYTES_MIN),
         patch.object(admission, "BACKLOG_SECONDS", 0.001 if seed % 4 == 0 else admission.BACKLOG_SECONDS),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from itertools import repeat
+from unittest.mock import patch
 
 import pytest
 
@@ -46,6 +47,25 @@ def test_the_thread_grows_the_file_and_the_kernel_writes_within_it(caplog):
 
     assert ["thread", "kernel", "kernel", "thread", "kernel"] == [written_by(logs) for _ in range(5)]
     assert 1 == caplog.text.count("journal uses asynchronous I/O")
+
+
+def test_a_large_group_makes_room_for_the_kernel_within_the_journals_size():
+    logs = Logs(partitions=8).start(journal_bytes=2 << 20)
+
+    assert ["thread", *["kernel"] * 5] == [written_by(logs, size=20_000) for _ in range(6)]
+    assert 1 << 20 == logs.disk.size(JOURNAL_FILES[0])
+    logs.power_cut()
+    logs.check()
+
+
+def test_the_kernel_writes_once_a_lack_of_descriptors_is_over():
+    logs = Logs().start(journal_bytes=1 << 30)
+    with patch.object(MemoryAsyncWriter, "__init__", side_effect=OSError(errno.EMFILE, "too many")):
+        assert ["thread"] * 2 == [written_by(logs) for _ in range(2)]
+
+    logs.broker.clock.advance(round(1000 * THREAD_SECONDS) + 1)
+
+    assert "kernel" == written_by(logs)
 
 
 def test_the_log_says_once_why_a_thread_writes(caplog):
