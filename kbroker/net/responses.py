@@ -21,7 +21,7 @@ from kbroker.net.regions import (
     read_threads,
     send_piece,
 )
-from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, SHARE_BYTES, Stream, closed
+from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, REGION_PIECE_MAX, SHARE_BYTES, Stream, closed
 from kbroker.observe.meters import RequestMeter
 from kbroker.protocol.frames import encode_response
 from kbroker.protocol.wire import Message
@@ -71,6 +71,7 @@ class ResponseQueue(Sender, Sharer):
     __slots__ = (
         "_active",
         "_buffers",
+        "_gather_bytes_max",
         "_loading",
         "_on_first",
         "_owner",
@@ -98,6 +99,7 @@ class ResponseQueue(Sender, Sharer):
         self._threads = threads
         self._buffers = buffers
         self._send_one: Callable[[bytes], int] = stream.send_one
+        self._gather_bytes_max = GATHER_BYTES_MAX  # without regions
         self.open = True  # the peer can still be answered
         # called with each response before it is encoded, while all of them have to carry something
         self.stamp: Callable[[Any], None] | None = None
@@ -169,6 +171,22 @@ class ResponseQueue(Sender, Sharer):
             self.count_unsent(response)
         if not self.scheduled:
             self.schedule_send()
+
+    def put_pieces(self, pieces: list[Any]) -> None:
+        """Queue a leader's frame, which leaves with few calls. Its pieces are joined where that copy pays."""
+        if not self._tls:
+            self._gather_bytes_max = REGION_PIECE_MAX
+        size = 0
+        for piece in pieces:
+            if type(piece) is Region:
+                return self.put(pieces)
+            size += len(piece)
+        is_joined = (
+            self._tls
+            or len(pieces) >= UNANSWERED_MAX
+            or size < max(GATHER_BYTES_MAX, JOINED_PIECE_BYTES_MAX * len(pieces))
+        )
+        return self.put(b"".join(pieces) if is_joined else pieces)
 
     def count_unsent(self, parts: Any) -> None:
         """Count the parts of a response as memory that the peer holds until it takes them."""
@@ -329,6 +347,14 @@ class ResponseQueue(Sender, Sharer):
             if type(item) is bytes or type(item) is memoryview:
                 pieces.append(item)
                 size += len(item)
+            elif (
+                type(item) is Region
+                and not (has_large or self._tls)
+                and item.size < small_max
+                and (batches := item.large_batches(GATHER_PIECES_MAX - len(pieces))) is not None
+            ):
+                pieces += batches
+                taken += item.size
             elif type(item) is Region and not has_large and (item.size < small_max or not taken):
                 data: Buffer | None = piece_in_memory(item)
                 if data is None and needs_no_copy(item, self._stream):
@@ -355,7 +381,7 @@ class ResponseQueue(Sender, Sharer):
                     taken += item.size
             else:
                 break
-            if size > GATHER_BYTES_MAX or taken > taken_max:
+            if size > self._gather_bytes_max or taken > taken_max or len(pieces) >= GATHER_PIECES_MAX:
                 break
         # TLS may have to repeat a send with the same bytes behind its first, so there a header does not leave alone.
         if not pieces or (must_load and self._tls):

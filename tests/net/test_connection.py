@@ -20,7 +20,9 @@ from kbroker.net.split_frame import BUDGET_STEP, HeldRequest
 from kbroker.protocol.messages.api_versions import ApiVersionsResponse
 from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.segments.region import Region
+from kbroker.storage.segments.segment_file import SegmentFile
 from tests.support.fake_net import FakeSocket, Wire, frame
+from tests.support.memory_disk import MemoryDisk
 from tests.support.processes import resident_kb
 
 ONE = b"request one"
@@ -914,6 +916,41 @@ def test_a_mapped_region_among_tiny_ones_is_not_copied_since_its_file_may_be_tru
 
     assert whole == wire.sent
     assert sendmsg.call_args.args[0][-1].obj is DATA
+
+
+def in_tail(batches: list[bytes]) -> Region:
+    file = SegmentFile(MemoryDisk().open("/segment.log", create=True))
+    file.hold(batches, lambda write: write())
+    return region_of(file, 0, file.size)
+
+
+BATCHES = [DATA[at : at + 16_000] for at in range(5)]
+
+
+@pytest.mark.parametrize("send_max", [1 << 40, 1_001])
+@pytest.mark.parametrize("is_for_follower", [False, True])
+def test_large_batches_in_memory_reach_the_socket_without_a_copy(send_max, is_for_follower):
+    wire = Wire(sock=FakeSocket(send_max=send_max))
+
+    with mock.patch.object(wire.sock, "sendmsg", wraps=wire.sock.sendmsg) as sendmsg:
+        if is_for_follower:
+            wire.connection.responses.put_pieces([b"header", *BATCHES])
+        else:
+            wire.connection.responses.put([b"header", in_tail(BATCHES)])
+        wire.run()
+
+    assert b"header" + b"".join(BATCHES) == wire.sent
+    assert list(map(id, BATCHES)) == list(map(id, sendmsg.call_args_list[0].args[0][1:]))
+
+
+def test_large_batches_of_a_truncated_log_are_not_sent():
+    region = in_tail(BATCHES)
+    region.log.truncations += 1
+    wire = Wire(lambda *_: [b"header", region])
+
+    wire.arrive(frame(ONE))
+
+    assert (b"", [OSError]) == (wire.sent, list(map(type, wire.ends)))
 
 
 def test_small_regions_before_a_cold_one_are_sent_and_the_rest_follows():

@@ -13,6 +13,7 @@ from typing import Any, Final
 from kbroker.errors import KafkaError, ProtocolError
 from kbroker.net.connection import Connection
 from kbroker.net.regions import REGION_MAP_MIN
+from kbroker.net.responses import GATHER_PIECES_MAX
 from kbroker.observe import logs
 from kbroker.replication import throttle
 from kbroker.replication.context import ReplicationContext
@@ -296,7 +297,7 @@ class FollowerSession(Session, Settler):
             answer = _Answer(_first_of(self._invitations))
             for part in _first_of(self._corrections):
                 answer.add(part, None)
-            responses.put(answer.frame())
+            responses.put_pieces(answer.frame())
         while self._ready and self._in_flight < ANSWERS_IN_FLIGHT_MAX:
             if self._is_round_quiet:
                 self._add_old_watermarks()
@@ -308,7 +309,7 @@ class FollowerSession(Session, Settler):
                 self._in_flight += 1
                 self._counters.sent(answer.record_bytes)
             if answer.parts:
-                responses.put(answer.frame())
+                responses.put_pieces(answer.frame())
 
     def _add(self, feed: Feed, answer: _Answer) -> bool:
         """Add what a follower lacks of one partition. False: it does not fit, and is the first of the next answer."""
@@ -389,12 +390,11 @@ def _first_of(entries: deque[bytes]) -> list[bytes]:
 class _Answer:
     """One frame to a follower, while it is put together."""
 
-    __slots__ = ("_has_regions", "_invitations", "_pieces", "parts", "record_bytes")
+    __slots__ = ("_invitations", "_pieces", "parts", "record_bytes")
 
     def __init__(self, invitations: list[bytes]) -> None:
         self._invitations = len(invitations)
         self._pieces: list[Any] = [b"", *invitations]
-        self._has_regions = False
         self.parts = self.record_bytes = 0
 
     def add(self, part: bytes, region: Region | None) -> None:
@@ -406,15 +406,17 @@ class _Answer:
         self._pieces.append(part)
         if region is not None:
             self.record_bytes += region.size
-            data = _read_now(region)
-            self._pieces.append(region if data is None else data)
-            self._has_regions = self._has_regions or data is None
+            if (batches := region.large_batches(GATHER_PIECES_MAX)) is not None:
+                self._pieces += batches
+            else:
+                data = _read_now(region)
+                self._pieces.append(region if data is None else data)
 
-    def frame(self) -> bytes | list[Any]:
-        """Return the frame, whole or in pieces."""
+    def frame(self) -> list[Any]:
+        """Return the pieces of the frame."""
         size = ANSWER.size + self._invitations * INVITATION.size + self.parts * PART_BYTES + self.record_bytes
         self._pieces[0] = SIZE.pack(size) + ANSWER.pack(VERSION, self._invitations, self.parts)
-        return self._pieces if self._has_regions else b"".join(self._pieces)
+        return self._pieces
 
 
 def _read_now(region: Region) -> bytes | memoryview | None:

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from operator import attrgetter
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
+
+from kbroker.storage.segments.segment_file import SegmentFile
 
 if TYPE_CHECKING:
     from kbroker.seams import File
     from kbroker.storage.segments.index_cache import IndexCache
     from kbroker.storage.segments.segment import Segment
+
+# Smaller batches are joined: that copy costs less than passing each to the socket.
+LARGE_BATCH_BYTES_MIN: Final = 8 << 10
 
 _base_of = attrgetter("base")
 
@@ -48,6 +53,14 @@ class Region:
         """Leave out the first `size` bytes: they have been sent."""
         self.at += size
         self.size -= size
+
+    def large_batches(self, count_max: int) -> list[bytes] | None:
+        """Return the region without a copy, if its segment's tail has all of it in a few large batches."""
+        file = self.file
+        if self.size < 2 * LARGE_BATCH_BYTES_MIN or not isinstance(file, SegmentFile) or self.stale:
+            return None
+        batches = file.from_tail(self.at, self.size)
+        return batches if 0 < len(batches) <= min(count_max, self.size // LARGE_BATCH_BYTES_MIN) else None
 
     @property
     def stale(self) -> bool:

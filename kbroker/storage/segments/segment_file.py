@@ -112,6 +112,13 @@ class SegmentFile:
         tail.add(batches)
         self._tail, self.size = tail, tail.end
 
+    def from_tail(self, at: int, size: int) -> list[bytes]:
+        """Return these bytes in one piece for each batch; no pieces unless the tail has all of them."""
+        tail = self._tail
+        if tail is None or at < tail.position or at + size > tail.end or not size:
+            return []
+        return tail.between(at, at + size)
+
     def write_tail(self) -> None:
         """Write what the file lacks of the tail, in any thread. After NotWritten or FileNotFoundError all of it stays."""
         if self._lock is not None:
@@ -205,10 +212,9 @@ class SegmentFile:
 
     def from_memory(self, at: int, size: int) -> bytes | None:
         """Return these bytes if the tail has all of them, or the file has just written them."""
-        tail = self._tail
-        if tail is None or at < tail.position or at + size > tail.end or not size:
+        pieces = self.from_tail(at, size)
+        if not pieces:
             return self.on_disk.from_memory(at, size)
-        pieces = tail.between(at, at + size)
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
