@@ -226,7 +226,7 @@ class MemoryFile:
 class MemoryAsyncWriter:
     """As `LinuxAio`. A write happens when `disk.kernel` runs it or a caller waits, and syncs only its own bytes (FUA)."""
 
-    bytes_max = 8 << 20
+    bytes_max = 4 << 20
 
     def __init__(self, disk: MemoryDisk, paths: Sequence[str]) -> None:
         self._disk, self._kernel = disk, disk.kernel

@@ -16,7 +16,7 @@ from kbroker.seams import Buffer
 
 SMALL_BYTES: Final = 256 << 10
 # A larger write goes in several pieces.
-LARGE_BYTES: Final = 8 << 20
+LARGE_BYTES: Final = 4 << 20
 HUGE_PAGE_BYTES: Final = 2 << 20
 
 _HUGE_PAGES: int | None = getattr(mmap, "MADV_HUGEPAGE", None)
