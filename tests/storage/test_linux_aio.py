@@ -120,6 +120,21 @@ def test_closing_waits_for_the_write_and_frees_the_context_and_the_descriptors(w
     assert b"x" * FILE_BYTES == Path(path).read_bytes()
 
 
+@pytest.mark.parametrize(("number", "call"), [(0, "io_setup"), (3, "io_getevents")])
+def test_a_refused_call_is_named_before_any_write(writer, path, loop, monkeypatch, number, call):
+    from kbroker.storage.files.linux_aio import _CALLS
+
+    writer.close()
+    before, calls = contexts(), list(_CALLS[os.uname().machine])
+    calls[number] = 9999  # no such call
+    monkeypatch.setitem(_CALLS, os.uname().machine, tuple(calls))
+
+    with pytest.raises(OSError, match=f"the system refuses {call}"):
+        RealDisk().async_writer(loop, [path])
+
+    assert (before, []) == (contexts(), descriptors_of(path))
+
+
 @pytest.mark.parametrize(
     ("name", "value", "reason"),
     [("linux_version", [4, 4], "needs Linux 4.14"), ("file_system_type", 0x9123683E, "neither ext4 nor xfs")],

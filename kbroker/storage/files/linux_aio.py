@@ -9,7 +9,8 @@ With the flag `RWF_DSYNC` a write ends only when the device has it durably, as a
 On ext4 a write also has `RWF_NOWAIT`, so that it fails where it would be done within `io_submit`, such as under
 `data=journal`. With that flag xfs refuses each write that changes the file's timestamp, which nearly all do.
 
-No flag keeps `io_submit` from waiting for a frozen file system or for room in the device's queue.
+No flag keeps `io_submit` from waiting for a frozen file system, for room in the device's queue, or for the commit of
+ext4 that holds the file's timestamp. The loop's own writes to segments wait for the first and the last too.
 
 Invariant: a buffer is reused only after its write's result has been collected.
 """
@@ -63,7 +64,7 @@ class LinuxAio:
         setup, destroy, submit, get_events = map(ctypes.c_long, _CALLS[machine])
         self._syscall = ctypes.CDLL(None, use_errno=True).syscall
         self._quick_syscall = ctypes.PyDLL(None, use_errno=True).syscall  # keeps the interpreter's lock
-        context, one = ctypes.c_ulong(), ctypes.c_long(1)
+        context, zero, one = ctypes.c_ulong(), ctypes.c_long(0), ctypes.c_long(1)
         with ExitStack() as opened:
             self._fds = {path: _open_direct(path, opened) for path in paths}
             self._flags = _write_flags(self._fds[paths[0]])
@@ -72,7 +73,12 @@ class LinuxAio:
             net.watch(self, self._deliver)
             opened.callback(net.forget, self)
             if self._syscall(setup, one, ctypes.byref(context)):
-                raise _setup_error(ctypes.get_errno())
+                raise _setup_error("io_setup", ctypes.get_errno())
+            # A sandbox may allow only some of the calls, and a write whose result is unknown fails the directory.
+            if self._syscall(get_events, context, zero, zero, None, _timespec(0)) < 0:
+                refusal = _setup_error("io_getevents", ctypes.get_errno())
+                self._syscall(destroy, context)
+                raise refusal
             self._opened = opened.pop_all()
         self._request = ctypes.create_string_buffer(_REQUEST.size)
         self._event = ctypes.create_string_buffer(_EVENT.size)
@@ -143,7 +149,7 @@ class LinuxAio:
         with self._opened:
             if self._lock.acquire(timeout=CLOSE_SECONDS_MAX):
                 self._opened.callback(self._lock.release)
-                self._collect(self._syscall, (ctypes.c_long * 2)(CLOSE_SECONDS_MAX, 0))
+                self._collect(self._syscall, _timespec(CLOSE_SECONDS_MAX))
                 if self._writing is None:
                     self._syscall(*self._destroy)
 
@@ -169,12 +175,16 @@ def _write_flags(fd: int) -> int:
     return RWF_DSYNC | (RWF_NOWAIT if kind == page_cache.EXT4 else 0)
 
 
-def _setup_error(code: int) -> OSError:
+def _timespec(seconds: int) -> object:
+    return (ctypes.c_long * 2)(seconds, 0)
+
+
+def _setup_error(call: str, code: int) -> OSError:
     if code == errno.EAGAIN:
         return OSError(
             code, "other programs use all of the kernel's contexts: raise the sysctl fs.aio-max-nr"
         )
-    return OSError(code, f"the system refuses io_setup: {os.strerror(code)}")
+    return OSError(code, f"the system refuses {call}: {os.strerror(code)}")
 
 
 def _error_of(code: int, path: str) -> OSError:

@@ -70,7 +70,6 @@ class GroupWriter:
                 _log_thread("kbroker.journal.async.io is false")
             else:
                 files.open_async(self._open_async)
-                logger.info("journal uses asynchronous I/O")
         except OSError as error:
             if error.errno in SCARCE:  # descriptors or memory may be free soon
                 self._thread_until = now + THREAD_SECONDS
@@ -82,6 +81,8 @@ class GroupWriter:
         self, files: JournalFiles, group: GroupWrite, done: Written, began: float, error: OSError | None
     ) -> None:
         if error is None:
+            if not self.async_writes:
+                logger.info("journal uses asynchronous I/O")
             self.async_writes += 1
             self._refusals = 0
             self._ended(done, (began, self._monotonic()), None)

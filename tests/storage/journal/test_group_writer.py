@@ -79,6 +79,15 @@ def test_the_log_says_once_why_a_thread_writes(caplog):
     assert 1 == caplog.text.count('reason="the system refuses io_setup"')
 
 
+def test_the_log_does_not_announce_asynchronous_writes_that_the_file_system_refuses(caplog):
+    caplog.set_level("INFO")
+    logs = Logs().start()
+    logs.disk.async_refusals = repeat(errno.EOPNOTSUPP)
+
+    assert ["thread"] * 3 == [written_by(logs) for _ in range(3)]
+    assert (1, 1) == (caplog.text.count("journal uses"), caplog.text.count("journal uses a thread"))
+
+
 def test_the_thread_writes_a_group_that_is_too_large_for_the_kernel(logs, monkeypatch):
     monkeypatch.setattr(MemoryAsyncWriter, "bytes_max", 4096)
 
