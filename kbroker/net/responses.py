@@ -21,7 +21,15 @@ from kbroker.net.regions import (
     read_threads,
     send_piece,
 )
-from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, REGION_PIECE_MAX, SHARE_BYTES, Stream, closed
+from kbroker.net.send_limits import (
+    GATHER_BYTES_MAX,
+    GATHER_PIECES_MAX,
+    JOINED_PIECE_BYTES_MAX,
+    PLAIN_LIMITS,
+    TLS_LIMITS,
+    SendLimits,
+)
+from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, SHARE_BYTES, Stream, closed
 from kbroker.observe.meters import RequestMeter
 from kbroker.protocol.frames import encode_response
 from kbroker.protocol.wire import Message
@@ -37,13 +45,6 @@ UNANSWERED_MAX: Final = 256
 # A slot's response of up to this size counts as unsent when it comes to the front of the queue, not when it is given, so
 # that a Produce response costs no more than an assignment. UNANSWERED_MAX of them are 256 KiB.
 SLOT_BYTES_UNCOUNTED_MAX: Final = 1 << 10
-# Gathered for one send; the system takes 1,024 pieces.
-GATHER_BYTES_MAX: Final = 1 << 16
-GATHER_PIECES_MAX: Final = 1 << 10
-# Without TLS, regions below this size leave together, up to a share. A larger one is worth a call of its own.
-SMALL_REGION_BYTES_MAX: Final = 128 << 10
-# Pieces that are smaller on average are joined: that copy costs less than passing each.
-JOINED_PIECE_BYTES_MAX: Final = 2 << 10
 # A smaller send counts as this many bytes of a share: its system calls cost as much as copying them.
 SEND_BYTES_COUNTED_MIN: Final = 4 << 10
 # A piece of a send counts as this many bytes at least: a small region is read from its file, which may have to be opened.
@@ -72,6 +73,7 @@ class ResponseQueue(Sender, Sharer):
         "_active",
         "_buffers",
         "_gather_bytes_max",
+        "_limits",
         "_loading",
         "_on_first",
         "_owner",
@@ -95,6 +97,7 @@ class ResponseQueue(Sender, Sharer):
         self._owner: Owner | None = owner  # None: closed
         self._stream = stream
         self._tls = tls
+        self._limits: SendLimits = TLS_LIMITS if tls else PLAIN_LIMITS
         self._turn = turn
         self._threads = threads
         self._buffers = buffers
@@ -174,8 +177,7 @@ class ResponseQueue(Sender, Sharer):
 
     def put_pieces(self, pieces: list[Any]) -> None:
         """Queue a leader's frame, which leaves with few calls. Its pieces are joined where that copy pays."""
-        if not self._tls:
-            self._gather_bytes_max = REGION_PIECE_MAX
+        self._gather_bytes_max = self._limits.frame_bytes
         size = 0
         for piece in pieces:
             if type(piece) is Region:
@@ -336,9 +338,9 @@ class ResponseQueue(Sender, Sharer):
         # Counted apart: a large region becomes small while it is sent, and TLS must get no fewer pieces when it repeats.
         size = taken = 0  # bytes that are no regions; bytes of small regions
         has_large = may_be_mapped = must_load = False
-        # TLS gets less: it takes one share at most, and all is gathered again after each load.
-        small_max = REGION_MAP_MIN if self._tls else SMALL_REGION_BYTES_MAX
-        taken_max = SHARE_BYTES if in_share and not self._tls else GATHER_BYTES_MAX
+        limits = self._limits
+        small_max = limits.small_region_bytes
+        taken_max = limits.share_bytes if in_share else GATHER_BYTES_MAX
         for index in range(min(len(waiting), GATHER_PIECES_MAX)):
             item = waiting[index]
             if type(item) is Slot and type(item.encoded) is bytes:
@@ -349,8 +351,8 @@ class ResponseQueue(Sender, Sharer):
                 size += len(item)
             elif (
                 type(item) is Region
-                and not (has_large or self._tls)
-                and item.size < small_max
+                and not has_large
+                and item.size < limits.unjoined_region_bytes
                 and (batches := item.large_batches(GATHER_PIECES_MAX - len(pieces))) is not None
             ):
                 pieces += batches
