@@ -1087,7 +1087,7 @@ class BrokerOptions:
     kbroker_journal_async_io: bool = option(
         "kbroker.journal.async.io", BOOLEAN, True,
         doc="Whether Linux writes and syncs the journal asynchronously, on ext4 and xfs. Otherwise a thread does, which "
-        "is as durable and slower.",
+        "is slower. Either way an acknowledgement waits for the sync.",
     )  # fmt: skip
     kbroker_batch_decompressed_bytes_max: int = option(
         "kbroker.batch.decompressed.bytes.max", INT, 16 << 20, at_least=1024,

@@ -19,11 +19,11 @@ from typing import Final, TypeVar
 
 from kbroker.seams import AsyncWriter, Buffer, File, FolderSyncFailed, Net, NotOpened, RemovedFile
 from kbroker.storage.files import page_cache, removed_file
+from kbroker.storage.files.aligned_buffers import AlignedBuffers, new_pages
 from kbroker.storage.files.failures import FoldersNotSynced
 from kbroker.storage.files.file_system import RealFileSystem
 from kbroker.storage.files.locks import RealLock
 from kbroker.storage.files.ownership import Ownership
-from kbroker.storage.files.write_buffers import WriteBuffers, new_pages
 
 T = TypeVar("T")
 
@@ -156,7 +156,7 @@ class RealFile:
         disk = self._disk
         if _DIRECT and disk._writes_direct:
             self._forget_last_write()
-            pages = disk._write_buffers.take(sum(map(len, parts)))
+            pages = disk._aligned_buffers.take(sum(map(len, parts)))
             fd = self._pin()
             try:
                 self.size = max(self.size, at + _write_direct(fd, parts, at, pages.view))
@@ -167,7 +167,7 @@ class RealFile:
                 disk._writes_direct = False  # a file system without direct I/O, or with larger blocks
             finally:
                 self._unpin()
-                disk._write_buffers.give_back(pages)
+                disk._aligned_buffers.give_back(pages)
         self.write_at(parts, at)
 
     def _keep(self, at: int, data: bytes) -> None:
@@ -486,7 +486,7 @@ class RealDisk:
         # file can take seconds.
         self._mutex = threading.Lock()
         self._spare_pages: list[mmap.mmap] = []  # one for each thread that has read at the same time
-        self._write_buffers = WriteBuffers()
+        self._aligned_buffers = AlignedBuffers()
         self._writes_direct = True
         self._sync_failed = threading.Event()  # of any file
         self._open: OrderedDict[RealFile, None] = OrderedDict()  # files that hold a descriptor, oldest first
@@ -585,7 +585,7 @@ class RealDisk:
                 from kbroker.storage.files.linux_aio import LinuxAio
             except ImportError as error:
                 raise OSError(errno.ENOSYS, "this Python has no ctypes") from error
-            return LinuxAio(paths, net, self._write_buffers)
+            return LinuxAio(paths, net, self._aligned_buffers)
         raise OSError(errno.ENOSYS, "it needs Linux")
 
     def write_back(self, path: str) -> None:
@@ -633,7 +633,7 @@ class RealDisk:
 
     def drop_idle_maps(self) -> Callable[[], None] | None:
         """Drop the memory maps that were not used since the last call. See `seams.Disk`."""
-        idle: deque[object] = deque(self._write_buffers.take_idle())
+        idle: deque[object] = deque(self._aligned_buffers.take_idle())
         with self._mutex:
             for file in tuple(self._maps):
                 if not file._map_used:

@@ -30,7 +30,7 @@ from typing import Final
 from kbroker.observe import logs
 from kbroker.seams import Buffer, Net
 from kbroker.storage.files import page_cache
-from kbroker.storage.files.write_buffers import LARGE_BYTES, WriteBuffer, WriteBuffers
+from kbroker.storage.files.aligned_buffers import LARGE_BYTES, AlignedBuffer, AlignedBuffers
 
 assert sys.platform == "linux"
 
@@ -56,7 +56,7 @@ _RESFD: Final = 1  # IOCB_FLAG_RESFD
 class LinuxAio:
     """The kernel's context, a descriptor of each file, and the write in progress."""
 
-    def __init__(self, paths: Sequence[str], net: Net, buffers: WriteBuffers) -> None:
+    def __init__(self, paths: Sequence[str], net: Net, buffers: AlignedBuffers) -> None:
         """Raise an OSError that says why, where such writes are not possible."""
         machine = os.uname().machine
         if machine not in _CALLS or sys.maxsize < 1 << 32 or page_cache.linux_version() < _LINUX_VERSION_MIN:
@@ -88,7 +88,7 @@ class LinuxAio:
         self._buffers = buffers
         self.bytes_max = LARGE_BYTES
         self._lock = Lock()  # held while a result is collected
-        self._writing: tuple[str, WriteBuffer, int] | None = None  # path, buffer and size, until then
+        self._writing: tuple[str, AlignedBuffer, int] | None = None  # path, buffer and size, until then
         self._error: OSError | None = None  # of the last write that was collected
         self._done: Callable[[OSError | None], None] | None = None
 

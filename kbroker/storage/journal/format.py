@@ -101,7 +101,8 @@ def encode_group(journal_id: int, sequence: int, parts: Sequence[bytes], size: i
         crc = crc32c_from(part, crc)
         used += len(part)
     assert used == _GROUP.size + size, "no start could read this group"
-    return [_CRC.pack(crc), *body, bytes(-(GROUP_HEAD_BYTES + size) % BLOCK_BYTES)]
+    used += _CRC.size
+    return [_CRC.pack(crc), *body, bytes(whole_blocks(used) - used)]
 
 
 def groups_in(data: Source, journal_id: int, first: int) -> Iterator[Group]:

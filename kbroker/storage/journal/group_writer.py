@@ -52,9 +52,8 @@ class GroupWriter:
     def write(self, files: JournalFiles, group: GroupWrite, done: Written) -> None:
         """Write and sync a group. `done` is called on the loop, after this call has returned."""
         now = self._monotonic()
-        if (
-            not self._has_chosen and now >= self._thread_until
-        ):  # not at the start: an idle broker needs no ctypes
+        # Not at the start: an idle broker needs no ctypes.
+        if not self._has_chosen and now >= self._thread_until:
             self._choose(files, now)
         if files.is_async and now >= self._thread_until:
             try:

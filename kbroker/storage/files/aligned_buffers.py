@@ -1,4 +1,4 @@
-"""`WriteBuffers`: aligned memory for direct writes.
+"""`AlignedBuffers`: aligned memory for direct writes.
 
 A disk takes a huge page as one piece, and the same bytes in small pages as 512 pieces, which can halve its speed. So a
 large write goes through huge pages where Linux gives them. A small write does not, because its first byte would cost
@@ -22,7 +22,7 @@ HUGE_PAGE_BYTES: Final = 2 << 20
 _HUGE_PAGES: int | None = getattr(mmap, "MADV_HUGEPAGE", None)
 
 
-class WriteBuffer:
+class AlignedBuffer:
     """Memory that begins at a page."""
 
     def __init__(self, view: memoryview) -> None:
@@ -46,28 +46,28 @@ class WriteBuffer:
             at = end
 
 
-class WriteBuffers:
+class AlignedBuffers:
     """The buffers that no write uses now. Any thread may call it."""
 
     def __init__(self) -> None:
-        self._small: list[WriteBuffer] = []
-        self._large: list[WriteBuffer] = []
+        self._small: list[AlignedBuffer] = []
+        self._large: list[AlignedBuffer] = []
         self._large_used = False  # since the last call of `take_idle`
 
-    def take(self, size: int) -> WriteBuffer:
+    def take(self, size: int) -> AlignedBuffer:
         """Return a buffer for `size` bytes, or for `LARGE_BYTES` of them. OSError without memory."""
         is_large = size > SMALL_BYTES
         self._large_used |= is_large
         try:
             return (self._large if is_large else self._small).pop()
         except IndexError:
-            return _new_large() if is_large else WriteBuffer(memoryview(new_pages(SMALL_BYTES)))
+            return _new_large() if is_large else AlignedBuffer(memoryview(new_pages(SMALL_BYTES)))
 
-    def give_back(self, buffer: WriteBuffer) -> None:
+    def give_back(self, buffer: AlignedBuffer) -> None:
         """Keep a buffer whose write has ended."""
         (self._large if len(buffer.view) > SMALL_BYTES else self._small).append(buffer)
 
-    def take_idle(self) -> list[WriteBuffer]:
+    def take_idle(self) -> list[AlignedBuffer]:
         """Return the large buffers for the caller to drop, unless one was used since the last call."""
         was_used, self._large_used = self._large_used, False
         if was_used:
@@ -81,11 +81,11 @@ def new_pages(size: int) -> mmap.mmap:
     return mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
 
 
-def _new_large() -> WriteBuffer:
+def _new_large() -> AlignedBuffer:
     pages, first = new_pages(LARGE_BYTES + HUGE_PAGE_BYTES), 0
-    whole = WriteBuffer(memoryview(pages))
+    whole = AlignedBuffer(memoryview(pages))
     if _HUGE_PAGES is not None:
         with suppress(OSError, ImportError):  # a kernel without huge pages refuses the advice
             first = -whole.address() % HUGE_PAGE_BYTES  # Linux aligns a map only from 6.7 on
             pages.madvise(_HUGE_PAGES)
-    return WriteBuffer(whole.view[first : first + LARGE_BYTES])
+    return AlignedBuffer(whole.view[first : first + LARGE_BYTES])
