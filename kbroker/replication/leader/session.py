@@ -13,7 +13,7 @@ from typing import Any, Final
 from kbroker.errors import KafkaError, ProtocolError
 from kbroker.net.connection import Connection
 from kbroker.net.regions import REGION_MAP_MIN
-from kbroker.net.responses import GATHER_PIECES_MAX
+from kbroker.net.send_limits import GATHER_PIECES_MAX
 from kbroker.observe import logs
 from kbroker.replication import throttle
 from kbroker.replication.context import ReplicationContext
