@@ -82,6 +82,8 @@ nav:
       - Kafka's tools: kafka-tools.md
       - Configuration: configuration.md
       - Metrics: metrics.md
+      - Alerts: alerts.md
+      - Helm chart values: chart-values.md
       - Consumer groups: groups.md
       - Share groups: share-groups.md
       - Dead letters: dead-letters.md

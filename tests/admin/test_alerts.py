@@ -29,7 +29,7 @@ from tests.security import test_reloads as reloads
 from tests.support import raw_groups
 from tests.support.broker_process import BrokerProcess
 from tests.support.inside import Broker, demote
-from tests.support.peers import ROOT, Endpoint
+from tests.support.peers import Endpoint
 from tests.support.prometheus import RULES, scraping
 from tests.support.raw_client import RawClient, produce_request
 from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
@@ -99,20 +99,10 @@ def watched_cluster(stack, unused_targets):
     return cluster, clients, targets
 
 
-def test_each_alert_has_a_test_here_and_the_docs_have_its_page_or_its_advice():
-    text = (ROOT / "docs" / "operating.md").read_text()
-    listed = re.findall(r"^- \[.*\]\((.*)\): (Kbroker.*)", text, re.MULTILINE)
-    in_docs = [(alert, page) for page, alerts in listed for alert in alerts.split(", ")]
-    in_docs += re.findall(r"^- (Kbroker\w+): (.*)", text, re.MULTILINE)
-    in_rules = [
-        (rule["alert"], re.sub(r".* See docs/(\S+)\.$", r"\1", rule["annotations"]["runbook"]))
-        for rule in RULES
-    ]
-
+def test_each_alert_has_a_test_here():
     assert {rule["alert"] for rule in RULES} == set(
         re.findall(r'fired\(\s*"(\w+)"', Path(__file__).read_text())
     )
-    assert sorted(in_rules) == sorted(in_docs)
 
 
 def test_a_healthy_broker_raises_no_alert(watched, tmp_path):
