@@ -13,6 +13,7 @@ from uuid import UUID
 
 import msgspec
 
+from kbroker.cluster.archive import Seal, Trim
 from kbroker.config.alter import ConfigOp
 from kbroker.model import Endpoint
 from kbroker.security.acls import Acl
@@ -521,6 +522,7 @@ class AdoptPoint(msgspec.Struct, frozen=True, array_like=True, tag="adopt point"
     token: bytes
     time_ms: int
     is_whole: bool
+    seals: tuple[Seal, ...] = ()  # are committed with it
 
 
 class SweepPoints(msgspec.Struct, frozen=True, array_like=True, tag="sweep points"):
@@ -530,6 +532,16 @@ class SweepPoints(msgspec.Struct, frozen=True, array_like=True, tag="sweep point
     floor: int
     spared: int
     time_ms: int
+
+
+class EnableTiering(msgspec.Struct, frozen=True, array_like=True, tag="tiering"):
+    """Keep older versions out, also one that runs alone: their sweep would delete the archives. Result: None."""
+
+
+class TrimArchives(msgspec.Struct, frozen=True, array_like=True, tag="trim archives"):
+    """Raise the starts of tiered partitions. Result: for each trim, whether its leader epoch is the current one."""
+
+    trims: Sequence[Trim]
 
 
 Command = (
@@ -552,6 +564,8 @@ Command = (
     | BeginPoint
     | AdoptPoint
     | SweepPoints
+    | EnableTiering
+    | TrimArchives
     | BeginRestore
     | ReportRestored
     | NoteLosses

@@ -210,6 +210,7 @@ class Change:
     __slots__ = (
         "acls_added",
         "acls_removed",
+        "archives_changed",
         "brokers_changed",
         "configs_changed",
         "intents_changed",
@@ -218,6 +219,7 @@ class Change:
         "partitions_changed",
         "quotas_changed",
         "shards_changed",
+        "tiering_switched",
         "topics_created",
         "topics_deleted",
     )
@@ -236,6 +238,8 @@ class Change:
         self.level_changed = False  # a higher feature level has come into use
         self.acls_added: list[Acl] = []
         self.acls_removed: list[Acl] = []
+        self.archives_changed: list[tuple[UUID, int]] = []  # by a seal or a trim
+        self.tiering_switched: list[Topic] = []  # by a command; these are among `configs_changed`
 
     @property
     def empty(self) -> bool:
@@ -252,4 +256,5 @@ class Change:
             or self.level_changed
             or self.acls_added
             or self.acls_removed
+            or self.archives_changed
         )

@@ -19,6 +19,7 @@ from kbroker.config.options import (
     RETRY_BACKOFF_MAX,
     ResourceType,
 )
+from kbroker.config.tiering import is_tiered
 from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE
 from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
@@ -49,8 +50,9 @@ LOST_PARTITIONS = MIRRORS  # the cluster remembers the partitions whose only rep
 SESSIONS = MIRRORS  # each broker registers its own session
 DEMOTIONS = MIRRORS  # slow brokers hand over their leaderships
 DISK_RETENTION = MIRRORS  # retention by the disk's share, and its calls between brokers
+TIERING = 17  # tiered topics, whose archives an older sweep would delete
 
-LEVEL = MIRRORS  # the highest that this version knows
+LEVEL = TIERING  # the highest that this version knows
 
 
 class FirstUse(NamedTuple):
@@ -87,6 +89,7 @@ _LEVELS: dict[type, int] = {
     **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
     **dict.fromkeys((c.RemoveOutdated, c.KeepVoters, c.WishVote), VOTER_CHANGES),
     **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints, c.BeginRestore, c.ReportRestored), BACKUP),
+    **dict.fromkeys((c.EnableTiering, c.TrimArchives), TIERING),
     c.SetDemotion: DEMOTIONS,
     c.NoteLosses: TOPIC_RESTORE,
     **dict.fromkeys((c.NoteLostPartitions, c.AcceptLoss), LOST_PARTITIONS),
@@ -128,7 +131,7 @@ def check_level(level: int, brokers: Iterable[Broker]) -> None:
         )
 
 
-def guard_of(command: c.Command, level_in_use: int) -> c.UseLevel | None:
+def guard_of(command: c.Command, level_in_use: int) -> c.UseLevel | c.EnableTiering | None:
     """Return the command that must come before `command` to keep older versions out, if it needs one.
 
     An older version applies a config that it does not know, and so never learns that the config has a level.
@@ -136,12 +139,16 @@ def guard_of(command: c.Command, level_in_use: int) -> c.UseLevel | None:
     if not isinstance(command, c.AlterConfigs | c.CreateTopics):
         return None
     level = level_of(command)
-    return c.UseLevel(level) if level > max(level_in_use, REPLICATION) else None
+    if level <= max(level_in_use, REPLICATION):
+        return None
+    return c.EnableTiering() if level == TIERING else c.UseLevel(level)
 
 
 def level_of(command: c.Command) -> int:
     """Return the level that every broker must know before `command` is proposed."""
     if isinstance(command, c.CreateTopics):
+        if any(is_tiered(topic.configs) for topic in command.topics):
+            return TIERING
         names = {name for topic in command.topics for name in topic.configs} & _TOPIC_CONFIG_LEVELS.keys()
         if names:
             return max(_TOPIC_CONFIG_LEVELS[name] for name in names)
@@ -160,5 +167,7 @@ def level_of(command: c.Command) -> int:
 def level_of_change(change: c.ConfigChange) -> int:
     """Return the level that a change of configs needs."""
     levels = _CONFIG_LEVELS.get(change.type, {})
-    names = [op.name for op in change.ops if op.op != DELETE and (op.value or "").strip()]
-    return max([levels.get(name, CLUSTER) for name in names], default=CLUSTER)
+    values = {op.name: op.value for op in change.ops if op.op != DELETE and (op.value or "").strip()}
+    if change.type == ResourceType.TOPIC and is_tiered(values):
+        return TIERING
+    return max([levels.get(name, CLUSTER) for name in values], default=CLUSTER)

@@ -7,17 +7,18 @@ from uuid import UUID
 import msgspec
 
 from kbroker.cluster import commands as c
+from kbroker.cluster.archive import Archive
 from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.condition import Condition
 from kbroker.cluster.entities import Broker, Intents, PartitionState
-from kbroker.cluster.features import NETWORK_ACLS
+from kbroker.cluster.features import NETWORK_ACLS, TIERING
 from kbroker.cluster.lineage import Lineage
 from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
-VERSION = 1
-# The same fields. Versions of kbroker that ignore denials for networks refuse it; alone they ignore `level_in_use`.
-VERSION_WITH_NETWORK_ACLS = 2
+# By the feature level in use. All have the same fields. A kbroker that would ignore denials for networks, or archives,
+# refuses the later ones; alone it ignores `level_in_use`.
+VERSIONS = {0: 1, NETWORK_ACLS: 2, TIERING: 3}
 
 # leader, leader epoch, version, replicas; the in-sync set only where it is not all replicas
 Row = tuple[int, int, int, tuple[int, ...], tuple[int, ...] | None]
@@ -55,6 +56,8 @@ class Snapshot(msgspec.Struct, array_like=True):
     topic_defaults: dict[str, str] = {}
     losses: list[c.Loss] = []
     lost_partitions: list[c.LostPartition] = []
+    archives: list[Archive] = []
+    former_urls: tuple[str, ...] = ()
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -63,7 +66,7 @@ _decoder = msgspec.msgpack.Decoder(Snapshot)
 
 def empty(level_in_use: int) -> Snapshot:
     """Return a new snapshot, for the parts of a state to fill."""
-    version = VERSION_WITH_NETWORK_ACLS if level_in_use >= NETWORK_ACLS else VERSION
+    version = max(each for level, each in VERSIONS.items() if level <= level_in_use)
     return Snapshot(version, "", [], [], [], 0, 0, level_in_use=level_in_use)
 
 
@@ -75,7 +78,7 @@ def encode(saved: Snapshot) -> bytes:
 def decode(data: bytes | memoryview) -> Snapshot:
     """Return the snapshot of `encode`; msgspec.ValidationError or DecodeError on other bytes."""
     saved = _decoder.decode(data)
-    if saved.version not in (VERSION, VERSION_WITH_NETWORK_ACLS):
+    if saved.version not in VERSIONS.values():
         raise msgspec.ValidationError(f"a snapshot of version {saved.version}")
     return saved
 

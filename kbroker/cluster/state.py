@@ -13,8 +13,10 @@ from uuid import UUID
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features, snapshot
+from kbroker.cluster.archive import Archive
 from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.entities import Broker, Change, Intents, PartitionState, Topic
+from kbroker.cluster.parts.archives import Archives
 from kbroker.cluster.parts.backups import Backups
 from kbroker.cluster.parts.brokers import Brokers
 from kbroker.cluster.parts.configs import MIN_INSYNC, NO_CONFIG, Configs
@@ -43,6 +45,7 @@ class Parts(NamedTuple):
     users: Users
     backups: Backups
     lost_partitions: LostPartitions
+    archives: Archives
 
 
 class ClusterState:
@@ -51,15 +54,20 @@ class ClusterState:
     def __init__(self) -> None:
         configs = Configs(self)
         topics = Topics(self, configs)
-        brokers, backups = Brokers(self, topics, configs), Backups(self, topics, self._adopt)
-        self.parts = Parts(Ids(), brokers, topics, configs, Users(), backups, LostPartitions(self, backups))
+        archives = Archives(self, topics)
+        brokers, backups = Brokers(self, topics, configs), Backups(self, topics, archives, self._adopt)
+        self.parts = Parts(
+            Ids(), brokers, topics, configs, Users(), backups, LostPartitions(self, backups), archives
+        )
         self.topics, self.topics_by_id = (
             topics.by_name,
             topics.by_id,
         )  # no properties: every request reads them
         self.level_in_use = 0  # the highest feature level of any command so far
         self._parts: tuple[Part, ...] = self.parts
-        self._handlers: Handlers = dict.fromkeys((c.UseLevel, c.EnableNetworkAcls), _use_level)
+        self._handlers: Handlers = dict.fromkeys(
+            (c.UseLevel, c.EnableNetworkAcls, c.EnableTiering), _use_level
+        )
         for part in self._parts:
             self._handlers |= part.handlers
 
@@ -69,6 +77,7 @@ class ClusterState:
         """Apply a command and return its result, which the command's docstring describes, and what it changed."""
         change = Change()
         result = self._handlers[type(command)](command, change)
+        self.parts.archives.follow(change)
         if (level := features.level_of(command)) > self.level_in_use:
             change.level_changed = level > features.CLUSTER
             self.level_in_use = level
@@ -188,6 +197,16 @@ class ClusterState:
         """The point of a backup that the cluster began with."""
         return self.parts.backups.restored
 
+    @property
+    def archives(self) -> dict[tuple[UUID, int], Archive]:
+        """The archives of tiered partitions, by topic id and partition."""
+        return self.parts.archives.by_key
+
+    @property
+    def former_urls(self) -> tuple[str, ...]:
+        """The prefixes from which the archives borrow objects."""
+        return self.parts.archives.former_urls
+
     # -- questions
 
     @property
@@ -284,5 +303,5 @@ class ClusterState:
         return self.parts.topics.shared(members)
 
 
-def _use_level(command: c.UseLevel | c.EnableNetworkAcls, change: Change) -> None:
+def _use_level(command: c.UseLevel | c.EnableNetworkAcls | c.EnableTiering, change: Change) -> None:
     """Do nothing more: `apply` notes the level of every command."""

@@ -261,6 +261,11 @@ class TopicConfig:
         return "compact" in self.cleanup_policy
 
     @property
+    def is_left_out(self) -> bool:
+        """Whether the topic has opted out of the backup. In a tiered topic that option only stops sealing."""
+        return self.remote_log_copy_disable and not self.remote_storage_enable
+
+    @property
     def marks(self) -> dict[str, str]:
         """The configs that store the topic's state."""
         return {RESTORE_SOURCE: self.kbroker_restore_source, MIRROR_SOURCE: self.kbroker_mirror_source}

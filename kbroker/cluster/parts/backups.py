@@ -11,6 +11,7 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import snapshot
 from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.entities import Change, StateView
+from kbroker.cluster.parts.archives import Archives
 from kbroker.cluster.parts.part import Handlers
 from kbroker.cluster.parts.topics import Topics
 from kbroker.cluster.snapshot import Snapshot
@@ -19,9 +20,12 @@ from kbroker.cluster.snapshot import Snapshot
 class Backups:
     """A `Part` of the cluster's state. `adopt` makes the whole state that of a restore point."""
 
-    def __init__(self, state: StateView, topics: Topics, adopt: Callable[[Snapshot, Change], None]) -> None:
+    def __init__(
+        self, state: StateView, topics: Topics, archives: Archives, adopt: Callable[[Snapshot, Change], None]
+    ) -> None:
         self._state = state
         self._topics = topics
+        self._archives = archives
         self._adopt = adopt
         self.progress = BackupProgress()
         self.restored: c.Restore | None = None  # the point of a backup that the cluster began with
@@ -61,8 +65,13 @@ class Backups:
 
     def _advance_backup(self, command: c.BeginPoint | c.AdoptPoint | c.SweepPoints, change: Change) -> bool:
         after = self.progress.after(command)
-        self.progress = after or self.progress
-        return after is not None
+        if after is None:
+            return False
+        self._archives.move(self.progress.url, after.url)
+        if isinstance(command, c.AdoptPoint):
+            self._archives.commit(command.seals, change)
+        self.progress = after
+        return True
 
     def _begin_restore(self, command: c.BeginRestore, change: Change) -> None:
         if self.restored is None and not self._state.is_used:

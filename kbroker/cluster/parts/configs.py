@@ -8,6 +8,7 @@ from kbroker.cluster.parts.part import Handlers, differing
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.config.alter import altered
 from kbroker.config.options import ResourceType
+from kbroker.config.tiering import is_tiered
 from kbroker.config.topic_state import MIRROR_SOURCE, mirror_mark, refusal_of_change
 from kbroker.errors import ErrorCode, KafkaError
 
@@ -94,6 +95,8 @@ class Configs:
             del self.overrides[key]
         if wanted.type == ResourceType.BROKER:
             self.derive_min_insync()
+        elif wanted.type == ResourceType.TOPIC and is_tiered(before) != is_tiered(after):
+            change.tiering_switched.append(self._state.topics[wanted.name])
         change.configs_changed.append(key)
         return None
 

@@ -1,0 +1,79 @@
+"""`Archive`: the part of a tiered partition that lies in the bucket, as the cluster's state has it. Pure.
+
+    archive.start            log.start       archive.end       high watermark
+          |------- archive ------|---------------|
+                                 |------------ local log ------------|
+
+A `Seal` extends an archive, and a `Trim` raises its start. The state holds only the name of a manifest, so its size does
+not depend on a partition's age. A *position* counts all bytes that were ever sealed in a partition. Positions only rise,
+so a seal and a trim that cross give the same archive in either order.
+"""
+
+from __future__ import annotations
+
+from uuid import UUID
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+
+class ObjectRef(Struct, frozen=True, array_like=True, gc=False):
+    """A complete object in the bucket, with what a reader checks it by."""
+
+    name: str
+    size: int
+    crc: int
+
+
+class Archive(Struct, frozen=True, array_like=True, gc=False):
+    """The records from offset `start` to below `end`. Without a manifest it has none, and only remembers the start."""
+
+    topic_id: UUID
+    partition: int
+    start: int = 0
+    end: int = 0
+    start_position: int = (
+        0  # of the first block; lower after a DeleteRecords, until retention has looked it up
+    )
+    end_position: int = 0
+    last_epoch: int = -1  # the leader epoch of the record before `end`
+    max_timestamp: int = -1  # no record has a higher one
+    manifest: ObjectRef | None = None
+
+    @property
+    def key(self) -> tuple[UUID, int]:
+        """The topic's id and the partition's number."""
+        return self.topic_id, self.partition
+
+    @property
+    def size(self) -> int:
+        """The bytes of its blocks."""
+        return self.end_position - self.start_position
+
+    def trimmed(self, start: int, position: int = 0) -> Archive:
+        """Return the archive without the records below `start`. A start beyond its end moves that too (rule T6)."""
+        start = max(start, self.start)
+        if start >= self.end:
+            return Archive(*self.key, start, start, self.end_position, self.end_position)
+        return replace(self, start=start, start_position=max(position, self.start_position))
+
+    def succeeding(self, older: Archive | None) -> Archive:
+        """Return this archive as it replaces an older one, whose deleted records stay deleted."""
+        return self if older is None else self.trimmed(older.start, older.start_position)
+
+
+class Seal(Struct, frozen=True, array_like=True, gc=False):
+    """A longer archive, which a leader proposes. It counts only in that leader's epoch (rule T4)."""
+
+    leader_epoch: int
+    archive: Archive
+
+
+class Trim(Struct, frozen=True, array_like=True, gc=False):
+    """A higher start, which a leader proposes. It counts only in that leader's epoch (rule T4)."""
+
+    topic_id: UUID
+    partition: int
+    leader_epoch: int
+    start: int
+    position: int = 0  # of the block that holds `start`; 0: not known

@@ -1,0 +1,90 @@
+"""`Archives`: the committed archives of tiered partitions, and the former prefixes that still hold their objects.
+
+Invariants
+----------
+- Only a partition of a tiered topic has an archive, and neither its start nor its end ever falls.
+- Switching tiering on or off raises the topic's leader epochs, so no seal or trim from before counts (rule T7).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from uuid import UUID
+
+from kbroker.cluster import commands as c
+from kbroker.cluster.archive import Archive, Seal, Trim
+from kbroker.cluster.entities import Change, StateView, Topic
+from kbroker.cluster.parts.part import Handlers, differing
+from kbroker.cluster.parts.topics import Topics
+from kbroker.cluster.snapshot import Snapshot
+
+
+class Archives:
+    """A `Part` of the cluster's state."""
+
+    def __init__(self, state: StateView, topics: Topics) -> None:
+        self._state = state
+        self._topics = topics
+        self.by_key: dict[tuple[UUID, int], Archive] = {}
+        self.former_urls: tuple[str, ...] = ()  # the most recent first (rule T11)
+        self.handlers: Handlers = {c.TrimArchives: self._trim_archives}
+
+    def commit(self, seals: Iterable[Seal], change: Change) -> None:
+        """Take the seals of a point that is adopted."""
+        for seal in seals:
+            if self._is_current(key := seal.archive.key, seal.leader_epoch):
+                self._put(seal.archive.succeeding(self.by_key.get(key)), change)
+
+    def move(self, before: str, url: str) -> None:
+        """Take note that the backup goes on at `url`. The archives' objects are still at the URL `before`."""
+        if before not in ("", url) and any(each.manifest for each in self.by_key.values()):
+            self.former_urls = (before, *(each for each in self.former_urls if each not in (before, url)))
+
+    def follow(self, change: Change) -> None:
+        """Drop the archives of the topics that a command has deleted, or whose tiering it has switched."""
+        for topic in change.topics_deleted if self.by_key else ():
+            self._drop(topic)
+        for topic in change.tiering_switched:
+            self._drop(topic)
+            self._raise_epochs(topic, change)
+
+    def write_to(self, saved: Snapshot) -> None:
+        """Set the archives of a new snapshot."""
+        saved.archives = sorted(self.by_key.values(), key=lambda each: (each.topic_id.int, each.partition))
+        saved.former_urls = self.former_urls
+
+    def install(self, saved: Snapshot, change: Change) -> None:
+        """Take the archives of a snapshot."""
+        by_key = {each.key: each for each in saved.archives}
+        change.archives_changed = differing(self.by_key, by_key)
+        self.by_key, self.former_urls = by_key, saved.former_urls
+
+    def _trim_archives(self, command: c.TrimArchives, change: Change) -> list[bool]:
+        return [self._trim(each, change) for each in command.trims]
+
+    def _trim(self, trim: Trim, change: Change) -> bool:
+        if not self._is_current(key := (trim.topic_id, trim.partition), trim.leader_epoch):
+            return False
+        self._put((self.by_key.get(key) or Archive(*key)).trimmed(trim.start, trim.position), change)
+        return True
+
+    def _is_current(self, key: tuple[UUID, int], leader_epoch: int) -> bool:
+        topic = self._state.topics_by_id.get(key[0])
+        if topic is None or key[1] >= len(topic.partitions):
+            return False
+        return topic.partitions[key[1]].leader_epoch == leader_epoch
+
+    def _put(self, archive: Archive, change: Change) -> None:
+        if archive != self.by_key.get(archive.key):
+            self.by_key[archive.key] = archive
+            change.archives_changed.append(archive.key)
+
+    def _drop(self, topic: Topic) -> None:
+        for index in range(len(topic.partitions)):
+            self.by_key.pop((topic.id, index), None)
+
+    def _raise_epochs(self, topic: Topic, change: Change) -> None:
+        floors = [
+            c.EpochFloor(topic.id, at, each.leader_epoch + 1) for at, each in enumerate(topic.partitions)
+        ]
+        self._topics.raise_to_floors(floors, change, set())
