@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.bucket.store import Bucket, BucketError
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
@@ -32,6 +33,7 @@ class BackupContext:
     threads: Threads  # for the controller's requests to the bucket
     queue: Queue
     random: Random
+    archives: ArchiveStore
 
     def call_all(self, method: Method[Any, Any], requests: Mapping[BrokerId, Any]) -> Wait:
         """Return a wait for calls to several brokers. Its result has the response of each broker, or None."""

@@ -4,6 +4,7 @@
     data/NUMBER-RANDOM.chunk   record batches of one partition, as they lie in its log
     data/NUMBER-RANDOM.pack    the newest batches of several partitions, one after the other
     data/NUMBER-RANDOM.index   the extents of older chunks of one partition
+    data/NUMBER-RANDOM.manifest   the blocks of a tiered partition's archive: see `archive/manifest.py`
 
 Each object is written once. Whoever names data also holds its size and its CRC-32C, so chunks and packs have no header.
 Point n names only objects that point n-1 reaches, and objects with the number n.
@@ -16,19 +17,22 @@ import re
 import zlib
 from collections.abc import Callable, Iterator
 from struct import Struct as Packing
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal, Protocol, TypeVar
 from uuid import UUID
 
 import msgspec
 from msgspec import Struct
 
 from kbroker.bucket.store import ObjectDamaged
+from kbroker.cluster.archive import Seal
 from kbroker.protocol.crc import crc32c
 from kbroker.seams import Buffer
 
 T = TypeVar("T")
 
 VERSION = 1
+# Of a point with archives, which also has its seals. An older version would restore only the local logs (rule T25).
+VERSION_WITH_ARCHIVES = 2
 POINTS = "points"
 DATA = "data"
 # The first so many bytes of a point hold its summary.
@@ -37,7 +41,7 @@ SUMMARY_BYTES_MAX = 1024
 UNPACKED_BYTES_MAX = 1 << 30
 
 _POINT_NAME = re.compile(rf"{POINTS}/([0-9]{{12}})\.point")
-_DATA_NAME = rf"\A{DATA}/([0-9]{{12}})-[0-9a-f]{{16}}\.(?:chunk|pack|index)\Z"
+_DATA_NAME = rf"\A{DATA}/([0-9]{{12}})-[0-9a-f]{{16}}\.(?:chunk|pack|index|manifest)\Z"
 _POINT_MAGIC, _INDEX_MAGIC = b"KBPT", b"KBIX"
 _HEAD = Packing(">4sH")  # magic, version
 _SECTION = Packing(">II")  # the size and the CRC-32C of the bytes that follow
@@ -138,6 +142,21 @@ class Point(Struct, frozen=True):
     summary: Summary
     state: bytes  # a snapshot of the cluster's state, as `restored_state.for_point` leaves it
     entries: list[PartitionEntry]
+    seals: tuple[Seal, ...] = ()  # extend the archives of `state`
+    has_archives: bool = False  # in its state or its seals
+
+
+class Checked(Protocol):
+    """Stored bytes whose size and CRC-32C are known."""
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def size(self) -> int: ...
+
+    @property
+    def crc(self) -> int: ...
 
 
 def point_name(number: int) -> str:
@@ -145,7 +164,7 @@ def point_name(number: int) -> str:
     return f"{POINTS}/{number:012}.point"
 
 
-def data_name(number: int, random_bits: int, kind: Literal["chunk", "pack", "index"]) -> str:
+def data_name(number: int, random_bits: int, kind: Literal["chunk", "pack", "index", "manifest"]) -> str:
     """Return a name for an object that is uploaded for point `number`, from 64 random bits."""
     return f"{DATA}/{number:012}-{random_bits:016x}.{kind}"
 
@@ -157,7 +176,7 @@ def point_number(name: str) -> int | None:
 
 
 def data_number(name: str) -> int | None:
-    """Return the number of the point that a chunk, a pack or an index was uploaded for; None for any other name."""
+    """Return the number of the point that a data object was uploaded for; None for any other name."""
     found = re.match(_DATA_NAME, name)
     return None if found is None else int(found[1])
 
@@ -169,9 +188,11 @@ def is_chunk(extent: Extent) -> bool:
 
 def encode_point(point: Point) -> bytes:
     """Return a point's object."""
-    head = _HEAD.pack(_POINT_MAGIC, VERSION) + _section(_encoder.encode(point.summary))
+    version = VERSION_WITH_ARCHIVES if point.has_archives else VERSION
+    body = (point.state, point.entries, point.seals) if point.has_archives else (point.state, point.entries)
+    head = _HEAD.pack(_POINT_MAGIC, version) + _section(_encoder.encode(point.summary))
     assert len(head) <= SUMMARY_BYTES_MAX, f"a summary of {len(head)} bytes"
-    return head + _section(zlib.compress(_encoder.encode((point.state, point.entries)), 1))
+    return head + _section(zlib.compress(_encoder.encode(body), 1))
 
 
 def decode_summary(name: str, data: Buffer) -> Summary:
@@ -182,13 +203,25 @@ def decode_summary(name: str, data: Buffer) -> Summary:
 def decode_point(name: str, data: Buffer) -> Point:
     """Return the point in the object of this name. Raise ObjectDamaged."""
     summary, rest = _summary_in(name, memoryview(data))
-    state, entries = _decode(name, _unpacked(name, rest), _body_decoder)
-    return Point(summary, state, entries)
+    body = _unpacked(name, rest)
+    if _HEAD.unpack_from(data)[1] == VERSION:
+        return Point(summary, *_decode(name, body, _body_decoder))
+    return Point(summary, *_decode(name, body, _sealed_body_decoder), has_archives=True)
+
+
+def encode_object(magic: bytes, content: object) -> bytes:
+    """Return the object of an index or a manifest."""
+    return _HEAD.pack(magic, VERSION) + _section(zlib.compress(_encoder.encode(content), 1))
+
+
+def decode_object(name: str, data: Buffer, magic: bytes, decoder: msgspec.msgpack.Decoder[T]) -> T:
+    """Return the content of `encode_object`. Raise ObjectDamaged."""
+    return _decode(name, _unpacked(name, _after_head(name, memoryview(data), magic)), decoder)
 
 
 def encode_index(name: str, extents: tuple[Extent, ...]) -> tuple[Index, bytes]:
     """Return the index of these extents, and its object."""
-    data = _HEAD.pack(_INDEX_MAGIC, VERSION) + _section(zlib.compress(_encoder.encode(extents), 1))
+    data = encode_object(_INDEX_MAGIC, extents)
     data_bytes = sum(each.size for each in extents)
     return Index(name, len(data), crc32c(data), extents[0].base, extents[-1].end, data_bytes), data
 
@@ -196,12 +229,11 @@ def encode_index(name: str, extents: tuple[Extent, ...]) -> tuple[Index, bytes]:
 def decode_index(index: Index, data: Buffer) -> tuple[Extent, ...]:
     """Return the extents in the object of an index. Raise ObjectDamaged."""
     check(index, data)
-    body = _after_head(index.name, memoryview(data), _INDEX_MAGIC)
-    return _decode(index.name, _unpacked(index.name, body), _extents_decoder)
+    return decode_object(index.name, data, _INDEX_MAGIC, _extents_decoder)
 
 
-def check(part: Extent | Index, data: Buffer) -> None:
-    """Raise ObjectDamaged unless `data` is what was uploaded for an extent or an index."""
+def check(part: Checked, data: Buffer) -> None:
+    """Raise ObjectDamaged unless `data` is what was uploaded for `part`."""
     if len(data) != part.size:
         raise ObjectDamaged(f"{part.name} is damaged: {len(data)} bytes were read in place of {part.size}")
     if crc32c(data) != part.crc:
@@ -219,6 +251,7 @@ _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
 # Made at the import: msgspec can crash the process if several threads are the first to decode a type.
 _summary_decoder = msgspec.msgpack.Decoder(Summary)
 _body_decoder = msgspec.msgpack.Decoder(tuple[bytes, list[PartitionEntry]])
+_sealed_body_decoder = msgspec.msgpack.Decoder(tuple[bytes, list[PartitionEntry], tuple[Seal, ...]])
 _extents_decoder = msgspec.msgpack.Decoder(tuple[Extent, ...])
 
 
@@ -238,7 +271,7 @@ def _after_head(name: str, data: memoryview, magic: bytes) -> memoryview:
     if len(data) < _HEAD.size or data[: len(magic)] != magic:
         raise ObjectDamaged(f"{name} is damaged, or was not written by kbroker")
     version = _HEAD.unpack_from(data)[1]
-    if version != VERSION:
+    if version != VERSION and (magic, version) != (_POINT_MAGIC, VERSION_WITH_ARCHIVES):
         raise ObjectDamaged(f"{name} has format {version}: it is damaged, or needs a later kbroker")
     return data[_HEAD.size :]
 

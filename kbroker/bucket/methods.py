@@ -12,6 +12,7 @@ from uuid import UUID
 from msgspec import Struct
 
 from kbroker.bucket.layout import Key, PartitionEntry
+from kbroker.cluster.archive import Archive, Seal
 from kbroker.coordination.calls import BACKUP_METHODS, Method
 
 
@@ -34,6 +35,8 @@ class OffsetRange(Struct, frozen=True, array_like=True, gc=False):
     start: int
     end: int
     is_left_out: bool
+    sealed_to: int = 0  # the end of its archive; 0: that has no records
+    seal_to: int = 0  # the offset up to which the archive can grow; 0: it cannot
 
     @property
     def key(self) -> Key:
@@ -75,6 +78,7 @@ class Upload(Struct, array_like=True):
     number: int  # of the point
     repacks: bool  # also replace the objects that keep deleted records in the bucket
     entries: list[PartitionEntry] | None
+    archives: list[Archive] = []  # those to extend, as the snapshot has them
 
 
 class Uploaded(Struct, array_like=True):
@@ -84,6 +88,8 @@ class Uploaded(Struct, array_like=True):
     entries: list[PartitionEntry] | None = None  # None: not done yet
     sample_name: str = ""  # of one of the new objects
     stored_bytes: int = 0  # so far
+    seals: list[Seal] = []
+    lost: list[Key] = []  # the entries that name a missing or damaged object
 
 
 class AwaitCommits(Struct, array_like=True):

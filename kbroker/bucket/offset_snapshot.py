@@ -27,6 +27,7 @@ from kbroker.bucket.methods import (
     refusal_of,
 )
 from kbroker.cluster import restored_state
+from kbroker.cluster.archive import Archive
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.snapshot import encode as encode_state
 from kbroker.cluster.state import ClusterState, Topic
@@ -44,10 +45,7 @@ STAGES = {TRANSACTIONS_TOPIC: Stage.TRANSACTIONS, GROUPS_TOPIC: Stage.GROUPS, SH
 
 def is_left_out(topic: Topic, state: ClusterState, settings: Settings) -> bool:
     """Tell whether a topic has opted out of the backup."""
-    return (
-        topic.name not in STAGES
-        and settings.topic_config(state.topic_config(topic.name)).remote_log_copy_disable
-    )
+    return topic.name not in STAGES and settings.topic_config(state.topic_config(topic.name)).is_left_out
 
 
 @dataclass(slots=True)
@@ -63,6 +61,7 @@ class OffsetSnapshot:
     missing: dict[Key, str] = field(default_factory=dict)
     flaw: str = ""  # why the offsets may be inconsistent
     state: bytes = b""  # the cluster's, after the last stage
+    archives: dict[Key, Archive] = field(default_factory=dict)  # those of `state`
     names: dict[Key, str] = field(default_factory=dict)  # of the partitions' topics
 
     @property
@@ -139,7 +138,7 @@ class OffsetCollector:
     def _validate(self, snapshot: OffsetSnapshot) -> Steps[None]:
         """Keep the offsets of the leaders in the present state, and note why the other partitions have none."""
         state, ranges = self._state, snapshot.ranges
-        snapshot.ranges, snapshot.state = {}, self._state_bytes()
+        snapshot.ranges, snapshot.state, snapshot.archives = {}, self._state_bytes(), dict(state.archives)
         views = [
             (topic, [(each.leader, each.leader_epoch) for each in topic.partitions])
             for topic in state.topics.values()

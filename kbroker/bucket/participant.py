@@ -8,6 +8,7 @@ offset snapshot:
    so that compaction waits for its upload.
 3. `Release` ends the hold. If that takes more than HOLD_SECONDS, the hold ends by itself, and `Release` is refused.
 4. `Upload` starts the upload. The controller repeats the call until the response has the new entries.
+   Tiered partitions are sealed after the upload.
 
 Invariants
 ----------
@@ -21,6 +22,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
+from kbroker.bucket.archive.sealer import Sealer, Unsealed, seal_limit
 from kbroker.bucket.context import BackupContext
 from kbroker.bucket.methods import (
     AWAIT_COMMITS,
@@ -220,7 +224,8 @@ class BackupParticipant:
             or (topic.name, index) in partitions.failed_to_open
         ):
             return None
-        if not is_held and partitions.if_open(topic.name, index) is None:
+        must_open = is_held or (topic.id, index) in self._state.archives
+        if not must_open and partitions.if_open(topic.name, index) is None:
             return OffsetRange(topic.id, index, epoch, 0, 0, left_out)
         try:
             partition = partitions.hosted(topic.name, index)
@@ -230,6 +235,10 @@ class BackupParticipant:
         if not (leads and partition.is_watermark_current and partition.config.state.is_backed_up):
             return None
         offsets = OffsetRange(topic.id, index, epoch, partition.log.start, partition.high_watermark, left_out)
+        if partition.tier is not None:
+            archive = partition.tier.archive
+            sealed_to = 0 if archive.manifest is None else archive.end
+            offsets = replace(offsets, sealed_to=sealed_to, seal_to=seal_limit(partition, archive))
         if session is not None:
             session.pins.add(partition, offsets)
             if is_held and session.held is not None:
@@ -273,9 +282,31 @@ class BackupParticipant:
         )
         try:
             pins.keep_only({entry.key for entry in before})
+            tiered = {each.key: (*pin, each) for each in request.archives if (pin := pins.get(each.key))}
             entries = yield from uploader.run(before)
+            result = Uploaded("", entries, sender.sample_name, sender.stored_bytes)
+            if due := [
+                Unsealed(*tiered[each.key], each) for each in entries if each.key in tiered and not each.lack
+            ]:
+                result = yield from self._with_seals(result, due, request.number)
         except Exception as error:  # noqa: BLE001 - a door: the controller gets the error, and the point is partial
             if not isinstance(error, OSError):
                 self._context.queue.report(error)
             return session.end_upload(Uploaded(f"has failed to upload: {error!r}"))
-        session.end_upload(Uploaded("", entries, sender.sample_name, sender.stored_bytes))
+        session.end_upload(result)
+
+    def _with_seals(self, result: Uploaded, due: list[Unsealed], number: int) -> Steps[Uploaded]:
+        context = self._context
+        sealer = Sealer(
+            context.bucket,
+            context.archives,
+            number,
+            clock=self._clock,
+            threads=self._requests.threads,
+            queue=context.queue,
+            random=context.random,
+        )
+        yield from sealer.run(due)
+        entries = [replace(each, lack=sealer.lost.get(each.key, each.lack)) for each in result.entries or ()]
+        sample_name = sealer.sample_name or result.sample_name
+        return Uploaded("", entries, sample_name, result.stored_bytes, sealer.seals, list(sealer.lost))

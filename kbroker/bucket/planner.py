@@ -2,6 +2,7 @@
 
 An entry is a series of chunks and then a tail of small extents, most of them in packs. The tail is uploaded again
 together with newer batches, so an entry has few extents however many backups have added to it.
+An archive keeps the chunks that it names, so these are not uploaded again to save space (rule T21).
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ def is_current(entry: PartitionEntry, offsets: OffsetRange) -> bool:
     """Tell whether an entry stands for the log at these offsets. New records of a left-out topic are no change."""
     if offsets.is_left_out or entry.is_left_out:
         return offsets.is_left_out == entry.is_left_out
-    if entry.lack or entry.end != offsets.end or entry.start < offsets.start:
+    if offsets.seal_to or entry.lack or entry.end != offsets.end or entry.start < offsets.start:
         return False
     return entry.leader_epoch == offsets.leader_epoch or entry.start == entry.end
 
@@ -72,23 +73,26 @@ def kept(entry: PartitionEntry, offsets: OffsetRange, local: Local, *, repacks: 
         extents=tuple(each for each in entry.extents if each.end > start),
     )
     # Rule B5: equal epochs at one offset mean equal logs up to there.
-    if local.last_epoch != entry.last_epoch or _holds_deleted_records(entry, local, repacks=repacks):
+    if local.last_epoch != entry.last_epoch or _holds_deleted_records(entry, offsets, local, repacks=repacks):
         return anew(offsets, start)
     new_bytes = local.bytes_beyond if entry.end < offsets.end else 0
-    staying = len(entry.extents) - _merged(_tail(entry), new_bytes, repacks)
+    tail = [each for each in _tail(entry) if each.base >= offsets.sealed_to]
+    staying = len(entry.extents) - _merged(tail, new_bytes, repacks or offsets.seal_to > 0)
     if staying == len(entry.extents):
         return entry
     return replace(entry, extents=entry.extents[:staying], end=max(start, entry.extents[staying].base))
 
 
-def _holds_deleted_records(entry: PartitionEntry, local: Local, *, repacks: bool) -> bool:
+def _holds_deleted_records(
+    entry: PartitionEntry, offsets: OffsetRange, local: Local, *, repacks: bool
+) -> bool:
     """Tell whether the records that the log has lost are worth a new upload."""
+    if offsets.sealed_to:
+        return False
     size = entry.data_bytes
-    allowed = (
-        local.bytes_below
-        if repacks and size <= COMPACTED_REWRITE_BYTES_MAX
-        else 2 * local.bytes_below + CHUNK_BYTES_MIN
-    )
+    # Rule T23: a first seal must not bring back what compaction has removed.
+    is_exact = offsets.seal_to or (repacks and size <= COMPACTED_REWRITE_BYTES_MAX)
+    allowed = local.bytes_below if is_exact else 2 * local.bytes_below + CHUNK_BYTES_MIN
     if local.may_have_gaps and size > allowed:
         return True
     parts = entry.indexes or entry.extents

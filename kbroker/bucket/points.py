@@ -85,7 +85,14 @@ class OwnPoints:
             raise _overtaken()
         if not (yield in_thread(self._threads, _create, self._bucket, point)):
             raise _overtaken()
+        if point.seals and not (yield from self._is_newest(point)):
+            raise _overtaken()
         yield from self._adopt(point)
+
+    def _is_newest(self, point: Point) -> Steps[bool]:
+        """List the points again: a stalled copy of the cluster may have reused a number that was swept (rule T9)."""
+        numbers: list[int] = yield in_thread(self._threads, stored_numbers, self._bucket)
+        return numbers[-1:] == [point.summary.number]
 
     def _read(self, number: int) -> Steps[Point | None]:
         """Return a point; None if it is unusable, and of this cluster."""
@@ -118,7 +125,7 @@ class OwnPoints:
 
     def _adopt(self, point: Point) -> Steps[None]:
         summary = point.summary
-        command = c.AdoptPoint(summary.number, summary.token, summary.time_ms, summary.is_whole)
+        command = c.AdoptPoint(summary.number, summary.token, summary.time_ms, summary.is_whole, point.seals)
         if not (yield partial(self._cluster.propose_as_leader, command)):
             raise _overtaken()
         self.newest = point

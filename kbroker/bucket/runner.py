@@ -4,6 +4,7 @@
 2. Take an offset snapshot.
 3. Send each leader the previous entries of its changed partitions. All leaders upload at once, and return new entries.
    A leader that fails leaves its entries incomplete, and so the point partial.
+   Leaders of tiered partitions also return seals, which are committed with the point.
 4. Store the point, and commit that it is the newest. It comes last, so it never names an unfinished object.
 """
 
@@ -22,6 +23,7 @@ from kbroker.bucket.offset_snapshot import OffsetCollector, OffsetSnapshot
 from kbroker.bucket.points import OwnPoints
 from kbroker.bucket.running_time import RunningTime
 from kbroker.bucket.store import BucketError, ObjectMissing
+from kbroker.cluster.archive import Archive, Seal
 from kbroker.cluster.commands import BeginPoint
 from kbroker.cooperative import Steps, fan_out, in_thread, sleep
 from kbroker.errors import ErrorCode, KafkaError
@@ -71,7 +73,9 @@ class BackupRunner:
             for key, (_, offsets) in check.ranges.items()
         )
 
-    def run(self, check: OffsetSnapshot, *, repacks: bool, is_forced: bool) -> Steps[OffsetSnapshot]:
+    def run(
+        self, check: OffsetSnapshot, *, repacks: bool, is_forced: bool, may_seal: bool
+    ) -> Steps[OffsetSnapshot]:
         """Make a point, and return its offsets. One equal to the newest is stored only if whole and `is_forced`."""
         yield from self._points.catch_up()
         begun = yield from self._points.begin()
@@ -82,31 +86,45 @@ class BackupRunner:
             earlier = self._unfinished[1]
         before = {entry.key: entry for entry in earlier if entry.key not in broken}
         after, work = _assign_uploads(snapshot, before, repacks=repacks)
+        archives = _archives_to_extend(snapshot) if may_seal else {}
+        responses: list[Uploaded] = []
         uploads = (
-            self._upload(broker, Upload(snapshot.id, begun.number, repacks, work[broker]), after)
+            self._upload(
+                broker,
+                Upload(snapshot.id, begun.number, repacks, work[broker], archives.get(broker, [])),
+                responses,
+            )
             for broker in snapshot.brokers
         )
         yield fan_out(uploads, max(len(snapshot.brokers), 1), self._context.queue)
         if self._cluster.leader != self._node_id:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "this broker is no longer the controller")
+        after |= {entry.key: entry for each in responses for entry in each.entries or ()}
+        seals = tuple(seal for each in responses for seal in each.seals)
         entries = (after.get(key, PartitionEntry(*key)) for key in snapshot.names)
-        point = self._point(begun, snapshot, [each for each in entries if each != PartitionEntry(*each.key)])
+        point = self._point(
+            begun, snapshot, [each for each in entries if each != PartitionEntry(*each.key)], seals
+        )
         self._unfinished, self._broken = (begun, point.entries), self._broken - broken
+        self.upload_anew({key for each in responses for key in each.lost})
         if newest is None or _content(newest) != _content(point) or (is_forced and point.summary.is_whole):
             yield from self._points.create(point)
         self._unfinished = None, []
         return snapshot
 
-    def _upload(self, broker: BrokerId, request: Upload, after: dict[Key, PartitionEntry]) -> Steps[None]:
-        """Have a broker upload its entries, and put the outcome into `after`. Without entries it only ends its session."""
+    def _upload(self, broker: BrokerId, request: Upload, responses: list[Uploaded]) -> Steps[None]:
+        """Have a broker upload its entries, and add the outcome to `responses`. No entries: it only ends its session."""
         before = request.entries or []
         if not before:
             return self._context.calls.call(broker, UPLOAD, request, lambda response: None)
         response = yield from self._await_entries(broker, request)
         self.stored_bytes.pop(broker, None)
         refusal = response.refusal or (yield from self._check_same_bucket(broker, response.sample_name))
-        lacking = [replace(entry, lack=f"broker {broker} {refusal}") for entry in before] if refusal else None
-        after |= {entry.key: entry for entry in lacking or response.entries or ()}
+        if refusal:
+            response = Uploaded(
+                refusal, [replace(entry, lack=f"broker {broker} {refusal}") for entry in before]
+            )
+        responses.append(response)
 
     def _await_entries(self, broker: BrokerId, request: Upload) -> Steps[Uploaded]:
         unanswered, self.stored_bytes[broker], moved_at = 0, 0, self._clock.monotonic()
@@ -118,7 +136,7 @@ class BackupRunner:
             elif response.refusal or response.entries is not None:
                 return response
             else:
-                unanswered, request = 0, replace(request, entries=None)
+                unanswered, request = 0, replace(request, entries=None, archives=[])
                 if response.stored_bytes != self.stored_bytes[broker]:
                     self.stored_bytes[broker], moved_at = response.stored_bytes, self._clock.monotonic()
                 elif self._clock.monotonic() > moved_at + STALL_SECONDS:
@@ -141,7 +159,13 @@ class BackupRunner:
         self._seen[broker] = known.epoch
         return ""
 
-    def _point(self, begun: BeginPoint, snapshot: OffsetSnapshot, found: list[PartitionEntry]) -> Point:
+    def _point(
+        self,
+        begun: BeginPoint,
+        snapshot: OffsetSnapshot,
+        found: list[PartitionEntry],
+        seals: tuple[Seal, ...],
+    ) -> Point:
         lacking = [entry for entry in found if entry.lack]
         flaw = snapshot.flaw
         if lacking:
@@ -163,7 +187,7 @@ class BackupRunner:
             running_ms=self._running_time.of_snapshot(snapshot),
             is_consistent=not snapshot.flaw,
         )
-        return Point(summary, snapshot.state, found)
+        return Point(summary, snapshot.state, found, seals, bool(seals or snapshot.archives))
 
 
 def _assign_uploads(
@@ -186,8 +210,17 @@ def _assign_uploads(
     return after, work
 
 
-def _content(point: Point) -> tuple[bytes, list[PartitionEntry], str]:
-    return point.state, point.entries, point.summary.flaw
+def _archives_to_extend(snapshot: OffsetSnapshot) -> dict[BrokerId, list[Archive]]:
+    """Return the archives whose partitions have records to seal, by their leader."""
+    archives: dict[BrokerId, list[Archive]] = defaultdict(list)
+    for key, (broker, offsets) in snapshot.ranges.items():
+        if offsets.seal_to:
+            archives[broker].append(snapshot.archives.get(key) or Archive(*key))
+    return archives
+
+
+def _content(point: Point) -> tuple[object, ...]:
+    return point.state, point.entries, point.seals, point.summary.flaw
 
 
 def _shortened(text: str, bytes_max: int) -> str:

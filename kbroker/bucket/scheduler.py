@@ -71,6 +71,7 @@ class BackupStatus(NamedTuple):
     is_controller: bool = False
     problem: str = ""  # why the last backup made no whole point
     sweep_problem: str = ""
+    lost_objects: int = 0  # of archives, as the last sweep has found
 
 
 class BackupRequest(NamedTuple):
@@ -111,7 +112,9 @@ class BackupScheduler:
         is_slow = self._serving is not None and now >= self._checked_at + SLOW_BACKUP_SECONDS
         problem = self.progress if is_slow else self._problem or ""
         whole = newest_whole(self._context)
-        return BackupStatus(now - self._saved_until, *whole, True, problem, self._sweeper.problem)
+        return BackupStatus(
+            now - self._saved_until, *whole, True, problem, self._sweeper.problem, self._sweeper.lost_objects
+        )
 
     @property
     def progress(self) -> str:
@@ -189,8 +192,8 @@ class BackupScheduler:
         if not may_back_up:
             return
         is_forced = any(each.is_forced for each in requests)
-        back_up = partial(self._back_up, check, is_forced)
-        is_stopping = not all(each.is_forced for each in requests)  # a stop has no time for a repack
+        is_stopping = not all(each.is_forced for each in requests)  # a stop has no time to repack or seal
+        back_up = partial(self._back_up, check, is_forced=is_forced, may_seal=not is_stopping)
         if not is_stopping and self._sweeper.is_due():
             try:
                 yield from self._sweeper.start_after(back_up, self._checked_at)
@@ -200,9 +203,11 @@ class BackupScheduler:
         elif has_changed or is_forced:
             yield from back_up(False)
 
-    def _back_up(self, check: OffsetSnapshot, is_forced: bool, repacks: bool) -> Steps[None]:
+    def _back_up(
+        self, check: OffsetSnapshot, repacks: bool, *, is_forced: bool, may_seal: bool
+    ) -> Steps[None]:
         self._backed_up_at = self._checked_at
-        snapshot = yield from self._runner.run(check, repacks=repacks, is_forced=is_forced)
+        snapshot = yield from self._runner.run(check, repacks=repacks, is_forced=is_forced, may_seal=may_seal)
         point = self.points.newest
         assert point is not None
         if point.summary.is_whole:

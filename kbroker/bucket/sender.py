@@ -25,7 +25,7 @@ class Requests:
 
     def __init__(self, bucket: Bucket, threads: Threads) -> None:
         self._bucket = bucket
-        self._threads = threads.pool("bucket-send", REQUESTS_MAX, low_priority=True)
+        self.threads = threads.pool("bucket-send", REQUESTS_MAX, low_priority=True)
         self._sizes: dict[str, int] = {}  # by name
         self._waiting: Resume | None = None
 
@@ -37,11 +37,11 @@ class Requests:
     def put(self, name: str, data: Buffer, done: Done) -> None:
         """Store an object."""
         self._sizes[name] = len(data)
-        self._threads.run(partial(self._bucket.put, name, data), partial(self._ended, name, done))
+        self.threads.run(partial(self._bucket.put, name, data), partial(self._ended, name, done))
 
     def get(self, extent: Extent) -> Wait:
         """Return a wait for the checked batches of an extent."""
-        return in_thread(self._threads, _checked, self._bucket, extent)
+        return in_thread(self.threads, _checked, self._bucket, extent)
 
     def next_end(self, resume: Resume) -> None:
         """Wait for the end of any request. Only the newest upload waits."""

@@ -4,6 +4,9 @@ A sweep deletes old points and the objects that no kept point needs, and finds o
 Later points reach only what the oldest kept point reaches, and objects with higher numbers (rule B7b). So two points
 decide: that one, and the newest whole one up to it. Objects of other names are never touched.
 A store may protect objects for a time. The sweep deletes the others, and the protected points stay usable (rule B8e).
+
+A point also needs the objects of its archives and seals. Nothing is deleted while one of their manifests is unreadable
+(rule T8). A lost object of an archive cannot be uploaded anew, so the sweep reports its offsets to the operator.
 """
 
 from __future__ import annotations
@@ -16,13 +19,16 @@ from math import inf
 from typing import NamedTuple
 
 from kbroker.bucket import layout
+from kbroker.bucket.archive import inventory
 from kbroker.bucket.context import EXPECTED, BackupContext
 from kbroker.bucket.layout import Key, PartitionEntry, Point, Summary
+from kbroker.bucket.object_sizes import ObjectSizes
 from kbroker.bucket.points import OwnPoints, read_point
 from kbroker.bucket.running_time import RunningTime
 from kbroker.bucket.store import Bucket, BucketError, Listed, ObjectDamaged, ObjectMissing, ObjectProtected
+from kbroker.cluster.archive import Archive
 from kbroker.cluster.commands import SweepPoints
-from kbroker.cooperative import Job, Steps, in_thread
+from kbroker.cooperative import Job, Steps, fan_out, in_thread, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 
@@ -34,8 +40,20 @@ OBJECTS_PER_STEP = 1000
 FAILURES_MAX = 5
 # A sweep that has failed is repeated after this share of the time between sweeps, unless objects were protected.
 RETRY_SHARE = 0.1
+# Archives whose manifests are read at a time.
+ARCHIVES_AT_ONCE = 4
+# Lost objects that are logged for each archive.
+LOSSES_LOGGED_MAX = 10
 
 UploadAnew = Callable[[set[Key]], None]  # takes the partitions whose objects are lost
+
+
+class ArchiveDamaged(BucketError):
+    """The bucket has lost objects of archives, which may have had the only copy of their records."""
+
+    def __init__(self, message: str, objects: int) -> None:
+        super().__init__(message)
+        self.objects = objects
 
 
 class Now(NamedTuple):
@@ -63,6 +81,7 @@ class Sweeper:
         self._tried_at = self._repacked_at = -inf
         self._needs_retry = False
         self.problem = ""  # of the last sweep
+        self.lost_objects = 0  # of archives, at the last sweep that has looked
 
     def is_due(self) -> bool:
         """Tell whether `kbroker.bucket.sweep.interval.ms` has passed, or a failed sweep should be retried."""
@@ -104,6 +123,10 @@ class Sweeper:
         if problem and problem != self.problem:
             logger.warning("bucket not swept", url=self._context.bucket.url, why=problem)
         self.problem = problem
+        if isinstance(error, ArchiveDamaged):
+            self.lost_objects = error.objects
+        elif error is None or isinstance(error, ObjectProtected):
+            self.lost_objects = 0
         self._needs_retry = error is not None and not isinstance(error, ObjectProtected)
 
 
@@ -114,6 +137,9 @@ class Sweep:
         self, context: BackupContext, numbers: list[int], newest: Point, upload_anew: UploadAnew
     ) -> None:
         self._bucket, self._cluster, self._threads = context.bucket, context.cluster, context.threads
+        self._store, self._queue = context.archives, context.queue
+        self._readers = context.threads.pool("archive-sweep", ARCHIVES_AT_ONCE, low_priority=True)
+        self._needed = ObjectSizes()
         self._numbers = numbers
         self._newest = newest
         self._upload_anew = upload_anew
@@ -126,14 +152,16 @@ class Sweep:
         if not (yield partial(self._cluster.propose_as_leader, command)):  # rule B8a
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "the cluster has changed its bucket")
         floor, kept = self._cluster.state.backup.floor, self._cluster.state.backup.oldest_kept
-        needed: set[str] = set()
+        archives = list(self._cluster.state.archives.values())
         try:
             for number in sorted(kept.intersection([floor, *self._numbers])):
                 point = yield in_thread(self._threads, read_point, self._bucket, number)
                 for entry in point.entries:
-                    needed.update((yield from self._objects_of(entry)))
+                    yield from self._keep((yield from self._objects_of(entry)))
+                archives += inventory.archives_in(point)
+            yield from self._keep_archives(archives)
         except (ObjectDamaged, ObjectMissing):  # nothing is deleted; a later sweep has another floor
-            yield from self._sweep_data(0, needed, set())
+            yield from self._sweep_data(0, set())
             raise
         # Rule B8d: after a later sweep has deleted a point, a delayed write may store another under its number.
         # And with a floor beyond its listing, this sweep would delete the objects of points that it leaves there.
@@ -143,8 +171,8 @@ class Sweep:
         # Points go before their objects: one that is listed is usable.
         old = [each for each in self._numbers if each < floor and each not in kept]
         staying = yield from self._delete_points(old)
-        yield from self._add_objects_of(staying, needed)
-        yield from self._sweep_data(floor, needed, staying)
+        yield from self._add_objects_of(staying)
+        yield from self._sweep_data(floor, staying)
         if (points := len(old) - len(staying)) or self._objects:
             logger.info(
                 "bucket swept", points=points, objects=self._objects, bytes=self._bytes, oldest_point=floor
@@ -171,7 +199,7 @@ class Sweep:
         self._failure = self._failure or failure
         return left
 
-    def _add_objects_of(self, points: set[int], needed: set[str]) -> Steps[None]:
+    def _add_objects_of(self, points: set[int]) -> Steps[None]:
         """Add the older objects that some points reach. Of a series of points the first reaches them all (rule B7b)."""
         covered = -1
         for number in sorted(points):
@@ -180,8 +208,24 @@ class Sweep:
                     point = yield in_thread(self._threads, read_point, self._bucket, number)
                     for entry in point.entries:
                         with suppress(ObjectDamaged, ObjectMissing):
-                            needed.update((yield from self._objects_of(entry)))
+                            yield from self._keep((yield from self._objects_of(entry)))
+                    yield from self._keep_archives(inventory.archives_in(point))
                 covered = number
+
+    def _keep(self, sizes: dict[str, int]) -> Steps[None]:
+        for some in slices(list(sizes.items())):
+            self._needed.update(dict(some))
+            yield len(some)
+
+    def _keep_archives(self, archives: list[Archive]) -> Steps[None]:
+        visited: set[str] = set()
+
+        def keep(archive: Archive) -> Steps[None]:
+            yield from self._keep(
+                (yield in_thread(self._readers, inventory.sizes_of, self._store, archive, visited))
+            )
+
+        yield fan_out(map(keep, dict.fromkeys(archives)), ARCHIVES_AT_ONCE, self._queue)
 
     def _old_enough(self, now: Now, keep_ms: int) -> Steps[tuple[int, int]]:
         """Return the newest point that is old enough, and the newest whole one."""
@@ -201,31 +245,61 @@ class Sweep:
         sizes: dict[str, int] = yield in_thread(self._threads, _sizes, self._bucket, entry)
         return sizes
 
-    def _sweep_data(self, floor: int, needed: set[str], staying: set[int]) -> Steps[None]:
+    def _sweep_data(self, floor: int, staying: set[int]) -> Steps[None]:
         """Delete the objects up to point `floor`, but for the needed ones and those uploaded for `staying` points.
 
-        Report the objects that the newest point misses, also if nothing can be deleted.
+        Report the objects that the newest point or an archive misses, also if nothing can be deleted.
         """
-        missing: dict[str, int] = {}
-        for entry in self._newest.entries:
-            for name, size in ((yield from self._readable_objects_of(entry)) or {}).items():
-                missing[name] = max(size, missing.get(name, 0))
-        listing = _listing(self._bucket)
+        state = self._cluster.state
+        # As they are before the listing. Borrowed objects are under another prefix, and their copy reports a loss.
+        archives = [] if state.former_urls else [each for each in state.archives.values() if each.manifest]
+        stored, listing = ObjectSizes(), _listing(self._bucket)
         while some := (yield in_thread(self._threads, _next_objects, listing)):
+            stored.update(dict(some))
             garbage = []
             for each in some:
-                if missing.get(each.name, each.size + 1) <= each.size:
-                    del missing[each.name]
                 number = layout.data_number(each.name)
-                if number and number <= floor and number not in staying and each.name not in needed:
+                if number and number <= floor and number not in staying and each.name not in self._needed:
                     garbage.append(each)
             if garbage:
                 left = yield from self._delete(sorted(each.name for each in garbage))
                 self._objects += len(garbage) - len(left)
                 self._bytes += sum(each.size for each in garbage if each.name not in left)
-        for entry in self._newest.entries if missing else ():
-            if lost := missing.keys() & ((yield from self._readable_objects_of(entry)) or ()):
+        for entry in self._newest.entries:
+            sizes = (yield from self._readable_objects_of(entry)) or {}
+            if lost := [name for name, size in sizes.items() if stored.size_of(name) < size]:
                 self._report(entry, f"{min(lost)} is missing or too short")
+            yield len(sizes)
+        yield from self._check_archives(archives, stored)
+
+    def _check_archives(self, archives: list[Archive], stored: ObjectSizes) -> Steps[None]:
+        """Raise ArchiveDamaged if an archive lacks an object (rule T16)."""
+        damaged: list[tuple[str, int]] = []
+
+        def check(archive: Archive) -> Steps[None]:
+            losses = yield in_thread(self._readers, inventory.losses_of, self._store, archive, stored)
+            if not losses:
+                return
+            name, first = self._name_of(archive.key), losses[0]
+            hint = f"put the objects back, or delete the records below offset {losses[-1].end}"
+            for each in losses[:LOSSES_LOGGED_MAX]:
+                logger.error(
+                    "the bucket has lost tiered records",
+                    partition=name,
+                    offsets=f"{each.base}-{each.end - 1}",
+                    object=each.name,
+                    cure=hint,
+                )
+            lost = f"{name} lacks offsets {first.base}-{first.end - 1}, as {first.name} is missing or damaged"
+            damaged.append((f"{lost}: `kbroker backup verify` lists all losses; {hint}", len(losses)))
+
+        yield fan_out(map(check, archives), ARCHIVES_AT_ONCE, self._queue)
+        if damaged:
+            raise ArchiveDamaged(min(damaged)[0], sum(count for _, count in damaged))
+
+    def _name_of(self, key: Key) -> str:
+        topic = self._cluster.state.topics_by_id.get(key[0])
+        return f"{key[0] if topic is None else topic.name}-{key[1]}"
 
     def _readable_objects_of(self, entry: PartitionEntry) -> Steps[dict[str, int] | None]:
         try:
@@ -235,10 +309,9 @@ class Sweep:
             return None
 
     def _report(self, entry: PartitionEntry, why: str) -> None:
-        topic = self._cluster.state.topics_by_id.get(entry.topic_id)
         logger.error(
             "the bucket has lost an object: the partition is uploaded anew",
-            partition=f"{entry.topic_id if topic is None else topic.name}-{entry.partition}",
+            partition=self._name_of(entry.key),
             why=why,
             cure="let no lifecycle rule and no other program delete below the prefix",
         )

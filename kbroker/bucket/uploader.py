@@ -116,7 +116,9 @@ class PartitionUploader:
                 entry = staying
                 piece = (yield from self._with_stored_tail(before, entry.end, reader)) or piece
             if piece.is_dense or is_anew:
-                entry = yield from self._with_piece(entry, piece, is_last=piece.end == offsets.end)
+                # An archive would keep a pack for good, with the records of other partitions.
+                may_pack = piece.end == offsets.end and not offsets.seal_to
+                entry = yield from self._with_piece(entry, piece, may_pack=may_pack)
             else:  # rule B4: the tombstone of an uploaded value may be gone
                 entry, is_anew = planner.anew(offsets, entry.start), True
                 self._unfinished[entry.key] = offsets.leader_epoch, ""
@@ -142,9 +144,9 @@ class PartitionUploader:
     def _reach(self, entry: PartitionEntry) -> None:
         self._reached[entry.key] = replace(entry, lack="its upload has not ended")
 
-    def _with_piece(self, entry: PartitionEntry, piece: Piece, *, is_last: bool) -> Steps[PartitionEntry]:
+    def _with_piece(self, entry: PartitionEntry, piece: Piece, *, may_pack: bool) -> Steps[PartitionEntry]:
         extents, indexes = entry.extents, entry.indexes
-        if is_last and piece.is_dense and len(piece.data) < planner.CHUNK_BYTES_MIN and not self._repacks:
+        if may_pack and piece.is_dense and len(piece.data) < planner.CHUNK_BYTES_MIN and not self._repacks:
             extents += ((yield from self._sender.pack(piece)),)
         elif piece.data:
             extents += ((yield from self._sender.chunk(piece)),)

@@ -1,4 +1,4 @@
-"""Builds a broker's backup, if it has a bucket. One without a bucket imports nothing of `kbroker.bucket`."""
+"""Builds a broker's backup and its tiered storage. A broker that has neither imports nothing of `kbroker.bucket`."""
 
 from __future__ import annotations
 
@@ -14,9 +14,12 @@ from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random, Threads
 
 if TYPE_CHECKING:
+    from kbroker.bucket.archive.store import ArchiveStore
     from kbroker.bucket.backup import Backup
     from kbroker.bucket.store import Bucket
     from kbroker.config.bucket_url import BucketUrl
+    from kbroker.storage.directory import LogDirectory
+    from kbroker.tiering.tiering import Tiering
 
     OpenBucket = Callable[[BucketUrl], Bucket]
 
@@ -37,6 +40,7 @@ def bucket_of(settings: Settings, open_bucket: OpenBucket | None) -> Bucket | No
 
 def new_backup(
     bucket: Bucket | None,
+    open_bucket: OpenBucket | None,
     *,
     settings: Settings,
     cluster: ReplicatedLog,
@@ -58,5 +62,39 @@ def new_backup(
     from kbroker.bucket.context import BackupContext
 
     pool = threads.pool("bucket-points", 2, low_priority=True)  # for a backup and a sweep
-    context = BackupContext(bucket, settings, cluster, calls, clock, pool, partitions.directory.queue, random)
+    queue, archives = partitions.directory.queue, _archive_store(bucket, open_bucket, cluster)
+    context = BackupContext(bucket, settings, cluster, calls, clock, pool, queue, random, archives)
     return Backup(context, partitions, health, threads)
+
+
+def new_tiering(
+    bucket: Bucket | None,
+    open_bucket: OpenBucket | None,
+    settings: Settings,
+    cluster: ReplicatedLog,
+    directory: LogDirectory,
+) -> Tiering:
+    """Return the tiered storage. Without a bucket, as in a drill, it reads the prefixes that the state names."""
+    from kbroker.tiering.tiering import Tiering
+
+    store = _archive_store(bucket, open_bucket, cluster)
+    return Tiering(
+        store,
+        cluster,
+        settings=settings,
+        clock=directory.clock,
+        threads=directory.threads,
+        queue=directory.queue,
+    )
+
+
+def _archive_store(
+    bucket: Bucket | None, open_bucket: OpenBucket | None, cluster: ReplicatedLog
+) -> ArchiveStore:
+    from kbroker.bucket import opening
+    from kbroker.bucket.archive.store import ArchiveStore
+
+    state = cluster.state
+    return ArchiveStore(
+        bucket, lambda: (state.backup.url, *state.former_urls), open_bucket or opening.open_bucket
+    )

@@ -317,6 +317,7 @@ class Node:
             quotas=self.quotas,
             health=self.health,
             bucket=bucket,
+            open_bucket=self._open_bucket,
         )
         return _Parts(
             storage=storage,

@@ -67,6 +67,7 @@ def build_services(
     quotas: Quotas,
     health: Health,
     bucket: Bucket | None = None,
+    open_bucket: backups.OpenBucket | None = None,
 ) -> Services:
     """Build the parts that handlers use."""
     clock, threads, turn, random = directory.clock, directory.threads, directory.turn, directory.random
@@ -78,7 +79,14 @@ def build_services(
         create_for_broker(services, name, configs, done)
 
     partitions = Replicas(
-        node_id, state, settings=settings, directory=directory, turn=turn, clock=clock, scheduler=scheduler
+        node_id,
+        state,
+        settings=settings,
+        directory=directory,
+        turn=turn,
+        clock=clock,
+        scheduler=scheduler,
+        new_tiering=partial(backups.new_tiering, bucket, open_bucket, settings, cluster, directory),
     )
     calls = Calls(node_id, membership.calls)
     gate = FeatureGate(cluster, settings, queue=scheduler.requests, random=random)
@@ -124,6 +132,7 @@ def build_services(
     )
     backup = backups.new_backup(
         bucket,
+        open_bucket,
         settings=settings,
         cluster=cluster,
         partitions=partitions,

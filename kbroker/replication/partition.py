@@ -37,6 +37,7 @@ from kbroker.turn import Settler, Turn
 
 if TYPE_CHECKING:
     from kbroker.replication.roles import FollowerRole, LeaderRole
+    from kbroker.replication.tier import Tier
     from kbroker.storage.derived.aborted import AbortedTxn
 
 # What an answer to Produce waits for: the leader's file, or the disks of the in-sync set.
@@ -138,6 +139,7 @@ class Partition(Observer, Settler):
         "leader_epoch",
         "leading",
         "log",
+        "tier",
         "topic_id",
         "tp",
         "traffic",
@@ -164,6 +166,7 @@ class Partition(Observer, Settler):
         self.topic_id = topic_id
         self.internal = tp.topic in INTERNAL_TOPICS  # written by the broker itself
         self.log = log
+        self.tier: Tier | None = None  # while the topic is tiered
         self.traffic = traffic  # shared by the topic's partitions
         self.config = config
         self._limits = limits
@@ -210,6 +213,16 @@ class Partition(Observer, Settler):
         state = config.state
         self.is_readable, self.is_writable = state.is_readable, state.is_writable
         self.log.configure(config)
+
+    def set_tier(self, tier: Tier | None) -> None:
+        """Begin or cease to be tiered."""
+        self.tier = tier
+
+    @property
+    def start(self) -> int:
+        """The first offset that clients may read. That of a tiered partition may lie below `log.start`."""
+        tier = self.tier
+        return self.log.start if tier is None else tier.start
 
     # -- role
 
@@ -271,6 +284,7 @@ class Partition(Observer, Settler):
         """Do the part of `drop` that cannot wait. The caller owes `call_watchers`."""
         self.gone = why
         self.is_leader = False
+        self.tier = None
         self._replace_roles(None, None)
         self._fail_waiters(why)
 
@@ -523,7 +537,7 @@ class Partition(Observer, Settler):
     def delete_records(
         self, offset: int, done: Callable[[int, KafkaError | None], None], timeout_ms: int = 30_000
     ) -> None:
-        """Move the log start to `offset` (exclusive; -1: the high watermark).
+        """Move the start to `offset` (exclusive; -1: the high watermark).
 
         Readers see it at once; `done(low watermark, None)` once it is on the disks of the in-sync set, or
         `done(-1, error)`. `timeout_ms` limits the wait for followers.
@@ -535,11 +549,31 @@ class Partition(Observer, Settler):
         target = self.high_watermark if offset == -1 else offset
         if target < 0 or target > self.high_watermark:
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
+        tier, epoch = self.tier, self.leader_epoch
+
+        def trimmed(error: BaseException | None) -> None:
+            if isinstance(error, KafkaError):
+                done(-1, error)
+            elif self.is_leader and self.leader_epoch == epoch:
+                self.delete_local(target, done, timeout_ms)
+            else:
+                done(-1, KafkaError(self.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER))
+
+        if tier is None or target <= tier.archive.start:
+            self.delete_local(target, done, timeout_ms)
+        else:  # rule T6
+            tier.trim(target, trimmed)
+
+    def delete_local(
+        self, target: int, done: Callable[[int, KafkaError | None], None], timeout_ms: int
+    ) -> None:
+        """Move a leader's log start to a committed offset, as `delete_records` does. An archive keeps its records."""
+        assert self.tier is None or target <= self.tier.archive.end, f"{self.tp}: {target} is not sealed"
         log = self.log
         before, deadline = log.start, self._monotonic() + timeout_ms * 0.001
 
         def answer(error: ErrorCode) -> None:
-            done(-1 if error else log.start, KafkaError(error) if error else None)
+            done(-1 if error else self.start, KafkaError(error) if error else None)
 
         def saved(error: BaseException | None) -> None:
             if error is not None:
@@ -563,8 +597,13 @@ class Partition(Observer, Settler):
         """
         log, start = self.log, self.log.start
         urgent = disk_full or (self.leading is not None and self.leading.shortage is not None)
-        limit = self.high_watermark if self.following is None and self.is_writable else start
-        if log.retain(now_ms, limit, urgent=urgent) or log.start != start:
+        segments = 0
+        if self.tier is not None and self.is_leader:
+            self.tier.retain(now_ms, urgent=urgent)
+        else:
+            decides = self.following is None and self.is_writable and self.tier is None
+            segments = log.retain(now_ms, self.high_watermark if decides else start, urgent=urgent)
+        if segments or log.start != start:
             self.log_moved()
             self.call_watchers()
 

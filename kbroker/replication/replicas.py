@@ -11,12 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
+from functools import partial
 from operator import countOf
 from typing import TYPE_CHECKING, Any, Protocol
 from uuid import UUID
 
 from kbroker.cluster.state import Change, ClusterState, PartitionState, Topic
-from kbroker.config import Settings
+from kbroker.config import Settings, TopicConfig
 from kbroker.config.options import ResourceType
 from kbroker.cooperative import PAUSE, Scheduler, Work, items_per_step, run_now, slices
 from kbroker.errors import ErrorCode, KafkaError
@@ -25,6 +26,7 @@ from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
 from kbroker.replication.partition import Partition, ValidationLimits
 from kbroker.replication.refused_batches import RefusedBatches
+from kbroker.replication.roles import RESIGNED
 from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock, Timer
 from kbroker.storage.directory import LogDirectory
@@ -33,6 +35,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.replication.roles import ReplicationCounters
+    from kbroker.replication.tier import Tier
     from kbroker.replication.unknown_producers import UnknownProducers
 
 logger = logs.get_logger("replication")
@@ -81,6 +84,14 @@ class Replicating(Protocol):
     def check(self, partition: Partition) -> None: ...
 
 
+class Tiers(Protocol):
+    """The `Tiering` of a broker."""
+
+    def tier_of(self, partition: Partition) -> Tier: ...
+
+    def stop(self) -> None: ...
+
+
 class Replicas:
     """Finds partitions by name or by topic id; keeps them in step with the cluster state."""
 
@@ -94,6 +105,7 @@ class Replicas:
         turn: Turn,
         clock: Clock,
         scheduler: Scheduler,
+        new_tiering: Callable[[], Tiers],
     ) -> None:
         self._node_id = node_id
         self._state = state
@@ -121,6 +133,8 @@ class Replicas:
             decompressed_max=settings.kbroker_batch_decompressed_bytes_max,
         )
         self.replicator: Replicating | None = None  # None: the broker runs alone
+        self._new_tiering = new_tiering
+        self.tiering: Tiers | None = None  # from the first tiered partition on
 
     @property
     def directory(self) -> LogDirectory:
@@ -256,14 +270,27 @@ class Replicas:
             unknown_producers=None if self.replicator is None else self.replicator.unknown_producers,
         )
         self._by_name[tp] = self._by_id[topic.id.bytes, index] = partition
+        self._set_tier(partition, config)
         self._take_role(partition, topic)
         return partition
+
+    def _set_tier(self, partition: Partition, config: TopicConfig) -> None:
+        if not config.remote_storage_enable:
+            partition.set_tier(None)
+        elif partition.tier is None and partition.gone is None:
+            self.tiering = self.tiering or self._new_tiering()
+            partition.set_tier(self.tiering.tier_of(partition))
 
     def _take_role(self, partition: Partition, topic: Topic) -> None:
         if partition.gone is not None:
             return
         view = topic.partitions[partition.tp.partition]
-        if len(view.replicas) > 1 and self.replicator is not None:
+        tier = partition.tier
+        has_role = partition.is_leader and partition.leader_epoch == view.leader_epoch
+        if tier is not None and view.leader == self._node_id and not (has_role or tier.may_lead()):
+            partition.follow(view.leader, view.leader_epoch, RESIGNED)
+            tier.prepare_to_lead(partial(self._take_role_soon, partition))
+        elif len(view.replicas) > 1 and self.replicator is not None:
             self.replicator.take_role(partition, topic)
         elif view.leader == self._node_id:
             partition.lead(view.leader, view.leader_epoch)
@@ -288,6 +315,10 @@ class Replicas:
             self._take_role(partition, topic)
 
     # -- work that a large change has put off
+
+    def _take_role_soon(self, partition: Partition) -> None:
+        self._due.setdefault(partition, _Due.ROLE)
+        self._catch_up_soon()
 
     def _catch_up_soon(self) -> None:
         if self._due and not self._catches_up:
@@ -335,6 +366,7 @@ class Replicas:
         for topic in change.topics_deleted:
             self.traffic.pop(topic.name, None)
         self._remove(removed, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        self._switch_tiers(change)
         self._roles_left = items_per_step(ROLE_WEIGHT)
         moved: list[tuple[Topic, int]] = []
         for topic, index in change.partitions_changed:
@@ -356,9 +388,22 @@ class Replicas:
                 self._reconfigure(name)
             elif kind == ResourceType.BROKER:
                 self.reconfigure_all()
+        for topic_id, index in change.archives_changed:
+            partition = self._by_id.get((topic_id.bytes, index))
+            if partition is not None and partition.tier is not None:
+                partition.tier.archive_changed()
         self._catch_up_soon()
         if self.replicator is not None:
             self.replicator.apply(change)
+
+    def _switch_tiers(self, change: Change) -> None:
+        """Give partitions their tiers before their roles: one snapshot may bring tiering, an archive and a leadership."""
+        for kind, name in change.configs_changed:
+            if kind == ResourceType.TOPIC and (topic := self._state.topics.get(name)) is not None:
+                config = self._settings.topic_config(self._state.topic_config(name))
+                for index in range(len(topic.partitions)):
+                    if (partition := self._by_name.get((name, index))) is not None:
+                        self._set_tier(partition, config)
 
     def reconfigure_all(self) -> None:
         """Apply their topics' configs to all open partitions, after a change of a broker-wide default."""
@@ -445,6 +490,8 @@ class Replicas:
             self._deadline_timer.cancel()
             self._deadline_timer = None
         self._due.clear()
+        if self.tiering is not None:
+            self.tiering.stop()
         self.note_watermarks()
         for partition in self:
             partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER)

@@ -679,21 +679,13 @@ class PartitionLog(WrittenLog):
         self._set_roll_bytes()
         self._save_start(done)
 
-    def retain(self, now_ms: int, high_watermark: int, *, urgent: bool = False) -> int:
-        """Delete the oldest segments as `retention.decide` says. Returns how many are to be deleted."""
+    def retain(
+        self, now_ms: int, high_watermark: int, *, urgent: bool = False, config: TopicConfig | None = None
+    ) -> int:
+        """Delete the oldest segments as `retention.decide` says, by `config` or the log's own. Returns how many go."""
         self.derived.expire_producers(now_ms)
-        if self.broken is not None or self.health.failed is not None or not self.segments:
-            return 0
-        offsets = retention.Offsets(self.start, high_watermark, self.flushed, self.end)
-        check_on = None if self.context.alone or self.health.is_damaged(self.tp) else self.context.disk
-        try:
-            count, start = retention.decide(
-                self._segments, self.config, now_ms, offsets, urgent=urgent, check_on=check_on
-            )
-        except scan.Damaged as error:
-            self.damaged(error)
-            return 0
-        if count == len(self.segments):
+        count, start = self._decide_retention(now_ms, high_watermark, config or self.config, urgent=urgent)
+        if count and count == len(self.segments):
             try:
                 self.roll(to_delete=True)  # never all: the end must stay known
             except KafkaError:  # the older segments make room for the next try
@@ -704,6 +696,24 @@ class PartitionLog(WrittenLog):
             self._start.raise_to(max(start, self.segments[count].base))
             self._save_start()
         return count
+
+    def expired_to(self, now_ms: int, high_watermark: int, config: TopicConfig) -> int:
+        """Return the start that `retain` would give the log by `config`. Deletes nothing."""
+        count, start = self._decide_retention(now_ms, high_watermark, config, urgent=False)
+        return max(start, self._segments.end_of(count - 1, self.end)) if count else start
+
+    def _decide_retention(
+        self, now_ms: int, high_watermark: int, config: TopicConfig, *, urgent: bool
+    ) -> tuple[int, int]:
+        if self.broken is not None or self.health.failed is not None or not self.segments:
+            return 0, self.start
+        offsets = retention.Offsets(self.start, high_watermark, self.flushed, self.end)
+        check_on = None if self.context.alone or self.health.is_damaged(self.tp) else self.context.disk
+        try:
+            return retention.decide(self._segments, config, now_ms, offsets, urgent=urgent, check_on=check_on)
+        except scan.Damaged as error:
+            self.damaged(error)
+            return 0, self.start
 
     def oldest_segments(
         self, *, below: int, now_ms: int, age_ms_min: int, bytes_max: int

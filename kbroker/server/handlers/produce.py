@@ -405,7 +405,7 @@ class Produce:
         return None if self._permits is None else self._permits.of(partition, batch.records)
 
     def _accept(self, batch: Batch, partition: Partition, appended: Appended) -> None:
-        batch.partition, batch.appended, batch.log_start = partition, appended, partition.log.start
+        batch.partition, batch.appended, batch.log_start = partition, appended, partition.start
         batch.records = _EMPTY
         self._done += 1
         if self._call.trace is not None:

@@ -1,0 +1,5 @@
+"""The objects of tiered partitions' archives. They are the backup's own chunks, so no record is uploaded twice.
+
+`manifest` has the formats, `store` reads the objects, and `sealer` extends an archive during a backup.
+The package `kbroker.tiering` serves clients from the archives.
+"""

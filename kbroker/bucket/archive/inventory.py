@@ -1,0 +1,82 @@
+"""The objects that archives need, and those of them that a bucket lacks. The functions block."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from kbroker.bucket.archive import manifest
+from kbroker.bucket.archive.manifest import Block
+from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.bucket.layout import Point
+from kbroker.bucket.object_sizes import ObjectSizes
+from kbroker.bucket.store import ObjectDamaged, ObjectMissing
+from kbroker.cluster import snapshot
+from kbroker.cluster.archive import Archive, ObjectRef
+
+
+class Needed(NamedTuple):
+    """An object without which the offsets from `base` to below `end` cannot be read."""
+
+    name: str
+    size: int  # at least
+    base: int
+    end: int
+    error: ObjectDamaged | ObjectMissing | None = (
+        None  # of a manifest or an index, whose blocks are not known
+    )
+
+
+def archives_in(point: Point) -> list[Archive]:
+    """Return the archives that a point needs: the committed ones, and its seals, which may not have counted."""
+    if not point.has_archives:
+        return []
+    archives = (*snapshot.decode(point.state).archives, *(each.archive for each in point.seals))
+    return [each for each in archives if each.manifest is not None]
+
+
+def objects_of(store: ArchiveStore, archive: Archive, visited: set[str]) -> Iterator[Needed]:
+    """Yield an archive's objects, each before those that it names. Raise BucketError if the store fails.
+
+    Archives of one partition share most indexes. Those in `visited` are skipped, and those read in full are added to it.
+    """
+
+    def below(ref: ObjectRef, base: int, end: int) -> Iterator[Needed]:
+        own = Needed(ref.name, ref.size, max(base, archive.start), end)
+        try:
+            content = store.read_manifest(ref)
+        except (ObjectDamaged, ObjectMissing) as error:
+            yield own._replace(error=error)
+            return
+        yield own
+        for index in manifest.beyond(content.indexes, archive.start):
+            if index.ref.name not in visited:
+                yield from below(index.ref, index.base, index.end)
+                if index.base >= archive.start:
+                    visited.add(index.ref.name)
+        yield from _chunks_of(manifest.beyond(content.blocks, archive.start), archive.start)
+
+    if archive.manifest is not None:
+        yield from below(archive.manifest, archive.start, archive.end)
+
+
+def sizes_of(store: ArchiveStore, archive: Archive, visited: set[str]) -> dict[str, int]:
+    """Return the least size of each of `objects_of`. Raise the error of an unreadable manifest or index."""
+    sizes = {}
+    for each in objects_of(store, archive, visited):
+        if each.error is not None:
+            raise each.error
+        sizes[each.name] = each.size
+    return sizes
+
+
+def losses_of(store: ArchiveStore, archive: Archive, stored: ObjectSizes) -> list[Needed]:
+    """Return the objects of an archive that are unreadable, or missing or too short in a listing."""
+    found = objects_of(store, archive, set())
+    return [each for each in found if each.error is not None or stored.size_of(each.name) < each.size]
+
+
+def _chunks_of(blocks: tuple[Block, ...], start: int) -> Iterator[Needed]:
+    bases = {each.name: max(each.base, start) for each in reversed(blocks)}
+    for name, last in {each.name: each for each in blocks}.items():
+        yield Needed(name, last.at + last.size, bases[name], last.end)

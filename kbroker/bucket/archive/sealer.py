@@ -1,0 +1,213 @@
+"""`Sealer`: extends the archives of the partitions that one broker leads, after their upload in one backup.
+
+Once a seal is committed, the bucket may have the only copy of its records. So for each partition the sealer:
+
+1. reads the uploaded chunks back, checks them, and splits them into blocks (rule T2);
+2. adds the aborted transactions and the leader epochs, which only the local log knows;
+3. stores a new manifest, and reads that back too.
+
+The controller puts the seals into the point, and commits them with it. A backlog is sealed over several backups.
+
+Invariants
+----------
+- A seal continues the archive of the offset snapshot, and ends at or below that snapshot's `seal_to` (rule T3).
+- A partition that cannot be sealed holds up no other. Only a missing or damaged chunk counts as lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from kbroker.bucket import layout, planner
+from kbroker.bucket.archive import manifest
+from kbroker.bucket.archive.manifest import Block, Manifest
+from kbroker.bucket.archive.store import ArchiveStore, read_checked
+from kbroker.bucket.layout import Extent, Key, PartitionEntry
+from kbroker.bucket.methods import OffsetRange
+from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
+from kbroker.cluster.archive import Archive, ObjectRef, Seal
+from kbroker.cooperative import Places, Queue, Steps, as_long_as, fan_out, in_thread
+from kbroker.replication.partition import Partition
+from kbroker.seams import Clock, Random, Threads
+from kbroker.storage.derived.epochs import EpochCache
+
+# No chunk is read back after this time, so that a backlog does not delay the restore point.
+SEALING_SECONDS_MAX = 20.0
+# The seals of one broker in one backup. Those of all brokers are one entry of the Raft log.
+SEALS_MAX = 1000
+PARTITIONS_AT_ONCE = 8
+# Large chunks that are in memory at a time.
+CHUNKS_AT_ONCE = 2
+
+
+class Unsealed(NamedTuple):
+    """A partition whose entry is uploaded up to `offsets`, and its committed archive."""
+
+    partition: Partition
+    offsets: OffsetRange
+    archive: Archive
+    entry: PartitionEntry
+
+    def is_led(self) -> bool:
+        """Tell whether the log is still that of the offset snapshot."""
+        return self.partition.is_leader and self.partition.leader_epoch == self.offsets.leader_epoch
+
+
+def seal_limit(partition: Partition, archive: Archive) -> int:
+    """Return the last segment boundary below which all transactions are decided; 0 if that is sealed already."""
+    if partition.config.remote_log_copy_disable:
+        return 0
+    stable, log = partition.last_stable_offset, partition.log
+    limit = next((each.base for each in reversed(log.segments) if each.base <= stable), 0)
+    return limit if limit > max(log.start, archive.end) else 0
+
+
+class Sealer:
+    """Seals for the point with this `number`."""
+
+    def __init__(
+        self,
+        bucket: Bucket,
+        store: ArchiveStore,
+        number: int,
+        *,
+        clock: Clock,
+        threads: Threads,
+        queue: Queue,
+        random: Random,
+    ) -> None:
+        self._bucket, self._store, self._number = bucket, store, number
+        self._clock, self._threads, self._queue, self._random = clock, threads, queue, random
+        self._large_reads = Places(CHUNKS_AT_ONCE, queue)
+        self._deadline = clock.monotonic() + SEALING_SECONDS_MAX
+        self.seals: list[Seal] = []
+        self.lost: dict[Key, str] = {}  # the entries that name a lost object, with the reason
+        self.sample_name = ""  # of an object that is stored
+
+    def run(self, due: Sequence[Unsealed]) -> Steps[None]:
+        """Seal as many partitions as time allows. A random one is first, so that none waits for ever."""
+        first = self._random.getrandbits(32) % len(due)
+        chosen = [*due[first:], *due[:first]][:SEALS_MAX]
+        try:
+            yield fan_out(map(self._try, chosen), PARTITIONS_AT_ONCE, self._queue)
+        finally:
+            self._deadline = 0.0  # the jobs of a cancelled wait go on
+
+    def _has_time(self) -> bool:
+        return self._clock.monotonic() < self._deadline
+
+    def _try(self, due: Unsealed) -> Steps[None]:
+        if not self._has_time():
+            return
+        problem = ""
+        try:
+            if (archive := (yield from as_long_as(due.is_led, self._seal(due)))) is not None:
+                self.seals.append(Seal(due.offsets.leader_epoch, archive))
+        except BucketError as error:
+            problem = str(error)
+        if due.partition.tier is not None:
+            due.partition.tier.note_sealing(problem)
+
+    def _seal(self, due: Unsealed) -> Steps[Archive | None]:
+        archive, old = due.archive, Manifest()
+        base = max(due.entry.start, archive.end)
+        if base >= due.offsets.seal_to:
+            return None
+        if archive.manifest is not None:
+            old = yield in_thread(self._threads, self._store.read_manifest, archive.manifest)
+        with self._noting_loss(archive.key):
+            found, end = yield from self._read_back(due.entry, base, due.offsets.seal_to)
+        start = base if archive.manifest is None else archive.start
+        epochs = _epochs_of(old, due.partition.log.epochs, start, base, end)
+        blocks = manifest.beyond(old.blocks, start) + (yield from self._completed(found, due))
+        indexes = manifest.beyond(old.indexes, start)
+        newest = max((each.max_timestamp for parts in (indexes, blocks) for each in parts), default=-1)
+        while count := manifest.count_for_index(blocks):
+            some, blocks = blocks[:count], blocks[count:]
+            indexes += (manifest.index_of((yield from self._put(Manifest(blocks=some))), some),)
+        return replace(
+            archive,
+            start=start,
+            end=end,
+            end_position=archive.end_position + sum(each.size for each in found),
+            last_epoch=epochs.last,
+            max_timestamp=newest,
+            manifest=(yield from self._put(Manifest(indexes, blocks, tuple(epochs.pairs)))),
+        )
+
+    @contextmanager
+    def _noting_loss(self, key: Key) -> Iterator[None]:
+        try:
+            yield
+        except (ObjectDamaged, ObjectMissing) as error:
+            self.lost[key] = str(error)
+            raise
+
+    def _read_back(self, entry: PartitionEntry, base: int, limit: int) -> Steps[tuple[list[Block], int]]:
+        """Return the blocks from offset `base` on, and the offset that they reach: `limit`, unless the time is over."""
+        extents: list[Extent] = yield in_thread(self._threads, _extents, self._bucket, entry, base, limit)
+        blocks: dict[int, list[Block]] = {}
+
+        def read(at: int) -> Steps[None]:
+            blocks[at] = yield in_thread(self._threads, _blocks_in, self._bucket, extents[at], base, limit)
+
+        def reads() -> Iterator[Steps[None]]:
+            for at, extent in enumerate(extents):
+                is_large = extent.size >= planner.CHUNK_BYTES_MIN
+                yield self._large_reads.holding(read(at)) if is_large else read(at)
+                if not self._has_time():
+                    return
+
+        yield fan_out(reads(), CHUNKS_AT_ONCE, self._queue)
+        found = [block for at in range(len(blocks)) for block in blocks[at]]
+        return found, limit if len(blocks) == len(extents) else extents[len(blocks) - 1].end
+
+    def _completed(self, blocks: list[Block], due: Unsealed) -> Steps[tuple[Block, ...]]:
+        """Return the blocks with their positions and their aborted transactions (rule T13)."""
+        position, now_ms, completed = due.archive.end_position, self._clock.wall_ms(), []
+        for block in blocks:
+            transactions = due.partition.log.transactions
+            overlapping = [] if transactions is None else transactions.aborted.within(block.base, block.end)
+            aborted = tuple(each[:3] for each in overlapping)
+            position += block.size
+            newest = now_ms if block.max_timestamp < 0 else block.max_timestamp
+            completed.append(replace(block, max_timestamp=newest, end_position=position, aborted=aborted))
+            yield 1 + len(aborted)
+        return tuple(completed)
+
+    def _put(self, content: Manifest) -> Steps[ObjectRef]:
+        name = layout.data_name(self._number, self._random.getrandbits(64), "manifest")
+        ref: ObjectRef = yield in_thread(self._threads, _put_checked, self._bucket, name, content)
+        self.sample_name = name
+        return ref
+
+
+def _epochs_of(old: Manifest, local: EpochCache, start: int, base: int, end: int) -> EpochCache:
+    """Return the leader epochs from offset `start` to below `end`. Those from `base` on are the local log's."""
+    epochs = EpochCache(list(old.epochs))
+    for epoch, first in local.pairs:
+        if epoch > epochs.last and first < end:
+            epochs.assign(epoch, max(first, base))
+    epochs.delete_before(start)
+    return epochs
+
+
+def _extents(bucket: Bucket, entry: PartitionEntry, base: int, limit: int) -> list[Extent]:
+    indexes = tuple(each for each in entry.indexes if each.end > base and each.base < limit)
+    wanted = replace(entry, start=base, indexes=indexes)
+    return [each for each in layout.extents_of(wanted, bucket.get) if each.base < limit]
+
+
+def _blocks_in(bucket: Bucket, extent: Extent, base: int, limit: int) -> list[Block]:
+    return manifest.split(extent, read_checked(bucket, extent), base, limit)
+
+
+def _put_checked(bucket: Bucket, name: str, content: Manifest) -> ObjectRef:
+    ref, data = manifest.encode(name, content)
+    bucket.put(name, data)
+    read_checked(bucket, ref)
+    return ref

@@ -1,0 +1,71 @@
+"""`ArchiveStore`: reads the objects of archives, from the cluster's own prefix or else from a former one (rule T11).
+
+Its methods block, so threads call them. They check all that they return, and raise BucketError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from kbroker.bucket import layout
+from kbroker.bucket.archive import manifest
+from kbroker.bucket.archive.manifest import Block, Manifest
+from kbroker.bucket.layout import Extent
+from kbroker.bucket.store import Bucket, BucketError, BucketRefused, ObjectDamaged, ObjectMissing
+from kbroker.cluster.archive import Archive, ObjectRef
+from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
+
+
+class ArchiveStore:
+    """A bucket, if the broker has one, and the other prefixes, which `other_urls` names anew for each read."""
+
+    def __init__(
+        self,
+        own: Bucket | None,
+        other_urls: Callable[[], Iterable[str]],
+        open_bucket: Callable[[BucketUrl], Bucket],
+    ) -> None:
+        self._own_url = "" if own is None else own.url
+        self._other_urls = other_urls
+        self._open_bucket = open_bucket
+        self._buckets: dict[str, Bucket] = {} if own is None else {own.url: own}
+
+    def read_block(self, block: Block) -> bytes:
+        """Return a block's batches."""
+        return self.read(lambda bucket: read_checked(bucket, block))
+
+    def read_manifest(self, ref: ObjectRef) -> Manifest:
+        """Return a manifest or an index."""
+        return manifest.decode(ref.name, self.read(lambda bucket: read_checked(bucket, ref)))
+
+    def blocks_of(self, archive: Archive) -> Iterator[Block]:
+        """Yield an archive's blocks in their order, without the trimmed ones."""
+        if archive.manifest is not None:
+            root = self.read_manifest(archive.manifest)
+            for index in manifest.beyond(root.indexes, archive.start):
+                yield from manifest.beyond(self.read_manifest(index.ref).blocks, archive.start)
+            yield from manifest.beyond(root.blocks, archive.start)
+
+    def read(self, get: Callable[[Bucket], bytes]) -> bytes:
+        """Return what `get` finds under the first prefix that has it. ObjectMissing only if all of them say so."""
+        errors: list[BucketError] = []
+        for url in filter(None, dict.fromkeys((self._own_url, *self._other_urls()))):
+            try:
+                if url not in self._buckets:
+                    self._buckets[url] = self._open_bucket(parse_bucket_url(url))
+                return get(self._buckets[url])
+            except BucketError as error:
+                errors.append(error)
+        if not errors:
+            raise BucketRefused("the records are in a bucket: set kbroker.bucket.url on this broker")
+        raise next((each for each in errors if not isinstance(each, ObjectMissing)), errors[0])
+
+
+def read_checked(bucket: Bucket, part: Block | Extent | ObjectRef) -> bytes:
+    """Return the bytes of a block, an extent or an object. Those that seem damaged are read a second time."""
+    at = 0 if isinstance(part, ObjectRef) else part.at
+    try:
+        layout.check(part, data := bucket.get(part.name, at, part.size))
+    except ObjectDamaged:
+        layout.check(part, data := bucket.get(part.name, at, part.size))
+    return data

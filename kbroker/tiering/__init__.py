@@ -1,0 +1,10 @@
+"""Tiered storage: serves and expires the records that only the bucket has. Imported with the first tiered partition.
+
+A tiered partition is an *archive* in the bucket, followed by its local log; `cluster/archive.py` has the picture.
+The backup *seals* closed segments, which adds them to the archive (`bucket/archive/`). The local log keeps its own start,
+which followers take from their leader as ever, so storage and replication know nothing of the archive.
+
+`tiering` builds the parts for one broker, and a `tier` for each partition. `retention` deletes local segments, and has
+`trims` commit what `expiry` decides. `log_restart` prepares a leader whose log does not continue the archive.
+The numbers of rules are those of docs/rules.md.
+"""

@@ -1,0 +1,25 @@
+"""`TieringContext`: the services of a broker that its tiered partitions share."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.cluster.state import ClusterState
+from kbroker.config import Settings
+from kbroker.cooperative import Queue
+from kbroker.seams import Clock, Threads
+from kbroker.tiering.trims import Trims
+
+
+@dataclass(frozen=True, slots=True)
+class TieringContext:
+    """Built once for each broker. Has no state of its own."""
+
+    store: ArchiveStore
+    trims: Trims
+    state: ClusterState
+    settings: Settings
+    clock: Clock
+    threads: Threads  # for retention's requests to the bucket
+    queue: Queue

@@ -1,0 +1,40 @@
+"""Decides which blocks of an archive `retention.ms` and `retention.bytes` delete. Pure but for the `read` that it gets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from kbroker.bucket.archive.manifest import Block, BlockIndex, Manifest, beyond
+from kbroker.cluster.archive import Archive, ObjectRef
+from kbroker.config import TopicConfig
+
+
+class Cutoff(NamedTuple):
+    """The first blocks expire while they are older than `timestamp`, or end at or below `position`. -1: no limit."""
+
+    timestamp: int
+    position: int
+
+    def covers(self, part: Archive | BlockIndex | Block) -> bool:
+        """Tell whether all blocks of `part` have expired."""
+        return part.max_timestamp < self.timestamp or part.end_position <= self.position
+
+
+def cutoff_of(config: TopicConfig, archive: Archive, *, now_ms: int, unsealed_bytes: int) -> Cutoff:
+    """Return the cutoff of a topic's retention. Records that are both local and sealed count once (rule T19)."""
+    return Cutoff(
+        now_ms - config.retention_ms if config.retention_ms >= 0 else -1,
+        archive.end_position + unsealed_bytes - config.retention_bytes if config.retention_bytes >= 0 else -1,
+    )
+
+
+def first_kept(
+    ref: ObjectRef, start: int, cutoff: Cutoff, read: Callable[[ObjectRef], Manifest]
+) -> Block | None:
+    """Return the first block from offset `start` on that has not expired; None if all have."""
+    content = read(ref)
+    for index in beyond(content.indexes, start):
+        if not cutoff.covers(index) and (found := first_kept(index.ref, start, cutoff, read)) is not None:
+            return found
+    return next((each for each in beyond(content.blocks, start) if not cutoff.covers(each)), None)

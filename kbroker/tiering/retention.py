@@ -1,0 +1,130 @@
+"""`TierRetention`: the two retentions of one tiered partition, at its leader.
+
+`local.retention.*` deletes local segments, but only below the committed end of the archive (rule T1). A last segment that
+has expired is rolled, so that the next backup seals it.
+
+`retention.*` deletes records for good, sealed or not. Its new start is committed first, and the local log follows
+(rule T6). The sweep deletes the objects later. The manifest is read only if the archive's first block has expired or is
+not known, and not at all if the complete archive has expired (rule T19).
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from msgspec.structs import replace
+
+from kbroker.bucket.archive.manifest import Block
+from kbroker.bucket.store import BucketError
+from kbroker.cluster.archive import Archive, Trim
+from kbroker.config import TopicConfig
+from kbroker.config.tiering import AS_TOTAL
+from kbroker.cooperative import Steps, as_long_as, in_thread, wait
+from kbroker.errors import KafkaError
+from kbroker.observe import logs
+from kbroker.replication.partition import Partition
+from kbroker.tiering import expiry
+from kbroker.tiering.context import TieringContext
+from kbroker.tiering.expiry import Cutoff
+
+logger = logs.get_logger("tiering")
+
+
+class TierRetention:
+    """Remembers the archive's first block between two checks."""
+
+    __slots__ = ("_context", "_first", "_has_failed", "_is_expiring", "_partition")
+
+    def __init__(self, context: TieringContext, partition: Partition) -> None:
+        self._context = context
+        self._partition = partition
+        self._first: Block | None = None
+        self._is_expiring = False
+        self._has_failed = False  # the last time, which is logged
+
+    def apply(self, archive: Archive, now_ms: int, *, urgent: bool) -> None:
+        """Delete local segments now, and begin to expire records."""
+        partition = self._partition
+        if not self._is_expiring:
+            epoch = partition.leader_epoch
+            steps = self._expire(archive, now_ms)
+            self._context.queue.add(
+                as_long_as(lambda: partition.is_leader and partition.leader_epoch == epoch, steps)
+            )
+        self._offload(archive, now_ms, urgent=urgent)
+
+    def _offload(self, archive: Archive, now_ms: int, *, urgent: bool) -> None:
+        log, config, watermark = self._partition.log, self._partition.config, self._partition.high_watermark
+        if (start := min(archive.start, watermark)) > log.start:
+            log.delete_before(
+                start, lambda error: None
+            )  # the log reports a failure, and the archive has the start
+        local = _limits(
+            config.retention_ms if config.local_retention_ms == AS_TOTAL else config.local_retention_ms,
+            config.retention_bytes
+            if config.local_retention_bytes == AS_TOTAL
+            else config.local_retention_bytes,
+        )
+        log.retain(now_ms, min(watermark, archive.end), urgent=urgent, config=local)
+        is_sealing = not (config.remote_log_copy_disable or log.health.refusing)
+        if is_sealing and log.start < log.end == log.expired_to(now_ms, watermark, local):
+            log.roll()
+
+    def _expire(self, archive: Archive, now_ms: int) -> Steps[None]:
+        self._is_expiring = True
+        try:
+            start, position = yield from self._new_start(archive, now_ms)
+            if archive.trimmed(start, position) != archive:
+                trim = Trim(*archive.key, self._partition.leader_epoch, start, position)
+                yield wait(self._context.trims.add, trim)
+            self._has_failed = False
+        except (BucketError, KafkaError, OSError) as error:
+            if not self._has_failed:
+                logger.warning("retention failed", partition=str(self._partition.tp), error=str(error))
+            self._has_failed = True
+        finally:
+            self._is_expiring = False
+
+    def _new_start(self, archive: Archive, now_ms: int) -> Steps[tuple[int, int]]:
+        """Return the first offset that stays, and the position of its block."""
+        partition, log = self._partition, self._partition.log
+        config = self._total_limits()
+        unsealed = sum(each.size for each in log.segments if each.base >= archive.end)
+        cutoff = expiry.cutoff_of(config, archive, now_ms=now_ms, unsealed_bytes=unsealed)
+        first = yield from self._first_kept(archive, cutoff)
+        if config is not self._total_limits():  # a user has changed them while the bucket was slow
+            self._first = None
+            return archive.start, 0
+        if first is not None:
+            position = first.end_position - first.size
+            return (first.base if position > archive.start_position else archive.start), position
+        expired = log.expired_to(now_ms, partition.high_watermark, config)
+        return max(archive.end, expired if expired > log.start else 0), 0
+
+    def _total_limits(self) -> TopicConfig:
+        config = self._partition.config
+        deletes = "delete" in config.cleanup_policy and not config.kbroker_retention_suspended
+        if deletes and self._partition.is_writable:
+            return _limits(config.retention_ms, config.retention_bytes)
+        return _limits(-1, -1)
+
+    def _first_kept(self, archive: Archive, cutoff: Cutoff) -> Steps[Block | None]:
+        if archive.manifest is None or cutoff.covers(archive):
+            return None
+        known = self._first
+        if known is None or not _is_first(known, archive) or cutoff.covers(known):
+            read = self._context.store.read_manifest
+            found = yield in_thread(
+                self._context.threads, expiry.first_kept, archive.manifest, archive.start, cutoff, read
+            )
+            self._first = found and replace(found, aborted=())
+        return self._first
+
+
+def _is_first(block: Block, archive: Archive) -> bool:
+    return block.end > archive.start and block.end_position - block.size == archive.start_position
+
+
+@lru_cache(maxsize=1024)
+def _limits(retention_ms: int, retention_bytes: int) -> TopicConfig:
+    return TopicConfig(retention_ms=retention_ms, retention_bytes=retention_bytes)

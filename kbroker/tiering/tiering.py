@@ -1,0 +1,43 @@
+"""`Tiering`: the parts of one broker's tiered storage."""
+
+from __future__ import annotations
+
+from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.config import Settings
+from kbroker.cooperative import JobGroup, Queue
+from kbroker.replication.partition import Partition
+from kbroker.seams import Clock, Threads
+from kbroker.tiering.context import TieringContext
+from kbroker.tiering.tier import PartitionTier
+from kbroker.tiering.trims import Trims
+
+# Threads in which retention reads manifests.
+RETENTION_THREADS = 4
+
+
+class Tiering:
+    """Works from its creation until `stop`."""
+
+    def __init__(
+        self,
+        store: ArchiveStore,
+        cluster: ReplicatedLog,
+        *,
+        settings: Settings,
+        clock: Clock,
+        threads: Threads,
+        queue: Queue,
+    ) -> None:
+        self._jobs = JobGroup(queue)
+        pool = threads.pool("archive-expiry", RETENTION_THREADS, low_priority=True)
+        trims = Trims(cluster, self._jobs, queue)
+        self._context = TieringContext(store, trims, cluster.state, settings, clock, pool, queue)
+
+    def tier_of(self, partition: Partition) -> PartitionTier:
+        """Return a new tier for a partition."""
+        return PartitionTier(self._context, partition)
+
+    def stop(self) -> None:
+        """Give up what is under way."""
+        self._jobs.cancel()

@@ -1,0 +1,61 @@
+"""Simulated clusters with a tiered topic "t", whose segments hold three records of `numbered`."""
+
+from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.cluster.archive import Archive
+from tests.sim.backups import backed_up, write
+from tests.sim.client import records_in
+
+TIERED = {
+    "remote.storage.enable": "true",
+    "local.retention.bytes": "1",
+    "retention.ms": "-1",
+    "internal.segment.bytes": "600",
+}
+
+
+def tiered(size=1, options=None, configs=None, **topic):
+    return backed_up(size, options, config=TIERED | (configs or {}), **topic)
+
+
+def numbered(end, first=0):
+    return [b"%100d" % number for number in range(first, end)]
+
+
+def partition_of(sim, topic="t", partition=0):
+    """Return the partition at its leader."""
+    return sim.leader_of(topic, partition).node.partitions.hosted(topic, partition)
+
+
+def archive_of(sim, topic="t", partition=0):
+    state = sim.newest.state
+    key = state.topics[topic].id, partition
+    return state.archives.get(key) or Archive(*key)
+
+
+def offloaded(sim, *values, topic="t", partition=0):
+    """Write records, and wait until the leader's disk has only its last segment."""
+    write(sim, *values, topic=topic, partition=partition)
+    sim.until(lambda: len(partition_of(sim, topic, partition).log.segments) == 1, what="an offloaded log")
+
+
+class _Objects:
+    """The objects of a simulated store, without its faults and its counts."""
+
+    url = "objects"
+
+    def __init__(self, objects):
+        self._objects = objects
+
+    def get(self, name, at, size):
+        return self._objects[name][at : at + size]
+
+
+def store_of(objects):
+    return ArchiveStore(_Objects(objects), tuple, None)
+
+
+def archived(sim, topic="t", partition=0):
+    """Return the values of an archive, as the bucket has them."""
+    store, archive = store_of(sim.store.objects), archive_of(sim, topic, partition)
+    data = b"".join(map(store.read_block, store.blocks_of(archive)))
+    return [each.value for each in records_in(data, archive.start)]
