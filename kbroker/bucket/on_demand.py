@@ -3,6 +3,8 @@
 Records of `acks=1` are acknowledged before they are committed, and a point holds only committed ones. So the controller
 first waits until every broker has committed its logs, and then forces a backup. Each of the two stages is retried until
 it succeeds, the bucket refuses, the controller changes, or the client's time is over.
+
+Operators delete a former prefix after this command. So a third stage waits until no object is borrowed (rule T11).
 """
 
 from __future__ import annotations
@@ -27,7 +29,8 @@ def back_up_now(context: BackupContext, scheduler: BackupScheduler, seconds: flo
     features.check_level(features.POINTS_ON_DEMAND, context.cluster.state.brokers.values())
     clock, backoff_seconds = context.clock, BACKOFF_SECONDS_MIN
     deadline = clock.monotonic() + seconds
-    for stage in (partial(_await_commits, context), partial(scheduler.request, is_forced=True)):
+    back_up = partial(scheduler.request, is_forced=True)
+    for stage in (partial(_await_commits, context), back_up, partial(_check_copied, scheduler)):
         problem = ""  # of the last try
         while True:
             try:
@@ -47,6 +50,14 @@ def back_up_now(context: BackupContext, scheduler: BackupScheduler, seconds: flo
             if seconds_left <= backoff_seconds:
                 raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, problem)
             backoff_seconds = min(2 * backoff_seconds, BACKOFF_SECONDS_MAX)
+
+
+def _check_copied(scheduler: BackupScheduler, resume: Resume) -> None:
+    """Give the result at once: what the new point still borrows, or an empty text."""
+    if not scheduler.is_closed:
+        scheduler.borrower.start_if_due(at_once=True)
+    left = scheduler.borrower.progress
+    resume(left and f"the point is stored, but {left}", None)
 
 
 def _await_commits(context: BackupContext, resume: Resume) -> None:

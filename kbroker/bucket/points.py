@@ -63,7 +63,7 @@ class OwnPoints:
             raise _overtaken()
         if found is not None:
             yield from self._take(found)
-        if self.newest is None and adopted:
+        if self.newest is None and adopted and self._state.backup.url:
             logger.warning("the last restore point is not in the bucket: all is uploaded anew", point=adopted)
 
     def begin(self) -> Steps[c.BeginPoint]:
@@ -103,7 +103,7 @@ class OwnPoints:
                 logger.error("restore point unusable", point=number, why=str(error))
                 return None
             raise ObjectDamaged(
-                f"{error}. Remove it from {self._bucket.url}, or use an empty prefix"
+                f"{error}. Remove it from {self._bucket.url}, or use an empty prefix{self._archives_hint()}"
             ) from error
         return point
 
@@ -121,7 +121,7 @@ class OwnPoints:
             self._is_former(summary.number + 1)
             and same_cluster_id(summary.cluster_id, self._state.cluster_id)
         ):
-            raise self._foreign(summary)
+            raise self._foreign(point)
 
     def _adopt(self, point: Point) -> Steps[None]:
         summary = point.summary
@@ -130,14 +130,34 @@ class OwnPoints:
             raise _overtaken()
         self.newest = point
 
-    def _foreign(self, summary: Summary) -> ForeignPrefix:
+    def _foreign(self, point: Point) -> ForeignPrefix:
+        summary = point.summary
         is_twin = same_cluster_id(summary.cluster_id, self._state.cluster_id)
         writer = "a copy or an earlier state of this cluster" if is_twin else f"cluster {summary.cluster_id}"
         return ForeignPrefix(
             f"{self._bucket.url} is used by {writer}, which wrote point {summary.number}: "
             "restore from it on empty directories if it is the backup of your lost cluster, or else "
-            "set kbroker.bucket.url to an empty prefix"
+            f"set kbroker.bucket.url to an empty prefix{self._archives_hint(point)}"
         )
+
+    def _archives_hint(self, foreign: Point | None = None) -> str:
+        """Return what an operator must know before choosing an empty prefix, if there are tiered records."""
+        state, own, hint = self._state, self._bucket.url, ""
+        urls = (
+            [state.backup.url, *state.former_urls]
+            if any(each.manifest for each in state.archives.values())
+            else []
+        )
+        if state.backup.url not in ("", own) and urls:
+            hint = f", or back to {state.backup.url}"
+        if foreign is not None and foreign.has_archives:
+            urls.append(own)
+            summary = foreign.summary
+            if same_cluster_id(summary.cluster_id, state.cluster_id) and summary.number > state.backup.newest:
+                hint += ". If these disks are an older copy, stop the brokers and run `kbroker recover` first"
+        if listed := " and ".join(filter(None, dict.fromkeys(urls))):
+            hint += f". Do not empty {listed}: the only copy of tiered records may be there"
+        return hint
 
 
 def read_point(bucket: Bucket, number: int) -> Point:

@@ -172,6 +172,7 @@ class BackupRunner:
             first = lacking[0]
             others = f" and {len(lacking) - 1} more lack" if lacking[1:] else " lacks"
             flaw = f"{snapshot.names[first.key]}-{first.partition}{others} records: {first.lack}"
+        archives = snapshot.archives | {each.archive.key: each.archive for each in seals}
         summary = Summary(
             begun.number,
             begun.token,
@@ -186,6 +187,7 @@ class BackupRunner:
             kbroker_version=__version__,
             running_ms=self._running_time.of_snapshot(snapshot),
             is_consistent=not snapshot.flaw,
+            archived_bytes=sum(each.size for each in archives.values()),
         )
         return Point(summary, snapshot.state, found, seals, bool(seals or snapshot.archives))
 

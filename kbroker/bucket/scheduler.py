@@ -41,6 +41,7 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
+from kbroker.bucket.borrower import Borrower
 from kbroker.bucket.context import EXPECTED, BackupContext
 from kbroker.bucket.offset_snapshot import OffsetCollector, OffsetSnapshot
 from kbroker.bucket.points import OwnPoints
@@ -71,7 +72,9 @@ class BackupStatus(NamedTuple):
     is_controller: bool = False
     problem: str = ""  # why the last backup made no whole point
     sweep_problem: str = ""
-    lost_objects: int = 0  # of archives, as the last sweep has found
+    lost_objects: int = 0  # of archives, as the last sweep or the copy of borrowed objects has found
+    borrowed_bytes: int = 0  # of archives, still to be copied from former prefixes
+    borrow_problem: str = ""  # why that copy has stopped
 
 
 class BackupRequest(NamedTuple):
@@ -91,6 +94,7 @@ class BackupScheduler:
         running_time = RunningTime(context.cluster.state, self.points, context.clock)
         self._runner = BackupRunner(context, self.points, self._collector, running_time)
         self._sweeper = Sweeper(context, self.points, running_time, self._runner.upload_anew)
+        self.borrower = Borrower(context, self.points)
         self._pending: list[BackupRequest] = []  # wait for the next check
         self._requested = Event(context.queue)
         self._serving: list[BackupRequest] | None = None  # by the present check; None while the job sleeps
@@ -113,7 +117,14 @@ class BackupScheduler:
         problem = self.progress if is_slow else self._problem or ""
         whole = newest_whole(self._context)
         return BackupStatus(
-            now - self._saved_until, *whole, True, problem, self._sweeper.problem, self._sweeper.lost_objects
+            now - self._saved_until,
+            *whole,
+            True,
+            problem,
+            self._sweeper.problem,
+            self._sweeper.lost_objects + self.borrower.lost_objects,
+            self.borrower.bytes_left,
+            self.borrower.problem,
         )
 
     @property
@@ -135,15 +146,17 @@ class BackupScheduler:
         self._requested.set()
 
     def close(self) -> None:
-        """Cancel the backup and the sweep, and fail all requests."""
+        """Cancel the backup, the sweep and the copy of borrowed objects, and fail all requests."""
         self.is_closed = True
         self._jobs.cancel()
         self._sweeper.cancel()
+        self.borrower.cancel()
         for request in (*(self._serving or ()), *self._pending):
             request.resume(None, _not_controller())
 
     def _run(self) -> Steps[None]:
         while True:
+            self.borrower.start_if_due()
             yield from self._requested.wait(min(SLEEP_SECONDS_MAX, self._check_seconds))
             if not (self._pending or self._is_check_due()):
                 continue

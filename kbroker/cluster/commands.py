@@ -544,6 +544,13 @@ class TrimArchives(msgspec.Struct, frozen=True, array_like=True, tag="trim archi
     trims: Sequence[Trim]
 
 
+class EndBorrowing(msgspec.Struct, frozen=True, array_like=True, tag="end borrowing"):
+    """Forget the former prefixes, whose objects are copied to `url`. Result: whether these are the cluster's prefixes."""
+
+    url: str
+    former_urls: tuple[str, ...]
+
+
 Command = (
     FormCluster
     | RegisterBroker
@@ -566,6 +573,7 @@ Command = (
     | SweepPoints
     | EnableTiering
     | TrimArchives
+    | EndBorrowing
     | BeginRestore
     | ReportRestored
     | NoteLosses

@@ -25,6 +25,12 @@ class Needed(NamedTuple):
     error: ObjectDamaged | ObjectMissing | None = (
         None  # of a manifest or an index, whose blocks are not known
     )
+    parts: tuple[Block, ...] | tuple[ObjectRef] = ()  # have the checksums
+
+    @property
+    def blocks(self) -> list[Block]:
+        """The archive's blocks in a chunk; none in a manifest or an index."""
+        return [each for each in self.parts if isinstance(each, Block)]
 
 
 def archives_in(point: Point) -> list[Archive]:
@@ -42,7 +48,7 @@ def objects_of(store: ArchiveStore, archive: Archive, visited: set[str]) -> Iter
     """
 
     def below(ref: ObjectRef, base: int, end: int) -> Iterator[Needed]:
-        own = Needed(ref.name, ref.size, max(base, archive.start), end)
+        own = Needed(ref.name, ref.size, max(base, archive.start), end, parts=(ref,))
         try:
             content = store.read_manifest(ref)
         except (ObjectDamaged, ObjectMissing) as error:
@@ -77,6 +83,9 @@ def losses_of(store: ArchiveStore, archive: Archive, stored: ObjectSizes) -> lis
 
 
 def _chunks_of(blocks: tuple[Block, ...], start: int) -> Iterator[Needed]:
-    bases = {each.name: max(each.base, start) for each in reversed(blocks)}
-    for name, last in {each.name: each for each in blocks}.items():
-        yield Needed(name, last.at + last.size, bases[name], last.end)
+    by_name: dict[str, list[Block]] = {}
+    for block in blocks:
+        by_name.setdefault(block.name, []).append(block)
+    for name, within in by_name.items():
+        first, last = within[0], within[-1]
+        yield Needed(name, last.at + last.size, max(first.base, start), last.end, parts=tuple(within))

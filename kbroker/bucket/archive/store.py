@@ -6,14 +6,30 @@ Its methods block, so threads call them. They check all that they return, and ra
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from copy import copy
+from functools import partial
+from typing import TypeVar
 
 from kbroker.bucket import layout
 from kbroker.bucket.archive import manifest
 from kbroker.bucket.archive.manifest import Block, Manifest
 from kbroker.bucket.layout import Extent
-from kbroker.bucket.store import Bucket, BucketError, BucketRefused, ObjectDamaged, ObjectMissing
+from kbroker.bucket.store import (
+    Bucket,
+    BucketError,
+    BucketRefused,
+    BucketUnavailable,
+    ObjectDamaged,
+    ObjectMissing,
+)
 from kbroker.cluster.archive import Archive, ObjectRef
 from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
+
+T = TypeVar("T")
+
+# Of a request in a long series, which one failure would end.
+TRIES = 3
 
 
 class ArchiveStore:
@@ -29,6 +45,14 @@ class ArchiveStore:
         self._other_urls = other_urls
         self._open_bucket = open_bucket
         self._buckets: dict[str, Bucket] = {} if own is None else {own.url: own}
+        self._tries = 1
+        self.urls_read: set[str] = set()  # the prefixes that have had an object
+
+    def with_retries(self) -> ArchiveStore:
+        """Return this store for a walk over complete archives: it repeats a request that has failed."""
+        store = copy(self)
+        store._tries = TRIES
+        return store
 
     def read_block(self, block: Block) -> bytes:
         """Return a block's batches."""
@@ -46,19 +70,31 @@ class ArchiveStore:
                 yield from manifest.beyond(self.read_manifest(index.ref).blocks, archive.start)
             yield from manifest.beyond(root.blocks, archive.start)
 
-    def read(self, get: Callable[[Bucket], bytes]) -> bytes:
+    def read(self, get: Callable[[Bucket], bytes], *, skips_own: bool = False) -> bytes:
         """Return what `get` finds under the first prefix that has it. ObjectMissing only if all of them say so."""
         errors: list[BucketError] = []
-        for url in filter(None, dict.fromkeys((self._own_url, *self._other_urls()))):
+        urls = list(filter(None, dict.fromkeys((self._own_url, *self._other_urls()))))
+        for url in urls[1:] if skips_own and urls[1:] else urls:
             try:
                 if url not in self._buckets:
                     self._buckets[url] = self._open_bucket(parse_bucket_url(url))
-                return get(self._buckets[url])
+                data = retried(partial(get, self._buckets[url]), self._tries)
             except BucketError as error:
-                errors.append(error)
+                errors.append(error.with_traceback(None))  # its frames would keep `data` in a cycle
+            else:
+                self.urls_read.add(url)
+                return data
         if not errors:
             raise BucketRefused("the records are in a bucket: set kbroker.bucket.url on this broker")
         raise next((each for each in errors if not isinstance(each, ObjectMissing)), errors[0])
+
+
+def retried(request: Callable[[], T], tries: int = TRIES) -> T:
+    """Return the result of a request to a bucket. An outage gets further tries."""
+    for _ in range(tries - 1):
+        with suppress(BucketUnavailable):
+            return request()
+    return request()
 
 
 def read_checked(bucket: Bucket, part: Block | Extent | ObjectRef) -> bytes:

@@ -19,6 +19,7 @@ from kbroker.bucket.store import Bucket, BucketRefused, ObjectDamaged, ObjectMis
 from kbroker.cluster import features, snapshot
 from kbroker.cluster.names import check_topic_name
 from kbroker.cluster.snapshot import Snapshot
+from kbroker.config.bucket_url import parse_bucket_url
 from kbroker.errors import KafkaError
 
 # Below a prefix without points, so many objects are looked at for the prefixes of backups.
@@ -78,6 +79,10 @@ def state_of(point: Point) -> Snapshot:
     try:
         for name in names:
             check_topic_name(name)
+        for url in saved.former_urls:
+            parse_bucket_url(url)
+    except ValueError:
+        raise ObjectDamaged(f"{damaged} (a former prefix is no URL of a bucket)") from None
     except KafkaError as error:
         raise ObjectDamaged(f"{damaged} ({error.message})") from None
     if not (len(names) == len(counts) == len(saved.topics) and all(counts.values())):

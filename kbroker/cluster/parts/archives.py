@@ -40,6 +40,13 @@ class Archives:
         if before not in ("", url) and any(each.manifest for each in self.by_key.values()):
             self.former_urls = (before, *(each for each in self.former_urls if each not in (before, url)))
 
+    def forget(self, former_urls: tuple[str, ...]) -> bool:
+        """Read the former prefixes no more. Tell whether they were these."""
+        if former_urls != self.former_urls:
+            return False
+        self.former_urls = ()
+        return True
+
     def follow(self, change: Change) -> None:
         """Drop the archives of the topics that a command has deleted, or whose tiering it has switched."""
         for topic in change.topics_deleted if self.by_key else ():

@@ -34,6 +34,7 @@ class Backups:
             c.BeginPoint: self._advance_backup,
             c.AdoptPoint: self._advance_backup,
             c.SweepPoints: self._advance_backup,
+            c.EndBorrowing: self._end_borrowing,
             c.BeginRestore: self._begin_restore,
             c.ReportRestored: self._report_restored,
             c.NoteLosses: self._note_losses,
@@ -72,6 +73,9 @@ class Backups:
             self._archives.commit(command.seals, change)
         self.progress = after
         return True
+
+    def _end_borrowing(self, command: c.EndBorrowing, change: Change) -> bool:
+        return command.url == self.progress.url and self._archives.forget(command.former_urls)
 
     def _begin_restore(self, command: c.BeginRestore, change: Change) -> None:
         if self.restored is None and not self._state.is_used:

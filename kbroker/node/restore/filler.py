@@ -7,9 +7,11 @@ from contextlib import aclosing
 from functools import partial
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from kbroker.bucket.layout import Extent, Key, PartitionEntry, Point
 from kbroker.bucket.points import read_point
-from kbroker.bucket.restore import losses, points, reads
+from kbroker.bucket.restore import archives, losses, points, reads
 from kbroker.bucket.restore.filling import Filling
 from kbroker.bucket.restore.reads import Fault, Plan
 from kbroker.bucket.restore.source import Source
@@ -102,9 +104,10 @@ class Filler:
 
     async def _open_logs(self, restore: c.Restore) -> None:
         state, directory, settings = self._state, self._directory, self._services.settings
-        point = self._point = await self._source.call(partial(read_point, number=restore.point))
+        point = await self._source.call(partial(read_point, number=restore.point))
         if point.summary.token != restore.token:
             raise ObjectDamaged(f"point {restore.point} was replaced by that of another cluster")
+        point = self._point = replace(point, entries=archives.local_entries(point, state.archives))
         settings.apply_dynamic("", state.config(ResourceType.BROKER, ""))  # the defaults of topics
 
         def open_log(entry: PartitionEntry) -> Work[None]:

@@ -13,7 +13,7 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from kbroker.bucket import opening
-from kbroker.bucket.restore import points
+from kbroker.bucket.restore import archives, points
 from kbroker.bucket.restore.source import Source
 from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
 from kbroker.cluster import commands as c
@@ -23,7 +23,7 @@ from kbroker.config import ResourceType, Settings
 from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
 from kbroker.errors import KafkaError, StartError
 from kbroker.node import startup, waiting
-from kbroker.node.restore import own_bucket
+from kbroker.node.restore import borrowed, own_bucket
 from kbroker.node.restore.filler import LINE_SECONDS, Filler
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads
@@ -110,6 +110,7 @@ class Restorer:
                 f"{error}{'. The next start goes on with the restore' if goes_on else ''}"
             ) from None
         filler.name_losses()
+        borrowed.warn_of(state, has_bucket=bool(self._settings.kbroker_bucket_url))
         assert state.restored is not None
         logger.info(
             "restore complete",
@@ -158,6 +159,8 @@ class Restorer:
         former = restored_state.former_defaults(saved, settings)
         fitted = restored_state.fit(restored_state.with_topic_configs(saved, former), brokers)
         summary = point.summary
+        taken = archives.borrowing(point, fitted.state, str(self._url))
+        await borrowed.check_manifests(source, taken, self._open_bucket, allow_partial=allow_partial)
         restore = c.Restore(
             url=str(self._url),
             asked_time=settings.kbroker_restore_at or "",
@@ -170,7 +173,7 @@ class Restorer:
         fork = lineage.Fork(
             lineage.RESTORE, lineage.new_id(services.random), saved.cluster_id, 0, self._clock.wall_ms()
         )
-        forked = replace(fitted.state, lineage=lineage.extended(saved.lineage, fork))
+        forked = replace(taken, lineage=lineage.extended(saved.lineage, fork))
         command = c.BeginRestore(restore, snapshot.encode(forked))
         if settings.cluster is not None and len(command.state) > STATE_BYTES_MAX:
             raise StartError(

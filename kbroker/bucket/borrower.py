@@ -1,0 +1,305 @@
+"""`Borrower`: copies the objects of archives from the cluster's former prefixes to its own (rule T11).
+
+After a restore, a recovery or a change of `kbroker.bucket.url`, the archives name objects that only another prefix has.
+Readers find them there. The controller copies them under the same names, beside the backups, in *passes*:
+
+1. List the own prefix. The listing is the only record of progress, so any controller can go on.
+2. Copy the manifests and indexes that are absent, and count the other bytes. These go first because a source cluster
+   that still runs replaces its manifests, and sweeps the old ones.
+3. Copy the chunks. Each is checked before it is stored, and read back afterwards.
+
+A pass covers the committed archives and those of the kept points. Once one finds nothing to copy, the cluster forgets
+its former prefixes. An object that no prefix has prevents that, until the operator puts it back or deletes its records.
+
+Invariants
+----------
+- Nothing is written under a former prefix, and nothing is deleted anywhere.
+- A pass begins only while the newest point under the own prefix is this cluster's.
+- Only the threads hold objects, one each. A pass keeps 12 bytes for each name in each of its three tables.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from math import inf
+
+from kbroker.bucket import layout
+from kbroker.bucket.archive import inventory
+from kbroker.bucket.archive.inventory import Needed
+from kbroker.bucket.archive.manifest import Block
+from kbroker.bucket.archive.store import retried
+from kbroker.bucket.context import EXPECTED, BackupContext
+from kbroker.bucket.object_sizes import ObjectSizes
+from kbroker.bucket.points import OwnPoints, read_point, stored_numbers
+from kbroker.bucket.store import (
+    Bucket,
+    BucketError,
+    BucketRefused,
+    BucketUnavailable,
+    ObjectDamaged,
+    ObjectMissing,
+)
+from kbroker.cluster.archive import Archive
+from kbroker.cluster.backup import BackupProgress
+from kbroker.cluster.commands import EndBorrowing
+from kbroker.cooperative import Job, Steps, as_long_as, fan_out, in_thread
+from kbroker.observe import logs
+from kbroker.sizes import counted, size_text
+
+logger = logs.get_logger("backup")
+
+# Each copy holds a chunk of 8 MiB twice.
+COPIES_AT_ONCE = 4
+# Objects of one archive that a thread looks up in one go.
+OBJECTS_PER_STEP = 64
+# The pause after a failed pass doubles up to this share of the time between sweeps: a pass costs about as many requests.
+RETRY_SECONDS_MIN, RETRY_SHARE_MAX = 2.0, 0.1
+
+
+class Borrower:
+    """Runs one pass at a time for a controller, and remembers how the last one ended."""
+
+    def __init__(self, context: BackupContext, points: OwnPoints) -> None:
+        self._context, self._state = context, context.cluster.state
+        self._points = points
+        self._job: Job[None] | None = None
+        self._pass: _Pass | None = None  # while one runs
+        self._bytes_left: int | None = None  # as the last pass has left them
+        self._unconfirmed: set[str] = set()  # copies that may be stored, but are not known to be sound
+        self._retry_at, self._retry_seconds = -inf, 0.0
+        self.problem = ""
+        self.lost_objects = 0
+
+    @property
+    def bytes_left(self) -> int:
+        """The bytes that are still to be copied; those of all archives until a pass has counted them."""
+        if not self._state.former_urls:
+            return 0
+        if self._pass is not None and self._pass.has_counted:
+            return self._pass.bytes_left
+        if self._bytes_left is not None:
+            return self._bytes_left
+        return sum(each.size for each in self._state.archives.values())
+
+    @property
+    def progress(self) -> str:
+        """The reason why the former prefixes are still needed; empty if there are none."""
+        if not (urls := " and ".join(self._state.former_urls)):
+            return ""
+        left = f"{size_text(self.bytes_left)} of tiered records are still to be copied from {urls}"
+        return f"{left}, so delete nothing there" + (f". {self.problem}" if self.problem else "")
+
+    def start_if_due(self, *, at_once: bool = False) -> None:
+        """Begin to copy, if the cluster borrows. `at_once` skips the pause after a failure."""
+        is_due = at_once or self._context.clock.monotonic() >= self._retry_at
+        if is_due and self._job is None and self._may_copy():
+            self._job = Job(self._run(), self._context.queue, self._ended, expected=EXPECTED)
+            self._job.start()
+
+    def cancel(self) -> None:
+        """Give up the running pass."""
+        if self._job is not None:
+            self._job.cancel()
+
+    def _may_copy(self) -> bool:
+        is_own = self._points.newest is not None and self._state.backup.url == self._context.bucket.url
+        return is_own and bool(self._state.former_urls)
+
+    def _run(self) -> Steps[None]:
+        command = EndBorrowing(self._context.bucket.url, self._state.former_urls)
+        sources = ",".join(command.former_urls)
+        if not self.problem:
+            logger.info("copying tiered records: keep the former prefix", former=sources, url=command.url)
+        while self._may_copy():
+            done = yield from self._run_pass()
+            self.lost_objects = done.lost_objects
+            if done.loss:
+                raise ObjectMissing(f"{counted(done.lost_objects, 'object')} cannot be copied. {done.loss}")
+            if not done.has_copied:
+                if (yield partial(self._context.cluster.propose_as_leader, command)):
+                    logger.info("tiered records copied: the former prefix is read no more", former=sources)
+                return
+
+    def _run_pass(self) -> Steps[_Pass]:
+        self._pass = running = _Pass(self._context, self._unconfirmed, self._note_copy)
+        try:
+            yield from running.run()
+        finally:
+            self._bytes_left, self._pass = self.bytes_left, None
+        return running
+
+    def _note_copy(self) -> None:
+        self._retry_seconds = 0.0
+        if not self.lost_objects:
+            self.problem = ""
+
+    def _ended(self, error: BaseException | None) -> None:
+        problem = "" if error is None else str(error)
+        if problem and problem != self.problem:
+            log = logger.error if self.lost_objects else logger.warning
+            log("tiered records not copied", former=",".join(self._state.former_urls), why=problem)
+        seconds_max = self._context.settings.kbroker_bucket_sweep_interval_ms * 0.001 * RETRY_SHARE_MAX
+        self._retry_seconds = max(min(2 * self._retry_seconds, seconds_max), RETRY_SECONDS_MIN)
+        self._retry_at = self._context.clock.monotonic() + self._retry_seconds
+        self._job, self.problem = None, problem
+
+
+_Visit = Callable[[Archive, Needed], Steps[None]]
+
+
+class _Pass:
+    """One pass over all archives. `on_copy` is called for each object that it has copied."""
+
+    def __init__(self, context: BackupContext, unconfirmed: set[str], on_copy: Callable[[], None]) -> None:
+        self._bucket, self._state, self._queue = context.bucket, context.cluster.state, context.queue
+        self._store = context.archives.with_retries()
+        self._threads = context.threads.pool("archive-copy", COPIES_AT_ONCE, low_priority=True)
+        self._unconfirmed = unconfirmed
+        self._on_copy = on_copy
+        # As they are before the listing. Later seals add only objects under the own prefix.
+        self._committed = dict(self._state.archives)
+        self._stored, self._counted, self._copied = ObjectSizes(), ObjectSizes(), ObjectSizes()
+        self._damaged: set[str] = set()
+        self._is_running = True
+        self.has_counted = self.has_copied = False
+        self.bytes_left = self.lost_objects = 0
+        self.loss = ""  # one of the lost objects, with its offsets and the way out
+        self._loss_end = -1
+
+    def run(self) -> Steps[None]:
+        """Copy all that a former prefix has. Raise BucketError if a store fails."""
+        try:
+            kept = yield in_thread(self._threads, _archives_of_points, self._bucket, self._state.backup)
+            self._stored = yield in_thread(self._threads, retried, partial(_listed, self._bucket))
+            yield from self._visit_all(kept, self._copy_manifest_or_count)
+            self.has_counted = True
+            if self.bytes_left:
+                yield from self._visit_all(kept, self._copy_chunk)
+        finally:
+            self._is_running = False
+            self._unconfirmed |= self._damaged  # one may have been copied for its other, sound blocks
+
+    def _visit_all(self, kept: list[Archive], visit: _Visit) -> Steps[None]:
+        """Visit the objects that the own prefix lacks. An index that two archives share counts for the committed one."""
+        visited: set[str] = set()
+        older = (each for each in kept if each != self._committed.get(each.key))
+        for archives in (self._committed.values(), older):
+            yield from self._side_by_side(self._visit(each, visited, visit) for each in archives)
+
+    def _visit(self, archive: Archive, visited: set[str], visit: _Visit) -> Steps[None]:
+        objects = inventory.objects_of(self._store, archive, visited)
+        while some := (yield in_thread(self._threads, list, islice(objects, OBJECTS_PER_STEP))):
+            yield from self._side_by_side(visit(archive, each) for each in some if self._lacks(each))
+
+    def _side_by_side(self, jobs: Iterator[Steps[None]]) -> Steps[None]:
+        def while_running(steps: Steps[None]) -> Steps[None]:
+            if self._is_running:  # the jobs of a cancelled wait go on
+                yield from as_long_as(lambda: self._is_running, steps)
+
+        yield fan_out(map(while_running, jobs), COPIES_AT_ONCE, self._queue)
+
+    def _lacks(self, needed: Needed) -> bool:
+        if needed.error is not None or needed.name in self._unconfirmed:
+            return True
+        return max(self._stored.size_of(needed.name), self._copied.size_of(needed.name)) < needed.size
+
+    def _copy_manifest_or_count(self, archive: Archive, needed: Needed) -> Steps[None]:
+        if needed.error is not None:
+            self._note_loss(archive, needed, needed.error)
+        elif not needed.blocks:
+            yield from self._copy(archive, needed)
+        elif needed.name not in self._counted:
+            self._counted.update({needed.name: needed.size})
+            self.bytes_left += needed.size
+
+    def _copy_chunk(self, archive: Archive, needed: Needed) -> Steps[None]:
+        if needed.blocks:
+            yield from self._copy(archive, needed)
+
+    def _copy(self, archive: Archive, needed: Needed) -> Steps[None]:
+        name = needed.name
+        outcome: int | BucketError = yield in_thread(self._threads, self._transfer, needed)
+        if isinstance(outcome, BucketError):
+            return self._note_loss(archive, needed, outcome)
+        if name not in self._copied:
+            self._copied.update({name: outcome})
+            self.bytes_left -= max(self._counted.size_of(name), 0)
+        self.has_copied = True
+        self._on_copy()
+
+    def _transfer(self, needed: Needed) -> int | BucketError:
+        """Copy an object, and return its size, or else why no former prefix gives it. Blocks."""
+        try:
+            data = self._store.read(partial(_read_complete, needed=needed), skips_own=True)
+        except (BucketRefused, ObjectDamaged, ObjectMissing) as error:
+            return type(error)(str(error))  # without the frames that hold the object
+        self._unconfirmed.add(needed.name)
+        retried(partial(_put_checked, self._bucket, needed.name, data))
+        self._unconfirmed.discard(needed.name)
+        return len(data)
+
+    def _note_loss(self, archive: Archive, needed: Needed, error: BucketError) -> None:
+        """Count a lost object, unless only older points need it: `kbroker backup verify --at` tells what they lack."""
+        if archive is not self._committed.get(archive.key):
+            if isinstance(error, BucketRefused) and not self.loss:  # the object may well be there
+                raise error
+            return
+        self.lost_objects += 1
+        if isinstance(error, ObjectDamaged):
+            self._damaged.add(needed.name)
+        if needed.end > self._loss_end:
+            topic = self._state.topics_by_id.get(archive.topic_id)
+            self._loss_end = needed.end
+            self.loss = (
+                f"{archive.topic_id if topic is None else topic.name}-{archive.partition} lacks offsets "
+                f"{needed.base}-{needed.end - 1} ({error}): `kbroker backup verify {self._bucket.url}` lists all "
+                f"losses; put the objects back, or delete the records below offset {needed.end}"
+            )
+
+
+def _archives_of_points(bucket: Bucket, progress: BackupProgress) -> list[Archive]:
+    """Return the archives of the kept points. Of a series of points, the first names all borrowed objects (rule B7b)."""
+    archives, covered = [], -1
+    for number in retried(partial(stored_numbers, bucket)):
+        if progress.may_have(bucket.url, number):
+            with suppress(ObjectDamaged, ObjectMissing):  # this point is of no use; the next may be
+                if number != covered + 1 or number == progress.newest:
+                    archives += inventory.archives_in(retried(partial(read_point, bucket, number)))
+                covered = number
+    return list(dict.fromkeys(archives))
+
+
+def _listed(bucket: Bucket) -> ObjectSizes:
+    stored = ObjectSizes()
+    for name, size in bucket.list(layout.DATA):
+        stored.update({name: size})
+    return stored
+
+
+def _read_complete(bucket: Bucket, needed: Needed) -> bytes:
+    """Return all of an object. Other blocks may name bytes that no checksum here covers: then two reads must agree."""
+    if layout.data_number(needed.name) is None:
+        raise ObjectDamaged(f"{needed.name} was not written by kbroker")
+    data = bucket.get(needed.name)
+    damage = None
+    try:
+        for part in needed.parts:
+            at = part.at if isinstance(part, Block) else 0
+            layout.check(part, memoryview(data)[at : at + part.size])
+    except ObjectDamaged as error:
+        damage = str(error)
+    is_certain = damage is None and sum(each.size for each in needed.parts) == len(data)
+    if not is_certain and bucket.get(needed.name) != data:
+        raise BucketUnavailable(f"two reads of {bucket.url}/{needed.name} differ")
+    if damage is not None:
+        raise ObjectDamaged(f"{bucket.url}/{damage}")
+    return data
+
+
+def _put_checked(bucket: Bucket, name: str, data: bytes) -> None:
+    bucket.put(name, data)
+    if bucket.get(name) != data:
+        raise BucketUnavailable(f"{bucket.url}/{name} was not read back as it was stored")

@@ -1,0 +1,61 @@
+"""The archives in a restore point, and how a restored cluster takes them over.
+
+A restore downloads only the entries, which mirror the local logs. The archives stay where they are: the new cluster
+reads them under the source's prefix until it has copied them (rule T11).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from msgspec.structs import replace
+
+from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.bucket.layout import Key, PartitionEntry, Point
+from kbroker.bucket.store import Bucket
+from kbroker.cluster.archive import Archive
+from kbroker.cluster.backup import BackupProgress
+from kbroker.cluster.snapshot import Snapshot
+from kbroker.config.bucket_url import BucketUrl
+
+
+def archives_of(point: Point, state: Snapshot) -> dict[Key, Archive]:
+    """Return the archives of the topics in a point's state, extended by the point's seals."""
+    archives = {each.key: each for each in state.archives}
+    for seal in point.seals:
+        archives[seal.archive.key] = seal.archive.succeeding(archives.get(seal.archive.key))
+    topic_ids = {topic_id for _, topic_id, _ in state.topics}
+    return {key: each for key, each in archives.items() if each.topic_id in topic_ids}
+
+
+def store_of(bucket: Bucket, state: Snapshot, open_bucket: Callable[[BucketUrl], Bucket]) -> ArchiveStore:
+    """Return the store for the archives of a point in `bucket`, whose cluster may have borrowed objects itself."""
+    return ArchiveStore(bucket, lambda: state.former_urls, open_bucket).with_retries()
+
+
+def borrowing(point: Point, state: Snapshot, url: str) -> Snapshot:
+    """Return the state of a cluster that is restored from a point at `url`.
+
+    Its points are numbered on from this one, because the sweep judges a copied object by the number in its name.
+    """
+    archives = list(archives_of(point, state).values())
+    if not any(each.manifest for each in archives):
+        return replace(state, archives=archives, former_urls=())
+    return replace(
+        state,
+        archives=archives,
+        former_urls=tuple(dict.fromkeys((url, *state.former_urls))),
+        backup=BackupProgress(newest=point.summary.number),
+    )
+
+
+def local_entries(point: Point, archives: Mapping[Key, Archive]) -> list[PartitionEntry]:
+    """Return the entries that restored logs get. One that ends before its archive, in a partial point, is left empty.
+
+    The markers that abort its open transactions would otherwise take sealed offsets.
+    """
+    entries = {entry.key: entry for entry in point.entries}
+    for key, archive in archives.items():
+        if (entry := entries.get(key) or PartitionEntry(*key)).end < archive.end:
+            entries[key] = PartitionEntry(*key, archive.end, archive.end, lack=entry.lack)
+    return list(entries.values())

@@ -1,0 +1,71 @@
+"""The archives in a cluster's restore: a check that they are within reach, and the warning to keep their prefix.
+
+Only the manifests are read, since the archives may be far larger than all disks. `kbroker backup verify` reads all.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+
+from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.bucket.restore import archives
+from kbroker.bucket.restore.losses import offsets_text
+from kbroker.bucket.restore.source import AHEAD_REQUESTS_MAX, Source
+from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable
+from kbroker.cluster.archive import Archive
+from kbroker.cluster.snapshot import Snapshot
+from kbroker.cluster.state import ClusterState
+from kbroker.config.bucket_url import BucketUrl
+from kbroker.errors import StartError
+from kbroker.observe import logs
+
+logger = logs.get_logger("backup")
+
+
+async def check_manifests(
+    source: Source, state: Snapshot, open_bucket: Callable[[BucketUrl], Bucket], *, allow_partial: bool
+) -> None:
+    """Raise StartError if an archive's manifest is under none of the prefixes, or log it with `allow_partial`."""
+    if not state.former_urls:
+        return
+    store = await source.call(partial(archives.store_of, state=state, open_bucket=open_bucket))
+    names = {topic_id: name for name, topic_id, _ in state.topics}
+    for at in range(0, len(state.archives), AHEAD_REQUESTS_MAX):
+        some = state.archives[at : at + AHEAD_REQUESTS_MAX]
+        reads = (source.call(partial(_read_manifest, store, each)) for each in some)
+        for archive, error in zip(some, await asyncio.gather(*reads, return_exceptions=True), strict=True):
+            if error is None:
+                continue
+            if isinstance(error, BucketUnavailable) or not isinstance(error, BucketError):
+                raise error
+            partition = f"{names[archive.topic_id]}-{archive.partition}"
+            offsets = offsets_text(archive.start, archive.end)
+            if not allow_partial:
+                raise StartError(
+                    f"the backup cannot be restored: {error}. The tiered offsets {offsets} of {partition} need their "
+                    f"manifest under {' or '.join(state.former_urls)}. Put it back, or start again with --allow-partial"
+                )
+            hint = f"put the object back, or delete the records below offset {archive.end}"
+            logger.error(
+                "tiered records unreadable", partition=partition, offsets=offsets, why=str(error), cure=hint
+            )
+
+
+def warn_of(state: ClusterState, *, has_bucket: bool) -> None:
+    """Log which prefixes a restored cluster depends on."""
+    if state.former_urls:
+        hint = "delete nothing there until `kbroker backup now` succeeds"
+        logger.warning(
+            "tiered records are read from the source of the restore",
+            url=",".join(state.former_urls),
+            cure=hint
+            if has_bucket
+            else f"unless this is a drill, set kbroker.bucket.url to a new prefix, and {hint}",
+        )
+
+
+def _read_manifest(store: ArchiveStore, archive: Archive, bucket: Bucket) -> None:
+    if archive.manifest is not None:
+        store.read_manifest(archive.manifest)
