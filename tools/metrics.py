@@ -9,12 +9,17 @@ python -m tools.metrics --write    replace docs/metrics.md
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
+from kbroker.mirror import metrics as mirror
 from kbroker.observe.meters import BOUNDS
 from kbroker.observe.metrics import SECTIONS
+from kbroker.registry import metrics as registry
+from tools.tables import table
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "metrics.md"
+COLUMNS = ["metric", "type", "labels", "meaning"]
 
 HEAD = f"""# Metrics
 
@@ -33,13 +38,31 @@ include the process that compacts logs.
 
 def page() -> str:
     """Return the whole page."""
-    lines = [HEAD]
+    parts = [HEAD]
     for section in SECTIONS:
-        lines += ["", f"## {section.title}", "", "| metric | type | labels | meaning |", "|---|---|---|---|"]
-        for metric in section.metrics:
-            labels = ", ".join(f"`{label}`" for label in metric.labels)
-            lines.append(f"| `{metric.name}` | {metric.family().type} | {labels} | {metric.help} |")
-    return "\n".join([*lines, TAIL])
+        rows = [_row(each.name, each.family().type, each.labels, each.help) for each in section.metrics]
+        parts += [f"## {section.title}", table(COLUMNS, rows)]
+    return "\n\n".join([*parts, TAIL.strip(), *_of_registry(), *_of_mirror()]) + "\n"
+
+
+def _of_registry() -> list[str]:
+    rows = []
+    for suffix, words in registry.HELP.items():
+        labels = ["status"] if suffix == registry.BY_STATUS else []
+        rows.append(_row(registry.PREFIX + suffix, registry.type_of(suffix), labels, words))
+    where = "[The registry](schema-registry.md) serves these at its own `/metrics`."
+    return ["## Schema registry", where, table(COLUMNS, rows)]
+
+
+def _of_mirror() -> list[str]:
+    rows = [_row(name, "gauge", labels, words) for name, words, labels in mirror.GAUGES]
+    name, words = mirror.COPIED_BYTES
+    where = "[The mirror](mirror.md) serves these with `follow --metrics-port`."
+    return ["## Mirror", where, table(COLUMNS, [*rows, _row(name, "counter", (), words)])]
+
+
+def _row(name: str, kind: str, labels: Iterable[str], words: str) -> list[str]:
+    return [f"`{name}`", kind, ", ".join(f"`{label}`" for label in labels), words]
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Markdown tables for the pages that are generated from the chart's files."""
+"""Markdown tables for the generated pages of the reference."""
 
 from __future__ import annotations
 

@@ -21,6 +21,16 @@ from kbroker.web.server import WebServer
 # Only scrapers connect. Others beyond these limits get an error status.
 CONNECTIONS_MAX, HEAD_BYTES_MAX = 32, 16 << 10
 
+# Name, help and labels. docs/metrics.md is written from these rows: `python -m tools.metrics --write`.
+GAUGES = (
+    ("kbroker_mirror_lag", "Offsets that a copy lacks. Absent while that is unknown.", ("topic",)),
+    ("kbroker_mirror_age_seconds", "Time since a copy last had all of its source.", ("topic",)),
+    ("kbroker_mirror_stopped", "1 if a topic is stopped.", ("topic",)),
+    ("kbroker_mirror_groups", "Groups in each state.", ("state",)),
+    ("kbroker_mirror_problems", "Lasting errors, which the log names.", ()),
+)
+COPIED_BYTES = ("kbroker_mirror_copied_bytes_total", "Bytes of copied batches.")
+
 
 class _Collector:
     def __init__(self, mirror: Mirror) -> None:
@@ -28,28 +38,19 @@ class _Collector:
 
     def collect(self) -> Iterator[Metric]:
         mirror, report = self._mirror, self._mirror.report()
-        lag = GaugeMetricFamily(
-            "kbroker_mirror_lag", "Offsets that a copy lacks. Absent while that is unknown.", labels=["topic"]
-        )
-        age = GaugeMetricFamily(
-            "kbroker_mirror_age_seconds", "Time since a copy last had all of its source.", labels=["topic"]
-        )
-        stopped = GaugeMetricFamily("kbroker_mirror_stopped", "1 if a topic is stopped.", labels=["topic"])
+        gauges = [GaugeMetricFamily(name, words, labels=labels) for name, words, labels in GAUGES]
+        lag, age, stopped, groups, problems = gauges
         for each in report.topics:
             stopped.add_metric([each.topic], each.state == TopicState.STOPPED.value)
             if each.lag is not None:
                 lag.add_metric([each.topic], each.lag)
             if each.age_seconds is not None:
                 age.add_metric([each.topic], each.age_seconds)
-        groups = GaugeMetricFamily("kbroker_mirror_groups", "Groups in each state.", labels=["state"])
         for state in GROUP_STATES:
             groups.add_metric([state], sum(each.state == state for each in report.groups))
-        yield from (lag, age, stopped, groups)
-        problems = len(report.problems()) + len(mirror.failing_rounds)
-        yield GaugeMetricFamily("kbroker_mirror_problems", "Lasting errors, which the log names.", problems)
-        yield CounterMetricFamily(
-            "kbroker_mirror_copied_bytes", "Bytes of copied batches.", mirror.copier.copied_bytes
-        )
+        problems.add_metric([], len(report.problems()) + len(mirror.failing_rounds))
+        yield from gauges
+        yield CounterMetricFamily(*COPIED_BYTES, mirror.copier.copied_bytes)
 
 
 def serving(mirror: Mirror, listener: socket.socket) -> AbstractAsyncContextManager[None]:

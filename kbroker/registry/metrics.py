@@ -8,47 +8,50 @@ from kbroker.registry.replay import Origin
 from kbroker.registry.store import Store
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+PREFIX = "kbroker_registry_"
+# docs/metrics.md is written from these rows: `python -m tools.metrics --write`.
+HELP = {
+    "subjects": "Subjects, with the soft-deleted ones.",
+    "schemas": "Ids that resolve.",
+    "ambiguous_ids": "Ids that name several schemas.",
+    "id_floor_needed": "1 if no new id is given out until the operator names a floor.",
+    "topic_faults": "Settings of the topic that may lose schemas.",
+    "topic_losses_total": "Times that the topic lost records.",
+    "brokers_failing": "1 if the last request to the brokers failed.",
+    "responses_total": "HTTP responses.",
+    "appends_lost_total": "Appends that another writer came before.",
+    "foreign_batches_total": "Batches of another kind of registry.",
+    "misplaced_batches_total": "Batches that were ignored and repaired.",
+}
+BY_STATUS = "responses_total"  # the only metric with a label
 
 
 def metrics_text(store: Store, statuses: Mapping[int, int]) -> str:
     """Return all series. `statuses` counts the responses."""
     subjects, ids = store.state.counts()
-    families: list[tuple[str, str, Mapping[str, int]]] = [
-        ("subjects", "Subjects, with the soft-deleted ones.", {"": subjects}),
-        ("schemas", "Ids that resolve.", {"": ids}),
-        ("ambiguous_ids", "Ids that name several schemas.", {"": len(store.state.ambiguous_ids())}),
-        (
-            "id_floor_needed",
-            "1 if no new id is given out until the operator names a floor.",
-            {"": int(store.state.needs_floor)},
-        ),
-        ("topic_faults", "Settings of the topic that may lose schemas.", {"": store.topic.fault_count}),
-        ("topic_losses_total", "Times that the topic lost records.", {"": store.losses}),
-        (
-            "brokers_failing",
-            "1 if the last request to the brokers failed.",
-            {"": int(bool(store.topic.trouble))},
-        ),
-        (
-            "responses_total",
-            "HTTP responses.",
-            {f'{{status="{status}"}}': count for status, count in sorted(statuses.items())},
-        ),
-        ("appends_lost_total", "Appends that another writer came before.", {"": store.appends_lost}),
-        (
-            "foreign_batches_total",
-            "Batches of another kind of registry.",
-            {"": store.batches[Origin.FOREIGN]},
-        ),
-        (
-            "misplaced_batches_total",
-            "Batches that were ignored and repaired.",
-            {"": store.batches[Origin.MISPLACED]},
-        ),
-    ]
+    values = {
+        "subjects": subjects,
+        "schemas": ids,
+        "ambiguous_ids": len(store.state.ambiguous_ids()),
+        "id_floor_needed": int(store.state.needs_floor),
+        "topic_faults": store.topic.fault_count,
+        "topic_losses_total": store.losses,
+        "brokers_failing": int(bool(store.topic.trouble)),
+        "appends_lost_total": store.appends_lost,
+        "foreign_batches_total": store.batches[Origin.FOREIGN],
+        "misplaced_batches_total": store.batches[Origin.MISPLACED],
+    }
     lines = []
-    for suffix, words, samples in families:
-        name, kind = f"kbroker_registry_{suffix}", "counter" if suffix.endswith("_total") else "gauge"
-        lines += [f"# HELP {name} {words}", f"# TYPE {name} {kind}"]
-        lines += [f"{name}{labels} {value}" for labels, value in samples.items()]
+    for suffix, words in HELP.items():
+        name = PREFIX + suffix
+        lines += [f"# HELP {name} {words}", f"# TYPE {name} {type_of(suffix)}"]
+        if suffix == BY_STATUS:
+            lines += [f'{name}{{status="{status}"}} {count}' for status, count in sorted(statuses.items())]
+        else:
+            lines.append(f"{name} {values[suffix]}")
     return "\n".join(lines) + "\n"
+
+
+def type_of(suffix: str) -> str:
+    """Return a metric's type, which its name implies."""
+    return "counter" if suffix.endswith("_total") else "gauge"
