@@ -27,23 +27,20 @@ markdown_extensions:
   - pymdownx.superfences
 
 nav:
-  - Start:
-      - Overview: README.md
-      - Tutorial: tutorial.md
-      - Install and start: installing.md
-      - Connect a client: clients.md
-  - Troubleshooting:
-      - A broker is down: broker-down.md
-      - A disk is full or damaged: bad-disk.md
-      - A majority is lost: lost-majority.md
-      - The cluster is lost: restore.md
-      - Drills: drills.md
-      - A topic is deleted: deleted-topic.md
-      - A group is stuck: stuck-group.md
-      - An upgrade failed: failed-upgrade.md
-  - How-to:
-      - Run a job queue: job-queue.md
-      - Keep topics and ACLs in git: apply.md
+  - Guide:
+      - Start:
+          - Overview: README.md
+          - Tutorial: tutorial.md
+          - Install and start: installing.md
+          - Connect a client: clients.md
+          - Command line: cli.md
+          - Web console: console.md
+      - Build:
+          - Guarantees: guarantees.md
+          - Run a job queue: job-queue.md
+          - Keep topics and ACLs in git: apply.md
+          - Schema registry: schema-registry.md
+          - Records with schemas: records-with-schemas.md
       - Test:
           - Brokers in your tests: testing.md
           - Faults on command: faults.md
@@ -54,7 +51,6 @@ nav:
           - Cluster: cluster.md
           - Kubernetes: kubernetes.md
           - Google Kubernetes Engine: repository/helm/gke/README.md
-          - Schema registry: schema-registry.md
           - Sizing: sizing.md
           - Migrate from Kafka: moving.md
           - Mirror a cluster: mirror.md
@@ -64,40 +60,81 @@ nav:
           - ACLs and audit: authorization.md
           - Quotas: quotas.md
       - Operate:
-          - Web console: console.md
-          - Schema compatibility: schema-compatibility.md
-          - Records with schemas: records-with-schemas.md
           - Monitoring: monitoring.md
-          - Alerts and log lines: operating.md
-          - Disks: disks.md
+          - Failover: failures.md
           - Add and decommission brokers: resizing.md
           - Voters: voters.md
           - Upgrade: upgrading.md
-          - Backup: backup.md
-          - Split brain and old disks: recovery.md
           - Change a Helm release: kubernetes-changes.md
+      - Keep data:
+          - Disks: disks.md
+          - Corruption and repair: damage.md
+          - Backup: backup.md
+          - Drills: drills.md
+      - When something fails:
+          - Troubleshooting: operating.md
+          - A broker is down: broker-down.md
+          - A disk is full or damaged: bad-disk.md
+          - A majority is lost: lost-majority.md
+          - Split brain and old disks: recovery.md
+          - The cluster is lost: restore.md
+          - A topic is deleted: deleted-topic.md
+          - A group is stuck: stuck-group.md
+          - An upgrade failed: failed-upgrade.md
   - Reference:
-      - Command line: cli.md
-      - Command reference: commands.md
-      - Kafka's tools: kafka-tools.md
+      - Overview: reference/README.md
+      - Commands: commands.md
       - Configuration: configuration.md
       - Metrics: metrics.md
       - Alerts: alerts.md
       - Helm chart values: chart-values.md
-      - Consumer groups: groups.md
-      - Share groups: share-groups.md
-      - Dead letters: dead-letters.md
-      - Streams groups: streams-groups.md
-      - Differences from Kafka: differences.md
-      - Not supported: not-supported.md
-      - Limits: limits.md
-      - Known bugs of clients: client-bugs.md
       - Glossary: glossary.md
-  - Explanation:
-      - Guarantees: guarantees.md
-      - Failover: failures.md
-      - Corruption and repair: damage.md
-      - Performance benchmarks: performance.md
+      - Changes: repository/CHANGELOG.md
+      - Beside Kafka:
+          - Differences from Kafka: differences.md
+          - Not supported: not-supported.md
+          - Limits: limits.md
+          - Performance benchmarks: performance.md
+      - Clients:
+          - Client settings: reference/clients.md
+          - Tested clients: repository/tests/compat/README.md
+          - Known bugs of clients: client-bugs.md
+          - Consumer groups: groups.md
+          - Share groups: share-groups.md
+          - Dead letters: dead-letters.md
+          - Streams groups: streams-groups.md
+      - Tools:
+          - Command line behaviour: reference/cli.md
+          - Kafka's tools: kafka-tools.md
+          - Console: reference/console.md
+          - Rules of apply: reference/apply.md
+          - Fixtures: reference/testing.md
+          - Fault injection: reference/faults.md
+      - Schemas:
+          - Registry API: reference/schema-registry.md
+          - Schema compatibility: schema-compatibility.md
+          - Encoding and decoding: reference/records-with-schemas.md
+      - Deployment:
+          - Image: reference/image.md
+          - Helm chart behaviour: reference/kubernetes.md
+          - GKE: reference/gke.md
+          - Resources: reference/resources.md
+          - Admin port, logs and traces: reference/monitoring.md
+          - Feature levels and versions: reference/versions.md
+          - Migration: reference/migration.md
+          - Mirror: reference/mirror.md
+      - Cluster:
+          - Membership and moves: reference/cluster.md
+          - Durability: reference/durability.md
+          - Failure handling: reference/failover.md
+          - Damaged files: reference/damage.md
+          - Backup guarantees: reference/backup.md
+      - Security:
+          - Authentication: reference/security.md
+          - Keystores and truststores: reference/certificates.md
+          - ACL rules and audit lines: reference/authorization.md
+  - Internals:
+      - Overview: internals.md
       - Design:
           - Architecture: architecture.md
           - How replication works: design-replication.md
@@ -107,10 +144,9 @@ nav:
           - Waiting and long work: scheduling.md
           - Numbered rules: rules.md
           - Decisions: decisions/README.md
-  - Project:
-      - Changes: repository/CHANGELOG.md
-      - Contributing: repository/CONTRIBUTING.md
-      - Extending kbroker: repository/EXTENDING.md
-      - Tested clients: repository/tests/compat/README.md
-      - Releasing: releasing.md
-      - Report a vulnerability: repository/SECURITY.md
+      - Project:
+          - Contributing: repository/CONTRIBUTING.md
+          - Extending kbroker: repository/EXTENDING.md
+          - The tests: repository/tests/README.md
+          - Releasing: releasing.md
+          - Report a vulnerability: repository/SECURITY.md

@@ -17,6 +17,7 @@ from kbroker.security.certificates import der_of
 from kbroker.security.tls import build_server_context
 from kbroker.testing import Broker
 from tests.support import clients
+from tests.support.anchors import anchors
 from tests.support.shown_commands import PAGES
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -160,12 +161,6 @@ def test_the_first_test_of_a_text_passes_in_a_folder_of_its_own(text, tmp_path):
     env = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "KBROKER_"))}
 
     assert_one_test_passes(tmp_path / "test_first.py", env, LIMIT_S)
-
-
-def anchors(text):
-    """The names that headings can be linked by, as GitHub makes them."""
-    headings = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 @pytest.mark.parametrize("text", PAGES, ids=lambda path: path.relative_to(ROOT).as_posix())

@@ -1,6 +1,7 @@
 """Every page and anchor of the manual that a release cites still leads to its subject.
 
 `cited_pages.tsv` has each citation of any release, with words that its page or section must hold. No row may go.
+`anchors.txt` has each released page with all its anchors, since users link to those too.
 """
 
 import ast
@@ -9,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.anchors import anchor_of, anchors
 from tests.support.peers import ROOT
 
 TABLE = Path(__file__).with_name("cited_pages.tsv")
@@ -24,7 +26,7 @@ def text_at(citation):
     if not anchor:
         return page
     for heading in re.finditer(r"^(##+) (.*)$", page, re.MULTILINE):
-        if anchor == re.sub(r"[^\w\- ]", "", heading[2].lower()).replace(" ", "-"):
+        if anchor == anchor_of(heading[2]):
             return re.split(rf"\n#{{2,{len(heading[1])}}} ", page[heading.end() :])[0]
     return ""
 
@@ -41,6 +43,15 @@ def messages_in(source):
 @pytest.mark.parametrize("citation, words", CITED)
 def test_a_citation_leads_to_its_subject_or_to_a_link_there(citation, words):
     assert words.lower() in text_at(citation).lower()
+
+
+def test_each_released_anchor_leads_to_a_heading_or_to_a_link_to_its_new_place():
+    lost = []
+    for page, *released in map(str.split, TABLE.with_name("anchors.txt").read_text().splitlines()):
+        present = anchors((ROOT / page).read_text())
+        lost += [f"{page}#{anchor}" for anchor in released if anchor not in present]
+
+    assert [] == lost, 'put <a id="ANCHOR"></a> before a link to the new place, or above the new heading'
 
 
 def test_the_table_has_all_that_messages_alerts_the_chart_and_the_readme_cite():

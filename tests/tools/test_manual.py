@@ -1,5 +1,6 @@
 """The site's source has a page for all that the manual links to, and its navigation has every page."""
 
+import posixpath
 import re
 
 import pytest
@@ -71,14 +72,33 @@ def pages_in(entry):
     return set().union(*map(pages_in, entry.values() if isinstance(entry, dict) else entry))
 
 
-def test_the_navigation_and_the_first_page_name_every_page_and_no_other():
-    pages = {path.name for path in (manual.ROOT / "docs").glob("*.md")} - {"usage.md"}  # only for old links
-    navigation = pages_in(yaml.safe_load((manual.ROOT / "mkdocs.yml").read_text())["nav"])
-    first = (manual.ROOT / "docs/README.md").read_text()
+def parts():
+    navigation = yaml.safe_load((manual.ROOT / "mkdocs.yml").read_text())["nav"]
+    return {name: entries for part in navigation for name, entries in part.items()}
 
-    assert set() == pages - navigation, "add these to mkdocs.yml"
-    assert set() == navigation - set(dict(manual.site_files(manual.ROOT)))
-    assert {"README.md"} == {page for page in pages if f"]({page})" not in first}
+
+def own_pages():
+    docs = manual.ROOT / "docs"
+    paths = [*docs.glob("*.md"), *docs.glob("reference/*.md")]
+    return {path.relative_to(docs).as_posix() for path in paths} - {"usage.md"}  # only for old links
+
+
+def test_the_navigation_has_three_parts_with_every_page_and_no_other():
+    assert ["Guide", "Reference", "Internals"] == list(parts())
+    assert set() == own_pages() - pages_in(parts()), "add these to mkdocs.yml"
+    assert set() == pages_in(parts()) - set(dict(manual.site_files(manual.ROOT)))
+
+
+@pytest.mark.parametrize(
+    "part, overview",
+    [("Guide", "README.md"), ("Reference", "reference/README.md"), ("Internals", "internals.md")],
+)
+def test_the_overview_of_a_part_links_to_each_of_its_pages(part, overview):
+    text, folder = (manual.ROOT / "docs" / overview).read_text(), posixpath.dirname(overview) or "."
+
+    pages = pages_in(parts()[part]) & own_pages()
+
+    assert {overview} == {page for page in pages if f"]({posixpath.relpath(page, folder)})" not in text}
 
 
 def words_of(pattern):
