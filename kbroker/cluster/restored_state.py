@@ -15,6 +15,7 @@ from kbroker.cluster.snapshot import Row, Snapshot
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.config import Settings
 from kbroker.config.options import ResourceType
+from kbroker.config.tiering import defaults_for
 from kbroker.config.topic_state import MARKS, after_cluster_restore, state_of
 from kbroker.config.topics import RETENTION_CONFIGS, TOPIC_OPTIONS
 from kbroker.model import NO_BROKER
@@ -110,7 +111,8 @@ def with_topic_configs(saved: Snapshot, values: dict[str, str]) -> Snapshot:
     configs = {(kind, name): own for kind, name, own in saved.configs}
     for name, _, _ in saved.topics:
         if name not in INTERNAL_TOPICS:
-            configs[ResourceType.TOPIC, name] = values | configs.get((ResourceType.TOPIC, name), {})
+            own = configs.get((ResourceType.TOPIC, name), {})
+            configs[ResourceType.TOPIC, name] = defaults_for(own, values) | own
     return replace(saved, configs=[(*key, own) for key, own in configs.items()])
 
 

@@ -9,6 +9,7 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from kbroker.config import tiering
 from kbroker.config.alter import APPEND, DELETE, SET, SUBTRACT, ConfigOp, altered
 from kbroker.config.client_metrics import check_subscription
 from kbroker.config.groups import GROUP_OPTIONS, GroupConfig, bounds_of
@@ -61,6 +62,7 @@ def check_topic(settings: Settings, configs: Mapping[str, str | None]) -> dict[s
         check_topic_value(name, value)
     overrides = {name: value for name, value in configs.items() if value is not None}
     _check_together(settings.topic_config(overrides))
+    _check_tiering(settings, {}, overrides)
     return overrides
 
 
@@ -84,7 +86,7 @@ def check_alter(
         if op.op != DELETE and op.value is None:
             raise _wrong(f"Null value not supported for : {op.name}")
     if type == ResourceType.TOPIC:
-        return _check_alter_topic(settings, name, ops, {} if replace else current)
+        return _check_alter_topic(settings, name, ops, current, replace=replace)
     if type == ResourceType.BROKER:
         return _check_alter_broker(settings, name, ops, {} if replace else current)
     if type == ResourceType.GROUP:
@@ -95,7 +97,7 @@ def check_alter(
 
 
 def _check_alter_topic(
-    settings: Settings, topic: str, ops: Sequence[ConfigOp], current: Mapping[str, str]
+    settings: Settings, topic: str, ops: Sequence[ConfigOp], current: Mapping[str, str], *, replace: bool
 ) -> list[ConfigOp]:
     if not topic:
         raise _wrong("Default topic resources are not allowed.")
@@ -109,12 +111,13 @@ def _check_alter_topic(
                 raise _invalid(f"Can't {_OPERATIONS[op.op]} to key {op.name} because its type is not LIST.")
             op = op._replace(base=row.default_text or "")
         based.append(op)
-    after = altered(current, based)
+    after = altered({} if replace else current, based)
     for name in _set_by(based):
         why = TOPIC_OPTIONS[name].refusal(after[name])
         if why is not None:
             raise _invalid(why)
     _check_together(settings.topic_config(after))
+    _check_tiering(settings, current, after)
     return based
 
 
@@ -125,11 +128,20 @@ def _check_together(config: TopicConfig) -> None:
         raise _invalid(
             f"conflict topic config setting min.compaction.lag.ms ({low}) > max.compaction.lag.ms ({high})"
         )
-    if config.remote_storage_enable and "_KBROKER_TEST_TIERING" not in os.environ:
-        raise _invalid(
-            "Tiered Storage functionality is disabled in the broker. "
-            "Topic cannot be configured with remote log storage."
-        )
+
+
+def _check_tiering(settings: Settings, before: Mapping[str, str], after: Mapping[str, str]) -> None:
+    """Only switching on needs a bucket: a drill has tiered topics without one."""
+    if tiering.is_tiered(after) and not tiering.is_tiered(before):
+        if "_KBROKER_TEST_TIERING" not in os.environ:
+            raise _invalid(
+                "Tiered Storage functionality is disabled in the broker. "
+                "Topic cannot be configured with remote log storage."
+            )
+        if not settings.kbroker_bucket_url:
+            raise _invalid(tiering.refusal_without_bucket(settings.node_id))
+    if why := tiering.refusal_of_switch(before, after) or tiering.new_contradiction(settings, before, after):
+        raise _invalid(why)
 
 
 def _check_alter_broker(

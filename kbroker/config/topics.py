@@ -193,15 +193,18 @@ class TopicConfig:
     )  # fmt: skip
     remote_storage_enable: bool = option(
         "remote.storage.enable", BOOLEAN, False,
-        doc="Tiered storage; there is none here, so only false is taken.",
+        doc="Tiered storage (a preview): old segments stay only in kbroker.bucket.url. "
+        "Not for compacted or internal topics.",
     )  # fmt: skip
     local_retention_ms: int = option(
         "local.retention.ms", LONG, -2, at_least=-2, falls_back_to=[("log.local.retention.ms", 1)],
-        doc="Retention of local segments under tiered storage. Has no effect here.",
+        doc="Age at which a tiered topic's segments leave the disk, once the bucket has them. "
+        "-2: retention.ms; -1: no limit.",
     )  # fmt: skip
     local_retention_bytes: int = option(
         "local.retention.bytes", LONG, -2, at_least=-2, falls_back_to=[("log.local.retention.bytes", 1)],
-        doc="Local size under tiered storage. Has no effect here.",
+        doc="Size of a tiered partition beyond which segments leave the disk, once the bucket has them. "
+        "-2: retention.bytes; -1: no limit.",
     )  # fmt: skip
     remote_copy_lag_ms: int = option(
         "remote.copy.lag.ms", LONG, 0, at_least=-1, falls_back_to=[("log.remote.copy.lag.ms", 1)],
@@ -213,11 +216,13 @@ class TopicConfig:
     )  # fmt: skip
     remote_log_copy_disable: bool = option(
         "remote.log.copy.disable", BOOLEAN, False,
-        doc="Leaves the topic's records out of the backup to kbroker.bucket.url. Has no effect on internal topics.",
+        doc="Leaves the topic's records out of the backup to kbroker.bucket.url. "
+        "A tiered topic stays in the backup, and tiers no more records. Has no effect on internal topics.",
     )  # fmt: skip
     remote_log_delete_on_disable: bool = option(
-        "remote.log.delete.on.disable", BOOLEAN, False, doc="Part of tiered storage. Has no effect here."
-    )
+        "remote.log.delete.on.disable", BOOLEAN, False,
+        doc="Allows remote.storage.enable to be switched off, which deletes the records that are only in the bucket.",
+    )  # fmt: skip
     kbroker_restore_source: str = option(
         RESTORE_SOURCE, STRING, "", internal=True,
         doc="Set while `kbroker backup restore` fills the topic. Clients, retention and compaction wait meanwhile.",
@@ -250,6 +255,8 @@ class TopicConfig:
             fields["segment_bytes"] = fields["internal_segment_bytes"]
         fields["retention_ms"] = max(fields["retention_ms"], -1)
         fields["cleanup_policy"] = frozenset(fields["cleanup_policy"])
+        if fields["remote_storage_enable"]:  # a broker's default may have changed since the topic was checked
+            fields["cleanup_policy"] -= {"compact"}
         self.__dict__.update(fields)
 
     def __setattr__(self, name: str, value: object) -> None:

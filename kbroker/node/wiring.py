@@ -146,6 +146,7 @@ def build_services(
         node_id=node_id,
         settings=settings,
         cluster=cluster,
+        calls=calls,
         gate=gate,
         partitions=partitions,
         groups=groups,

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from kbroker.config.groups import GROUP_OPTIONS
 from kbroker.config.options import BadValue, Option
+from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, is_tiered
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
 from kbroker.provisioning import lockout, pruning
 from kbroker.provisioning.acl_commands import command_for
@@ -232,6 +233,10 @@ class _Planner:
             surplus = self._unskipped(surplus)
         if RETENTION_SUSPENDED in surplus:  # it protects restored records until an operator lifts it
             self._surplus(entry, {RETENTION_SUSPENDED: surplus.pop(RETENTION_SUSPENDED)}, is_claimed=False)
+        if is_tiered(surplus):  # a line that is missing must not delete the records in the bucket
+            self._surplus(
+                entry, {REMOTE_STORAGE_ENABLE: surplus.pop(REMOTE_STORAGE_ENABLE)}, is_claimed=False
+            )
         unset = self._surplus(entry, surplus, is_claimed=self._wanted.claims(entry.name))
         if changed := {**values, **dict.fromkeys(unset)}:
             self._add(

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from kbroker.cluster.log import ReplicatedLog
     from kbroker.config import Settings
     from kbroker.cooperative import Awaited
+    from kbroker.coordination.calls import Calls
     from kbroker.coordination.feature_gate import FeatureGate
     from kbroker.groups.coordinator import GroupCoordinator
     from kbroker.model import BrokerId
@@ -44,6 +45,7 @@ class Services:
     node_id: BrokerId
     settings: Settings
     cluster: ReplicatedLog
+    calls: Calls
     gate: FeatureGate
     partitions: Replicas
     groups: GroupCoordinator

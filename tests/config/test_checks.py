@@ -54,7 +54,8 @@ def test_the_overrides_of_a_new_topic_are_those_given(settings):
         (
             {"remote.storage.enable": "true"},
             "Tiered Storage functionality is disabled in the broker. "
-            "Topic cannot be configured with remote log storage.",
+            "Topic cannot be configured with remote log storage. "
+            "Set kbroker.bucket.url on every broker: broker 1 has none.",
         ),
     ],
 )

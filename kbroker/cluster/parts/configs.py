@@ -8,7 +8,7 @@ from kbroker.cluster.parts.part import Handlers, differing
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.config.alter import altered
 from kbroker.config.options import ResourceType
-from kbroker.config.tiering import is_tiered
+from kbroker.config.tiering import is_tiered, refusal_of_switch
 from kbroker.config.topic_state import MIRROR_SOURCE, mirror_mark, refusal_of_change
 from kbroker.errors import ErrorCode, KafkaError
 
@@ -86,6 +86,8 @@ class Configs:
             after.setdefault(MIRROR_SOURCE, before[MIRROR_SOURCE])
         if (why := refusal_of_change(before, after)) is not None:
             return KafkaError(ErrorCode.INVALID_CONFIG, f"The topic {wanted.name} keeps its state: {why}.")
+        if wanted.type == ResourceType.TOPIC and (why := refusal_of_switch(before, after)) is not None:
+            return KafkaError(ErrorCode.INVALID_CONFIG, why)
         # a broker's option set to its former value counts as a change: the file it names may be a new one
         if after == before and not (after and wanted.type == ResourceType.BROKER):
             return None

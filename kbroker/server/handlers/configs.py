@@ -15,6 +15,7 @@ from kbroker.cluster.names import check_topic_name
 from kbroker.config.alter import DELETE, SET, ConfigOp, altered
 from kbroker.config.checks import check_alter
 from kbroker.config.options import ResourceType
+from kbroker.config.tiering import is_tiered
 from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE, TopicState, state_of
 from kbroker.cooperative import Steps, Work, counted
 from kbroker.errors import ErrorCode, KafkaError, StartError
@@ -41,7 +42,7 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.loggers import LevelChange, checked_levels, logger_rows
 from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed_in_slices
 from kbroker.server.handlers.shared import reason, topic_rows
-from kbroker.server.handlers.topic_marks import check_marks
+from kbroker.server.handlers.topic_marks import TieringCheck, check_marks
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
@@ -321,6 +322,7 @@ def _altering(
         if shared
         else None
     )
+    tiering = TieringCheck(services)
     levels: list[LevelChange] = []
     changes: list[tuple[ConfigChange, AlterConfigsResourceResponse]] = []
     for each in request.resources:
@@ -340,6 +342,7 @@ def _altering(
                 levels.append(change)
             else:
                 _check_topic_state(services, call, change)
+                yield from _check_tiering(services, tiering, change)
                 changes.append((change, answer))
         except KafkaError as error:
             _refuse(answer, error)
@@ -406,6 +409,17 @@ def _check_topic_state(services: Services, call: Call, change: ConfigChange) -> 
     if change.replace and is_closed and RESTORE_SOURCE not in setting:
         why = f"The topic {topic} is being restored: replace its configs afterwards, or use IncrementalAlterConfigs."
         raise KafkaError(ErrorCode.INVALID_CONFIG, why)
+
+
+def _check_tiering(services: Services, tiering: TieringCheck, change: ConfigChange) -> Steps[None]:
+    """Refuse a change that switches tiering on where it cannot work."""
+    if (
+        change.type == ResourceType.TOPIC
+        and is_tiered(altered({}, change.ops))
+        and not is_tiered(services.cluster.state.topic_config(change.name))
+        and (refusal := (yield from tiering.refusal_of(change.name)))
+    ):
+        raise KafkaError(refusal.code, refusal.message)
 
 
 def _check_tls(settings: Settings, touched: Iterable[str], after: Mapping[str, str]) -> None:

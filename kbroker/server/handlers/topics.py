@@ -15,6 +15,7 @@ from kbroker.cluster.names import check_topic_name
 from kbroker.cluster.placement import check_assignment, check_replication_factor, place_in
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config.checks import check_topic
+from kbroker.config.tiering import is_tiered
 from kbroker.cooperative import Done, Steps, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, new_uuid
@@ -45,7 +46,7 @@ from kbroker.server.handlers.proposals import (
     proposed_in_slices,
 )
 from kbroker.server.handlers.shared import reason, topic_rows
-from kbroker.server.handlers.topic_marks import check_marks
+from kbroker.server.handlers.topic_marks import TieringCheck, check_marks
 from kbroker.server.needs import denial
 from kbroker.server.quotas.limits import Mutations
 from kbroker.server.services import Services
@@ -81,6 +82,7 @@ def handle_create_topics(
     too_many = _partitions_asked_for(services, request.topics) > PARTITIONS_PER_REQUEST_MAX
     quota = services.quotas.mutations(call, strict=call.version >= 6)
     spellings = _spellings(services)
+    tiering = TieringCheck(services)
     for name, topic in wanted.items():
         if too_many:
             outcome[name] = KafkaError(
@@ -92,7 +94,9 @@ def handle_create_topics(
         elif not call.allows(Resource.TOPIC, name):
             outcome[name] = denial(Resource.TOPIC)
         else:
-            outcome[name] = behind or _checked(services, call, topic, quota, spellings)
+            planned = outcome[name] = behind or _checked(services, call, topic, quota, spellings)
+            if isinstance(planned, NewTopic) and is_tiered(planned.configs):
+                outcome[name] = (yield from tiering.refusal_of(name)) or planned
         yield 1
     refused: dict[str, KafkaError] = {}
     if not request.validate_only:
