@@ -8,8 +8,21 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.bucket.context import BackupContext
+from kbroker.bucket.early_backups import EarlyBackups
 from kbroker.bucket.layout import Key
-from kbroker.bucket.methods import ASK_SAVED, REPORT, Advice, AskSaved, Phase, Report, Saved, Step
+from kbroker.bucket.methods import (
+    ASK_SAVED,
+    ASK_SEALS,
+    REPORT,
+    Advice,
+    AskSaved,
+    AskSeals,
+    Noted,
+    Phase,
+    Report,
+    Saved,
+    Step,
+)
 from kbroker.bucket.on_demand import back_up_now
 from kbroker.bucket.participant import BackupParticipant
 from kbroker.bucket.scheduler import BackupScheduler, BackupStatus, newest_whole
@@ -34,9 +47,11 @@ class Backup:
         self._context = context
         self._started_at = 0.0
         self._is_stopped = False
-        # Both exist while this broker is the controller.
+        # These exist while this broker is the controller.
         self._scheduler: BackupScheduler | None = None
         self._shutdowns: ShutdownCoordinator | None = None
+        self._early_backups: EarlyBackups | None = None
+        context.calls.serve(ASK_SEALS, self._back_up_early)
         context.calls.serve(REPORT, self._advise)
         context.calls.serve(ASK_SAVED, self._tell_saved)
 
@@ -84,6 +99,18 @@ class Backup:
         saved = (yield self._context.call_all(ASK_SAVED, {controller: AskSaved(self.url)}))[controller]
         return {} if saved is None else dict(saved.ends)
 
+    def ask_for_seals(self) -> None:
+        """Ask the controller for a backup before its time. The request may be dropped, so the caller repeats it."""
+        controller = self._context.cluster.leader
+        if controller in self._context.cluster.state.brokers:
+            self._context.calls.call(controller, ASK_SEALS, AskSeals(self.url), lambda response: None)
+
+    def _back_up_early(self, request: AskSeals, respond: Callable[[Noted], None]) -> None:
+        if self._early_backups is None or request.url != self.url:
+            return respond(Noted("is not the controller of this backup"))
+        self._early_backups.request()
+        respond(Noted(""))
+
     def _tell_saved(self, request: AskSaved, respond: Callable[[Saved], None]) -> None:
         if self._scheduler is None or request.url != self.url:
             return respond(Saved("is not the controller of this backup"))
@@ -97,10 +124,11 @@ class Backup:
         if not self._is_stopped:
             self._scheduler = BackupScheduler(self._context, self._started_at)
             self._shutdowns = ShutdownCoordinator(self._context, self._scheduler)
+            self._early_backups = EarlyBackups(self._context, self._scheduler)
 
     def _resign(self) -> None:
         parts = self._shutdowns, self._scheduler  # in this order: a failed request would be repeated
-        self._shutdowns = self._scheduler = None
+        self._shutdowns = self._scheduler = self._early_backups = None
         for each in parts:
             if each is not None:
                 each.close()

@@ -148,6 +148,18 @@ class Saved(Struct, array_like=True):
     ends: list[tuple[Key, int]] = []
 
 
+class AskSeals(Struct, array_like=True):
+    """A broker whose disk fills asks the controller for a backup before its time. Sent only for tiered topics."""
+
+    url: str
+
+
+class Noted(Struct, array_like=True):
+    """The response to `AskSeals`, which does not wait for the backup."""
+
+    refusal: str
+
+
 def refusal_of(response: Collected | Released | Committed | None) -> str:
     """Return why a call has failed; empty if it has not."""
     return "does not answer" if response is None else response.refusal
@@ -159,3 +171,4 @@ UPLOAD = Method(BACKUP_METHODS[2], Upload, Uploaded)
 AWAIT_COMMITS = Method(BACKUP_METHODS[3], AwaitCommits, Committed)
 REPORT = Method(BACKUP_METHODS[4], Report, Advice)
 ASK_SAVED = Method(BACKUP_METHODS[5], AskSaved, Saved)
+ASK_SEALS = Method(BACKUP_METHODS[6], AskSeals, Noted)

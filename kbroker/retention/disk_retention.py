@@ -9,7 +9,10 @@ Each broker watches its own disk, in rounds:
 
 Without the option, a round is step 1 alone, and mostly ends after a look at the free space.
 
-Invariant: a broker that is above its share and deletes nothing has an `obstacle`, some seconds after its last step.
+Tiered topics are left to `Offloading`, which runs beside the rounds. The share of steps 3 and 4 is raised by their
+bytes, so that no record is deleted for space that the bucket can free, however late.
+
+Invariant: a broker that is above that share and deletes nothing has an `obstacle`, some seconds after its last step.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
+from typing import TYPE_CHECKING
 
 from kbroker.cluster import features
 from kbroker.cluster.moves.room import Usage
@@ -25,17 +29,19 @@ from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.cooperative import Job, JobGroup, Steps, Work, sleep
 from kbroker.coordination.calls import Calls
-from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.retention import reasons
-from kbroker.retention.deletions import Deletions
+from kbroker.retention.deletions import Deletions, release_deleted
 from kbroker.retention.early_rolls import EarlyRolls
 from kbroker.retention.feedback import Feedback, Verdict
 from kbroker.retention.survey import Backup, Deletable, Survey
 from kbroker.retention.temporary_files import TemporaryFiles
-from kbroker.storage.retention import Old, bytes_below_start
+from kbroker.storage.retention import Old
+
+if TYPE_CHECKING:
+    from kbroker.retention.offloading import Offloading
 
 logger = logs.get_logger("replication")
 
@@ -67,7 +73,7 @@ class DiskRetention:
         calls: Calls,
         backup: Backup | None,
     ) -> None:
-        self.obstacle = ""  # why the disk stays above its share, with the fix
+        self._obstacle = ""
         self._partitions = partitions
         self._directory = partitions.directory
         self._clock = partitions.directory.clock
@@ -76,6 +82,11 @@ class DiskRetention:
         self.survey = Survey(
             partitions, settings=settings, state=state, backup=backup, can_ask=self._deletions.can_ask
         )
+        self._offloading: Offloading | None = None
+        if backup is not None:
+            from kbroker.retention import offloading
+
+            self._offloading = offloading.Offloading(partitions, self.survey, self._deletions, backup)
         self._early_rolls = EarlyRolls(self._directory)
         self._temporary_files = TemporaryFiles(self._directory)
         self._has_restarted = False  # with records and with the option
@@ -88,6 +99,13 @@ class DiskRetention:
         self._told: set[object] = set()  # the kinds of obstacles since the disk was last below the share
 
     @property
+    def obstacle(self) -> str:
+        """The reason why the disk stays above the share that the option sets, with the fix; or empty."""
+        if self._offloading is None or self._feedback is None:
+            return self._obstacle
+        return self._obstacle or self._offloading.obstacle
+
+    @property
     def deleted_records(self) -> int:
         """The records that this broker has deleted as a leader."""
         return self._deletions.deleted_records
@@ -98,6 +116,8 @@ class DiskRetention:
         self._has_restarted = any(log.size for log in self._directory.logs.values())
         self._measure_at = self._clock.monotonic() + MEASURE_SECONDS  # a new broker first writes its reserves
         self._rounds = self._jobs.every(CHECK_SECONDS, self._check)
+        if self._offloading is not None:
+            self._jobs.every(CHECK_SECONDS, self._offloading.check)
 
     def settings_changed(self) -> None:
         """Begin soon if the option was just set. Brokers on one volume must all remove their replicas of each step."""
@@ -116,7 +136,7 @@ class DiskRetention:
 
     def _round(self, space: Usage) -> Steps[bool]:
         """Do one round. Return whether the next step is due at once."""
-        self._temporary_files.limit(space)
+        self._temporary_files.limit(space, offloads=self._partitions.tiering is not None)
         if not space.has_share:
             yield from self._round_without_share(space)
             return False
@@ -129,11 +149,14 @@ class DiskRetention:
         yield from self._early_rolls.look(space)
         if is_above:
             yield from self._remove_deleted()
-        feedback, percent = (yield from self._measure()), space.share_percent
+        percent = yield from self.survey.deleting_percent(space)
+        feedback = yield from self._measure()
         if feedback.reading.excess_bytes(percent) <= 0:
             feedback.decide(percent, 0)
-            if is_above and self.survey.space().room_bytes() < 0:
+            if is_above and self.survey.space().room_bytes(percent) < 0:
                 self._note_obstacle(reasons.COPIED_AGAIN, reasons.COPIED_AGAIN, is_wait=True)
+            elif percent > space.share_percent:
+                self._note_below()
             return False
         self._temporary_files.shrink_if_idle(feedback.reading)
         if self._state.feature_level < features.DISK_RETENTION:
@@ -168,7 +191,7 @@ class DiskRetention:
 
     # -- deleting
 
-    def _step(self, feedback: Feedback, percent: int) -> Steps[bool]:
+    def _step(self, feedback: Feedback, percent: float) -> Steps[bool]:
         """Delete the next step, if there is one. Return whether the disk is still above its share after that."""
         self._sync_if_space_is_late(feedback)
         starts = {each: each.log.start for each in self._partitions}
@@ -196,7 +219,7 @@ class DiskRetention:
             return False
         feedback.stepped(step_bytes)
         if verdict is not Verdict.NO_HELP:
-            self._stepped_at, self.obstacle = self._clock.monotonic(), ""
+            self._stepped_at, self._obstacle = self._clock.monotonic(), ""
         yield from self._measure()
         return verdict is Verdict.STEP and feedback.reading.excess_bytes(percent) > 0
 
@@ -213,7 +236,7 @@ class DiskRetention:
         """Remove what other brokers, users or a topic's retention have deleted, without `file.delete.delay.ms`."""
         starts = {}
         for partition in self._partitions:
-            if self._release(partition):
+            if release_deleted(partition, self._clock.wall_ms()):
                 starts[partition] = partition.log.start
             yield 1
         yield from self._await_removal(starts)
@@ -226,25 +249,16 @@ class DiskRetention:
             yield sleep(self._clock, LOOK_SECONDS)
             for partition, start in list(starts.items()):
                 has_moved = partition.log.start >= start
-                if not self._release(partition) and (has_moved or self._deletions.was_refused(partition)):
+                if not release_deleted(partition, self._clock.wall_ms()) and (
+                    has_moved or self._deletions.was_refused(partition)
+                ):
                     del starts[partition]
                 yield 1
             removals.hurry()
 
-    def _release(self, partition: Partition) -> bool:
-        """Have a log give up the segments below its start. Return whether it had any."""
-        log = partition.log
-        if partition.gone is not None or not bytes_below_start(log.segments, log.start, log.end):
-            return False
-        # Else the start is being saved, which releases them, unless the last segment must be rolled first.
-        if log.start == log.end or log.start == log.saved_start:
-            with suppress(KafkaError, OSError):  # the regular check of retention reports these
-                partition.retain(self._clock.wall_ms(), disk_full=True)
-        return True
-
     def _sync_if_space_is_late(self, feedback: Feedback) -> None:
         since = feedback.awaited_since
-        if since is None or self._is_syncing or self.obstacle or feedback.reading.at < since + CHECK_SECONDS:
+        if since is None or self._is_syncing or self._obstacle or feedback.reading.at < since + CHECK_SECONDS:
             return
         self._is_syncing, directory = True, self._directory
         sync = partial(directory.disk.sync_file_system, directory.path, SYNCED_BYTES_MAX)
@@ -256,13 +270,13 @@ class DiskRetention:
     # -- obstacles
 
     def _note_below(self) -> None:
-        self._stepped_at, self.obstacle = self._clock.monotonic(), ""
+        self._stepped_at, self._obstacle = self._clock.monotonic(), ""
         self._told.clear()
 
     def _note_obstacle(self, kind: object, why: str, *, is_wait: bool = False) -> None:
         if is_wait and self._clock.monotonic() < self._stepped_at + PATIENCE_SECONDS:
             return
-        self.obstacle = why
+        self._obstacle = why
         if kind not in self._told:
             self._told.add(kind)
             tell = logger.info if isinstance(kind, Verdict) and is_wait else logger.warning

@@ -90,11 +90,11 @@ class Reading(NamedTuple):
         """Return the bytes that the logs have got since an earlier reading."""
         return max(0, self.own_bytes + self.removed_bytes - earlier.own_bytes - earlier.removed_bytes)
 
-    def excess_bytes(self, percent: int) -> int:
+    def excess_bytes(self, percent: float) -> int:
         """Return the space in use above a share; negative below it."""
-        return self.total_bytes - self.free_bytes - self.total_bytes * percent // 100
+        return self.total_bytes - self.free_bytes - int(self.total_bytes * percent // 100)
 
-    def can_wait(self, percent: int) -> bool:
+    def can_wait(self, percent: float) -> bool:
         """Tell whether less than half of the space beyond a share is in use."""
         return self.free_bytes > self.excess_bytes(percent)
 
@@ -149,7 +149,7 @@ class Feedback:
         removed = sum(each.removed_bytes for each in self._returns)
         return sum(each.freed_bytes for each in self._returns) / removed if removed else 1.0
 
-    def take_others_for_new(self, percent: int) -> None:
+    def take_others_for_new(self, percent: float) -> None:
         """Assume that others have just caused the first reading's excess, as far as their files explain it."""
         first = self._readings[0]
         new_bytes = min(first.other_bytes, max(0, first.excess_bytes(percent)))
@@ -198,16 +198,16 @@ class Feedback:
             self._returns.popleft()
         self._fullest, self._awaited_bytes, self.awaited_since = reading, 0, None
 
-    def missing_bytes(self, percent: int) -> int:
+    def missing_bytes(self, percent: float) -> int:
         """Return the excess that is left once the space of all deleted segments has returned."""
         coming = self.reading.deleted_bytes + (0 if self._is_overdue else self._awaited_bytes)
         return self.reading.excess_bytes(percent) - int(self.freed_ratio * coming)
 
-    def enough_bytes(self, percent: int) -> int:
+    def enough_bytes(self, percent: float) -> int:
         """Return the bytes of deletable segments beyond which `decide` need not know of more."""
         return max(1, ceil(self.missing_bytes(percent) / min(self.freed_ratio, 1.0)))
 
-    def decide(self, percent: int, deletable_bytes: int) -> Decision:
+    def decide(self, percent: float, deletable_bytes: int) -> Decision:
         """Return the next step. Call `stepped` once it is accepted."""
         reading, rate, missing = self.reading, self.freed_ratio, self.missing_bytes(percent)
         if reading.excess_bytes(percent) <= 0:
@@ -231,7 +231,7 @@ class Feedback:
             part = min(max(needed // STEPS_PER_EXCESS, part), kept // STEPS_PER_LOGS_MIN)
         return Decision(Verdict.STEP, min(needed, growth + max(part, 1)))
 
-    def _needed_bytes(self, percent: int) -> int:
+    def _needed_bytes(self, percent: float) -> int:
         """Return the bytes of segments that make up the lasting excess."""
         now, rate = self.reading, self.freed_ratio
         can_wait = now.can_wait(percent)
@@ -242,7 +242,7 @@ class Feedback:
 
         return ceil(min(map(excess_by, self._readings)))
 
-    def is_too_large(self, percent: int, segment_bytes: int) -> bool:
+    def is_too_large(self, percent: float, segment_bytes: int) -> bool:
         """Tell whether a step's segments hold far more than must go, while the disk can wait."""
         reading = self.reading
         beyond_bytes = segment_bytes * self.freed_ratio - self.missing_bytes(percent)

@@ -11,6 +11,10 @@ COPIED_AGAIN = (
     "replicas that this broker had lost are being copied again, and no records go for those: enlarge the disk if they "
     "do not fit"
 )
+NOT_SEALED = (
+    "records of tiered topics stay until the bucket has them, and it is down or too slow, or a transaction is open: "
+    "see kbroker cluster status and kbroker topic describe, or enlarge the disk"
+)
 _BY_VERDICT = {
     Verdict.NO_HELP: (
         "deletions free too little space, or none: remove the file system's snapshots, or stop the program that takes "
@@ -28,7 +32,7 @@ _BY_VERDICT = {
 }
 
 
-def reason(verdict: Verdict, feedback: Feedback, found: Deletable, percent: int) -> str:
+def reason(verdict: Verdict, feedback: Feedback, found: Deletable, percent: float) -> str:
     """Return why a verdict deletes nothing."""
     if verdict in _BY_VERDICT:
         return _BY_VERDICT[verdict]

@@ -27,20 +27,25 @@ from kbroker.storage.retention import Old, bytes_below_start
 
 # An empty file in the folder of a replica that has been in sync. A new copy begins without it.
 WAS_IN_SYNC_FILE = "was-in-sync"
+# The share of a disk above which sealed segments go, unless `kbroker.retention.disk.percent` sets another.
+OFFLOAD_PERCENT = 80
 
 _SavedEnds = Mapping[tuple[UUID, int], int]
 
 
 class Backup(Protocol):
-    """The part of a backup that tells which records its bucket has."""
+    """The part of a backup that tells which records its bucket has, and seals them."""
 
     def saved_ends(self) -> Steps[dict[tuple[UUID, int], int]]: ...
+
+    def ask_for_seals(self) -> None: ...
 
 
 class Held(Enum):
     """A reason why records may not go, as messages name it."""
 
     SPARED = "in topics that the option spares"
+    TIERED = "in tiered topics"
     YOUNG = "younger than kbroker.retention.disk.min.age.ms"
     NOT_BACKED_UP = "not backed up yet"
     UNDECIDED = "behind an open transaction, or not committed"
@@ -106,21 +111,48 @@ class Survey:
         percent = self._settings.kbroker_retention_disk_percent
         return Usage(disk.total_bytes(path), disk.free_bytes(path), {}, percent)
 
+    def has_leader(self, partition: Partition) -> bool:
+        """Tell whether a partition has a leader that takes requests to free space."""
+        return partition.leader in self._state.unfenced and self._can_ask(partition)
+
+    def room_bytes(self) -> Work[int]:
+        """Return the bytes of new replicas that fit without a loss of records. OSError."""
+        sealed = yield from self._sum_of_tiered(sealed_bytes)
+        return max(0, self.space().room_bytes() + sealed)
+
+    def deleting_percent(self, space: Usage) -> Work[float]:
+        """Return the usage above which records are deleted: the share, and all that offloading can free."""
+        size_bytes = yield from self._sum_of_tiered(offloadable_bytes)
+        return space.share_percent + 100 * size_bytes / max(1, space.total_bytes)
+
+    def _sum_of_tiered(self, bytes_of: Callable[[Partition], int]) -> Work[int]:
+        size_bytes = 0
+        for partition in self._partitions if self._partitions.tiering is not None else ():
+            size_bytes += bytes_of(partition)
+            yield 1
+        return size_bytes
+
     def usage(self) -> Steps[Usage | None]:
         """Measure for the plan of moves; None if the disk cannot be read. A partition that is not open has no records."""
         deletable_bytes = 0
         if self._settings.kbroker_retention_disk_percent >= 0:
             deletable_bytes = (yield from self.deletable(bytes_max=1 << 62)).size_bytes
         sizes: dict[str, dict[int, int]] = {}
+        sealed: dict[str, dict[int, int]] = {}
         for partition in self._partitions:
             if partition.gone is None and (size := partition.log.size):
                 sizes.setdefault(partition.tp.topic, {})[partition.tp.partition] = size
+                if size := sealed_bytes(partition):
+                    sealed.setdefault(partition.tp.topic, {})[partition.tp.partition] = size
             yield 1
         try:
             space, volume = self.space(), self._directory.disk.volume_id(self._directory.path)
         except OSError:
             return None
-        return Usage(space.total_bytes, space.free_bytes, sizes, space.share_percent, deletable_bytes, volume)
+        free_bytes = space.free_bytes + sum(sum(each.values()) for each in sealed.values())
+        return Usage(
+            space.total_bytes, free_bytes, sizes, space.share_percent, deletable_bytes, volume, sealed
+        )
 
     def reading(self) -> Work[Reading]:
         """Measure for the feedback. OSError."""
@@ -170,9 +202,11 @@ class Survey:
 
     def _limit(self, partition: Partition, saved: _SavedEnds | None) -> tuple[int, Held]:
         """Return the offset from which a replica's records stay whatever their age, and why."""
+        if partition.tier is not None:
+            return 0, Held.TIERED
         if not may_lose_records(partition.tp.topic, partition.config):
             return 0, Held.SPARED
-        if partition.leader not in self._state.unfenced or not self._can_ask(partition):
+        if not self.has_leader(partition):
             return 0, Held.NO_LEADER
         stable = partition.last_stable_offset
         is_backed_up = saved is not None and not partition.config.remote_log_copy_disable
@@ -207,3 +241,26 @@ class Survey:
                         partition.note_in_sync()
                         self._marked.add(partition)
                 yield 0
+
+
+def sealed_end(partition: Partition) -> int:
+    """Return the offset below which a replica's records need no local copy (rule T1)."""
+    return 0 if partition.tier is None else min(partition.tier.archive.end, partition.log.flushed)
+
+
+def sealed_bytes(partition: Partition) -> int:
+    """Return the bytes of the segments that a replica can offload now, or that are below its start already."""
+    if partition.tier is None:
+        return 0
+    log = partition.log
+    return bytes_below_start(log.segments, max(log.start, sealed_end(partition)), log.end)
+
+
+def is_sealing(partition: Partition) -> bool:
+    """Tell whether backups add a partition's closed segments to its archive."""
+    return partition.tier is not None and not partition.config.remote_log_copy_disable
+
+
+def offloadable_bytes(partition: Partition) -> int:
+    """Return the bytes that a replica can offload now, or once they are sealed."""
+    return partition.log.size if is_sealing(partition) else sealed_bytes(partition)

@@ -10,6 +10,7 @@ import sys
 
 from kbroker.cluster.moves.room import Usage
 from kbroker.retention.feedback import Reading
+from kbroker.retention.survey import OFFLOAD_PERCENT
 from kbroker.storage.directory import LogDirectory
 
 # They get this part of the space beyond the share. The rest is for the records that arrive during a step.
@@ -29,11 +30,12 @@ class TemporaryFiles:
         self._directory = directory
         self._last: Reading | None = None
 
-    def limit(self, space: Usage) -> None:
-        """Fit the files' largest size to a disk and its share."""
-        beyond_bytes = space.total_bytes * (100 - space.share_percent) // 100
+    def limit(self, space: Usage, *, offloads: bool) -> None:
+        """Fit the files' largest size to a disk and its share. A disk that `offloads` always has a share."""
+        percent = space.share_percent if space.has_share else OFFLOAD_PERCENT
+        beyond_bytes = space.total_bytes * (100 - percent) // 100
         size_bytes = max(beyond_bytes // BEYOND_SHARE_PARTS, space.total_bytes // DISK_PARTS_MAX)
-        self._directory.limit_journal(size_bytes if space.has_share else sys.maxsize)
+        self._directory.limit_journal(size_bytes if space.has_share or offloads else sys.maxsize)
 
     def shrink_if_idle(self, reading: Reading) -> None:
         """Begin a checkpoint if the load has ended. Call it with each reading above the share."""

@@ -26,9 +26,11 @@ def disks(tmp_path, monkeypatch):
         yield made
 
 
-def load(cluster, mebibytes, *, until=lambda: False, partitions=PARTITIONS, rate=MIB_PER_SECOND):
+def load(cluster, mebibytes, *, until=lambda: False, partitions=PARTITIONS, rate=MIB_PER_SECOND, configs=()):
     """Write to a new topic, and return the outcome of each record."""
     cluster.create_topic("clicks", partitions)
+    if configs:
+        kbroker("config", "set", "topic", "clicks", *configs, "-b", cluster.bootstrap_servers)
     producer, outcomes = (
         Producer({"bootstrap.servers": cluster.bootstrap_servers, "enable.idempotence": True}),
         [],
@@ -81,6 +83,25 @@ def test_retention_by_the_share_of_the_disk_lets_them_take_5_gib(disks, new_clus
     assert not any(have_logged(cluster, "log directory full"))
     eventually(lambda: all(disk.free_bytes() > 280 << 20 for disk in disks), "the disks are below the share")
     assert sum(path.stat().st_size for path in disks[0].path.glob("clicks-*/*.log")) > 200 << 20
+
+
+@pytest.mark.parametrize("partitions", [1, 200])
+def test_a_tiered_topic_lets_them_take_3_gib_with_default_options(disks, new_cluster, tmp_path, partitions):
+    (bucket := tmp_path / "bucket").mkdir()
+    cluster = new_cluster(
+        3, {"kbroker.bucket.url": bucket.as_uri()}, kind=FiledCluster, defaults=True
+    ).start()
+    fullest, began, configs = [], time.monotonic(), ["remote.storage.enable=true"]
+
+    def measure():
+        fullest.append(max(disk.percent_used() for disk in disks))
+
+    outcomes = load(cluster, 3 << 10, until=measure, partitions=partitions, rate=48, configs=configs)
+
+    print(f"{(3 << 10) / (time.monotonic() - began):.1f} MiB/s; up to {max(fullest):.1f} %")
+    assert ((3 << 10) * RECORDS_PER_MIB, {None}) == (len(outcomes), set(outcomes))
+    assert not any(have_logged(cluster, "log directory full"))
+    eventually(lambda: all(disk.percent_used() <= 81 for disk in disks), "the disks are at their share")
 
 
 def test_with_default_options_they_fill_and_the_manuals_command_frees_them(disks, new_cluster):

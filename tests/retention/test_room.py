@@ -52,6 +52,15 @@ def test_a_replica_that_must_leave_finds_room(aims, disks, targets, deleted):
     assert ([(0, each) for each in targets], deleted, []) == planned(aims, *disks)
 
 
+def test_a_replica_needs_no_room_for_its_sealed_segments():
+    stage, usage = staged(disk(75))
+    usage[0] = usage[1] = Usage(100, 66, SOURCE.sizes, sealed={"t": {0: 8, 1: 8}})
+
+    result = run_now(plan(stage.state, Aims(gone=frozenset({1})), usage))
+
+    assert [(0, 2), (0, 2)] == [each.planned for each in result.layout.partitions]
+
+
 @pytest.mark.parametrize(
     "full, why", [(disk(75), "80% full: free"), (disk(80, 80, 9), "too few of its records")]
 )

@@ -39,6 +39,7 @@ class Placed:
     start: tuple[int, ...]  # the replicas once the move under way has ended or is taken back
     planned: tuple[int, ...]
     size_bytes: int
+    needed_bytes: int  # the room that a copy needs: its size without sealed segments
     is_moving: bool = False  # a move is under way and goes on
     # a move of the controller is under way, and must be redirected or taken back
     is_misdirected: bool = False
@@ -79,14 +80,15 @@ class Layout:
 
     def _placed(self, topic: Topic, index: int, view: PartitionState) -> Placed:
         size = max(self._size_on(id, topic.name, index) for id in view.replicas)
-        placed = Placed(topic, index, view, view.version, view.replicas, view.replicas, (), size)
+        needed = max(self._unsealed_on(id, topic.name, index) for id in view.replicas) if size else 0
+        placed = Placed(topic, index, view, view.version, view.replicas, view.replicas, (), size, needed)
         if (move := view.reassignment) is not None:
             placed.is_manual = not move.planned
             placed.is_moving = placed.is_manual or self._is_wanted(placed)
             placed.is_misdirected = not placed.is_moving
             placed.start = move.target if placed.is_moving else move.original
             for id in self.rooms.keys() & view.adding if placed.is_moving else ():
-                self.rooms[id].take(self.bytes_missing(placed, id))
+                self.rooms[id].take(self.room_missing(placed, id))
         placed.planned = placed.start
         for id in placed.start:
             self.counts[id] += 1
@@ -100,7 +102,7 @@ class Layout:
         if any(id in aims.away or id not in self.uncordoned for id in view.adding):
             return False
         copying = (self.rooms.keys() & view.adding).difference(view.isr)
-        if any(self.bytes_missing(placed, id) > max(0, self.rooms[id].bytes_until_full) for id in copying):
+        if any(self.room_missing(placed, id) > max(0, self.rooms[id].bytes_until_full) for id in copying):
             return False  # the disk has lost its room or its share meanwhile, and the copy would fill it
         if view.reassignment is not None and view.reassignment.target == view.reassignment.original:
             return False  # it is being taken back, and may get a new target meanwhile
@@ -117,17 +119,25 @@ class Layout:
         sizes = None if usage is None else usage.sizes.get(topic)
         return 0 if sizes is None else sizes.get(index, 0)
 
+    def _unsealed_on(self, broker: int, topic: str, index: int) -> int:
+        size = self._size_on(broker, topic, index)
+        return size and size - self.usage[broker].sealed.get(topic, {}).get(index, 0)
+
+    def room_missing(self, placed: Placed, broker: int) -> int:
+        """Return the room that a broker needs for the rest of its copy of a partition."""
+        return max(placed.needed_bytes - self._unsealed_on(broker, placed.topic.name, placed.index), 0)
+
     def bytes_missing(self, placed: Placed, broker: int) -> int:
         """Return the bytes that a broker has yet to copy to hold a partition."""
         return max(placed.size_bytes - self._size_on(broker, placed.topic.name, placed.index), 0)
 
     def has_room(self, placed: Placed, broker: int) -> bool:
         """Tell whether a broker's disk has free room for this partition."""
-        return broker in placed.start or self.rooms[broker].free_bytes >= placed.size_bytes
+        return broker in placed.start or self.rooms[broker].free_bytes >= placed.needed_bytes
 
     def can_make_room(self, placed: Placed, broker: int) -> bool:
         """Tell whether this partition fits a broker that deletes its oldest records for it."""
-        return self.rooms[broker].bytes_with_deletion >= placed.size_bytes
+        return self.rooms[broker].bytes_with_deletion >= placed.needed_bytes
 
     def rack_mates(self, replicas: tuple[int, ...], broker: int, *, without: int) -> int:
         """Return the number of replicas in a broker's rack, but for the replica `without`."""
@@ -145,5 +155,5 @@ class Layout:
                 if id not in others:
                     self.counts[id] += change
                     if id not in placed.start:
-                        self.rooms[id].take(change * placed.size_bytes)
+                        self.rooms[id].take(change * placed.needed_bytes)
         placed.planned = replicas

@@ -25,9 +25,9 @@ def lack_of_room(state: ClusterState, usage: Mapping[int, Usage], moves: Sequenc
     for placed in layout.partitions:
         if (replicas := targets.get((placed.topic.id, placed.index))) is not None:
             for id in (needed.keys() & replicas).difference(placed.held_by):
-                needed[id] += placed.size_bytes
+                needed[id] += placed.needed_bytes
             for id in (needed.keys() & placed.view.adding).difference(replicas) if placed.is_moving else ():
-                layout.rooms[id].take(-layout.bytes_missing(placed, id))
+                layout.rooms[id].take(-layout.room_missing(placed, id))
         yield 2
     for id, size_bytes in sorted(needed.items()):
         if size_bytes > max(0, layout.rooms[id].free_bytes):

@@ -4,6 +4,8 @@
 within it deletes nothing. A broker with a share also has *deletable* room, which it makes by deleting its oldest records
 while the copy arrives. Those records go on all replicas, so only a rebuild or a removal may use it, as a last resort.
 
+Sealed segments of tiered topics neither take room nor need any, since a disk that fills offloads them.
+
 Brokers that share a volume, as containers on one host do, have one room together: the copies to any of them count.
 """
 
@@ -19,7 +21,7 @@ import msgspec
 class Usage(msgspec.Struct, frozen=True, array_like=True):
     """A broker's disk, and the sizes of its replicas that have records, by topic and partition.
 
-    Versions before 0.15 neither send nor read the last three fields, and 0.15 lacks the last.
+    Versions before 0.15 neither send nor read the fields after `sizes`, and later ones may lack the last two.
     """
 
     total_bytes: int
@@ -28,17 +30,20 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
     share_percent: int = -1
     deletable_bytes: int = 0  # of the segments that the share may delete now
     volume: str = ""  # equal for brokers on one volume; empty if it is not known
+    sealed: dict[
+        str, dict[int, int]
+    ] = {}  # the parts of `sizes` that archives have; `free_bytes` includes them
 
     @property
     def has_share(self) -> bool:
         """Whether the broker deletes records above a share of its disk."""
         return self.share_percent >= 0
 
-    def room_bytes(self, percent: int | None = None) -> int:
+    def room_bytes(self, percent: float | None = None) -> int:
         """Return the bytes until the disk is so full, or else at its share, or else full. Negative beyond that."""
         if percent is None:
             percent = self.share_percent if self.has_share else 100
-        return self.free_bytes - (self.total_bytes - self.total_bytes * percent // 100)
+        return self.free_bytes - (self.total_bytes - int(self.total_bytes * percent // 100))
 
 
 @dataclass(slots=True)

@@ -30,7 +30,7 @@ def handle_describe_refusals(
         above_share=services.disk_retention.obstacle,
     )
     with suppress(OSError):
-        response.room_bytes = max(0, services.disk_retention.survey.space().room_bytes())
+        response.room_bytes = yield from services.disk_retention.survey.room_bytes()
     unopened, disk_fault = services.partitions.failed_to_open, _disk_fault(services)
     for topic in list(services.cluster.state.topics.values()):
         for index, view in enumerate(topic.partitions):
