@@ -14,7 +14,7 @@ from functools import partial
 
 from tests.sim.faults.damage import FILE_WEIGHTS, MOMENTS
 from tests.sim.faults.kinds import ALL, BUCKET, GROUPS, KINDS, STAYING, kinds_named
-from tests.sim.runs import backup, histories, overload, retention
+from tests.sim.runs import backup, histories, overload, retention, tiering
 from tests.sim.runs.run import FAULT_SECONDS, STAYING_SHARE, WORK, Outcome, run_seed
 
 # Fewer seeds may miss a kind of fault or work by chance.
@@ -38,6 +38,8 @@ def main() -> int:
         run, kinds = overload.run_seed, ()
     if given.retention:
         run, kinds = retention.run_seed, ()
+    if given.tiering:
+        run, kinds = partial(tiering.run_seed, fault_seconds=given.seconds or tiering.FAULT_SECONDS), ()
     outcomes = []
     if given.seed is not None:
         outcomes.append(run(given.seed, show_log=True))
@@ -52,7 +54,7 @@ def main() -> int:
                     print(f"seed {outcome.seed}: {outcome.failure}", flush=True)
                 if not len(outcomes) % PROGRESS_SEEDS:
                     print(f"{len(outcomes):,} of {given.seeds:,} seeds run", flush=True)
-    more = histories.WORK * given.histories + retention.WORK * given.retention
+    more = histories.WORK * given.histories + retention.WORK * given.retention + tiering.WORK * given.tiering
     passed = report(outcomes, tuple(dict.fromkeys(kinds)), staying=staying > 0, more=more)
     print(f"{'passed' if passed else 'FAILED'} in {time.monotonic() - began:.0f} s")
     return 0 if passed else 1
@@ -116,6 +118,7 @@ def _arguments() -> argparse.Namespace:
     )
     add("--overload", action="store_true", help="no faults, but more records than the disks can write")
     add("--retention", action="store_true", help="small disks at their share, beside moves and a rebuild")
+    add("--tiering", action="store_true", help="tiered topics under faults, then a restore or a second cluster")
     add("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
     given = parser.parse_args()
     if min(given.seeds, given.jobs) < 1:

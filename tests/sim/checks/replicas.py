@@ -108,7 +108,7 @@ class ReplicaCheck:
         history.require(
             end <= flushed, "readable before its fsync", f"{broker} has flushed {flushed} of {end}"
         )
-        files: Iterable[bytes] = _open_segments(broker, partition, max(start, partition.log.start))
+        files: Iterable[bytes] = open_segments(broker, partition, max(start, partition.log.start))
         if has_damaged_segment(broker, _key(partition)):
             topic = broker.state.topics_by_id.get(partition.topic_id)
             if end <= max(history.end, partition.log.start) or topic is None:
@@ -183,7 +183,7 @@ def _key(partition: Partition) -> tuple[str, int]:
     return partition.tp.topic, partition.tp.partition
 
 
-def _open_segments(broker: SimBroker, partition: Partition, start: int) -> Iterator[bytes]:
+def open_segments(broker: SimBroker, partition: Partition, start: int) -> Iterator[bytes]:
     """Yield the files of a replica's segments, from the one with the offset `start` on."""
     segments = partition.log.segments
     first = max((at for at, segment in enumerate(segments) if segment.base <= start), default=0)

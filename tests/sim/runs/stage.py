@@ -27,17 +27,13 @@ TABLE = ("table", 0)  # compacted
 REPLICATED = [("events", 0), ("events", 1), TABLE]
 
 
-class Stage:
+class BareStage:
+    """A stage without checks."""
+
     def __init__(self, sim: SimCluster) -> None:
         self.sim = sim
-        self.states = StateCheck(sim)
-        self.replicas = ReplicaCheck(sim)
-        DecisionCheck(self.replicas)
-        self.holders = HolderCheck(self.replicas)
         self.counts: Counter[str] = Counter()  # of faults that took effect, and of what the cluster did
-        self.repairs = Repairs(sim, self.states, self.replicas, self.counts)
         self.struck: list[SimBroker] = []  # a fault is at work on them
-        self.keeps_replicas = False  # no partition is reassigned: liveness is promised for three replicas
         self.writers: list[SimClient] = []
         self.over = False  # the faults have ended, and workloads begin nothing new
         self._resting: list[asyncio.Event] = []
@@ -65,6 +61,17 @@ class Stage:
         resting, self._resting = self._resting, []
         for woken in resting:
             self.sim.scheduler.after(self.sim.random.uniform(0, within_seconds), woken.set)
+
+
+class Stage(BareStage):
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self.states = StateCheck(sim)
+        self.replicas = ReplicaCheck(sim)
+        DecisionCheck(self.replicas)
+        self.holders = HolderCheck(self.replicas)
+        self.repairs = Repairs(sim, self.states, self.replicas, self.counts)
+        self.keeps_replicas = False  # no partition is reassigned: liveness is promised for three replicas
 
 
 class Workload:
