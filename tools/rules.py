@@ -83,6 +83,13 @@ FAMILIES = (
         "A *point* is one numbered [backup](design-backup.md). It ends at a high watermark of each "
         "partition. It is *whole* if consistent across partitions, and otherwise *partial*. A *sweep* deletes old points.",
     ),
+    Family(
+        "Tiered storage",
+        "T",
+        "tests/sim/spec/tiering.py",
+        "A partition's *archive* is its part in the bucket, whose *manifest* lists *blocks* of records. A *seal* extends "
+        "an archive, and a *trim* raises its start. To *offload* is to delete the local copy of sealed records.",
+    ),
 )
 
 HEAD = """# Numbered rules
