@@ -215,6 +215,19 @@ class KafkaError(Exception):
         return f"{self.code.name}: {self.message}" if self.message else self.code.name
 
 
+class NotLoaded(Exception):
+    """A read needs a part of an archive that is not in memory. The partition's watchers are called after its load."""
+
+    def __init__(self, failure: str = "", *, is_lost: bool = False) -> None:
+        self.failure = failure  # of the last attempt; empty if none has failed
+        self.is_lost = is_lost  # the object is missing or damaged
+
+    def error(self) -> KafkaError:
+        """Return the error for a reader that waits no longer."""
+        code = ErrorCode.KAFKA_STORAGE_ERROR if self.is_lost else ErrorCode.REQUEST_TIMED_OUT
+        return KafkaError(code, self.failure or "the bucket has not answered in time")
+
+
 class ProtocolError(Exception):
     """The peer's bytes are not the Kafka protocol. One log line, and the connection closes."""
 

@@ -410,20 +410,24 @@ class BrokerOptions:
         doc="How far a record's timestamp may lie after the broker's time.",
     )  # fmt: skip
     log_local_retention_ms: int = option(
-        "log.local.retention.ms", LONG, -2, at_least=-2, dynamic=CLUSTER_WIDE, inert=True,
-        doc="Part of tiered storage. Has no effect here.",
+        "log.local.retention.ms", LONG, -2, at_least=-2, dynamic=CLUSTER_WIDE,
+        doc="Default of a tiered topic's local.retention.ms.",
     )  # fmt: skip
     log_local_retention_bytes: int = option(
-        "log.local.retention.bytes", LONG, -2, at_least=-2, dynamic=CLUSTER_WIDE, inert=True,
-        doc="Part of tiered storage. Has no effect here.",
+        "log.local.retention.bytes", LONG, -2, at_least=-2, dynamic=CLUSTER_WIDE,
+        doc="Default of a tiered topic's local.retention.bytes.",
     )  # fmt: skip
     log_remote_copy_lag_ms: int = option(
         "log.remote.copy.lag.ms", LONG, 0, at_least=-1, dynamic=CLUSTER_WIDE, inert=True,
-        doc="Part of tiered storage. Has no effect here.",
+        doc="Has no effect here: each backup adds the closed segments of tiered topics to their archives.",
     )  # fmt: skip
     log_remote_copy_lag_bytes: int = option(
         "log.remote.copy.lag.bytes", LONG, -1, at_least=-1, dynamic=CLUSTER_WIDE, inert=True,
-        doc="Part of tiered storage. Has no effect here.",
+        doc="Has no effect here: each backup adds the closed segments of tiered topics to their archives.",
+    )  # fmt: skip
+    remote_log_manager_fetch_max_bytes_per_second: int = option(
+        "remote.log.manager.fetch.max.bytes.per.second", LONG, 2**63 - 1, at_least=1, dynamic=CLUSTER_WIDE,
+        doc="Bytes of tiered records that one broker loads from the bucket in a second. Readers beyond that wait.",
     )  # fmt: skip
     log_cleaner_enable: bool = option(
         "log.cleaner.enable", BOOLEAN, True, doc="Whether logs are compacted at all."

@@ -107,7 +107,6 @@ remote.log.reader.max.pending.tasks|int|100|1..
 remote.log.manager.copy.max.bytes.per.second|long|9223372036854775807|1..|c
 remote.log.manager.copy.quota.window.num|int|11|1..
 remote.log.manager.copy.quota.window.size.seconds|int|1|1..
-remote.log.manager.fetch.max.bytes.per.second|long|9223372036854775807|1..|c
 remote.log.manager.fetch.quota.window.num|int|11|1..
 remote.log.manager.fetch.quota.window.size.seconds|int|1|1..
 remote.fetch.max.wait.ms|int|500|1..|c

@@ -27,11 +27,13 @@ READ_THREADS_MAX: Final = 6
 LOADS_MAX: Final = 8
 
 
-def piece_in_memory(region: Region) -> bytes | None:
+def piece_in_memory(region: Region) -> Buffer | None:
     """Return the next bytes of `region` if its file keeps them in memory. Called before each other function here.
 
     OSError if the log was truncated since the response's header was made: the bytes may be of another history.
     """
+    if region.archived is not None:
+        return region.archived.piece(region.at, min(region.size, SHARE_BYTES))
     if region.stale:
         raise OSError("the answer's file was truncated before it was sent")
     # One share: the bytes may be a copy, which is made again if the socket takes only a part.

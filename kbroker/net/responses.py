@@ -368,7 +368,7 @@ class ResponseQueue(Sender, Sharer):
                         if not item.size:
                             waiting.popleft()
                         return sent
-                if data is None:
+                if data is None and item.archived is None:
                     data = next_piece(item, self._stream, self._buffers, taken)
                 if data is None:
                     self._load(item)
@@ -420,12 +420,15 @@ class ResponseQueue(Sender, Sharer):
         return True
 
     def _load(self, region: Region) -> None:
-        """Let a thread read the region's next piece from the disk into the page cache, then send on."""
+        """Let a thread read the region's next piece from the disk or the bucket into memory, then send on."""
         # asked again because a response behind this one is ready: that makes no disk faster
         if self._loading:
             return
         self._loading = True
-        read_threads(self._threads).run(read_ahead(region, self._stream), self._on_loaded)
+        if region.archived is not None:
+            region.archived.reload(self._on_loaded)
+        else:
+            read_threads(self._threads).run(read_ahead(region, self._stream), self._on_loaded)
 
     def _on_loaded(self, _: None, error: BaseException | None) -> None:
         self._loading = False

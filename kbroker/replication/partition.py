@@ -610,14 +610,32 @@ class Partition(Observer, Settler):
     # -- read
 
     def read(
-        self, offset: int, max_bytes: int, *, at_least_one: bool, decided: bool = False, wait: bool = True
+        self,
+        offset: int,
+        max_bytes: int,
+        *,
+        at_least_one: bool,
+        decided: bool = False,
+        wait: bool = True,
+        optional: bool = False,
     ) -> Region | None:
         """Whole batches from the one that holds `offset`, below the high watermark; None when there are none.
 
-        `decided`: only what lies below the last stable offset. OFFSET_OUT_OF_RANGE below the log's start or beyond
-        its end; between what may be read and the end a reader waits. `wait`: see `PartitionLog.read`.
+        `decided`: only what lies below the last stable offset. OFFSET_OUT_OF_RANGE below `start` or beyond
+        the log's end; between what may be read and the end a reader waits. `wait`: see `PartitionLog.read`.
+
+        Below the local start of a tiered partition, raises NotLoaded until the records are in memory. An `optional` load
+        begins only if there is spare room, so its reader must have another reason to come back.
         """
-        log = self.log
+        log, tier = self.log, self.tier
+        if tier is not None:  # rule T12
+            if offset < log.start and not self.is_leader:  # its state may lack the latest seal
+                raise KafkaError(_NOT_LEADER)
+            if offset < tier.start:
+                raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
+            if offset < log.start:
+                end = self.last_stable_offset if decided else self.high_watermark
+                return tier.read(offset, end, max_bytes, at_least_one=at_least_one, optional=optional)
         if offset < log.start or offset > log.end:
             # only the leader knows the end: a consumer must not reset its position by a follower's
             behind = self.following is not None and offset > log.end
@@ -653,6 +671,8 @@ class Partition(Observer, Settler):
 
     def aborted_in(self, offset: int, region: Region) -> list[AbortedTxn]:
         """Return the aborted transactions that a reader of `region` from `offset` on needs, ordered by their ends."""
+        if region.archived is not None:  # rule T13
+            return region.archived.aborted_from(offset)
         log = self.log
         transactions = log.derived.transactions
         if transactions is None or transactions.aborted.last_marker < offset:

@@ -35,7 +35,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.replication.roles import ReplicationCounters
-    from kbroker.replication.tier import Tier
+    from kbroker.replication.tier import ReadCounters, Tier
     from kbroker.replication.unknown_producers import UnknownProducers
 
 logger = logs.get_logger("replication")
@@ -86,6 +86,8 @@ class Replicating(Protocol):
 
 class Tiers(Protocol):
     """The `Tiering` of a broker."""
+
+    counters: ReadCounters
 
     def tier_of(self, partition: Partition) -> Tier: ...
 

@@ -3,11 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from kbroker.cluster.archive import Archive
-    from kbroker.cooperative import Done
+    from kbroker.cooperative import Done, Steps
+    from kbroker.storage.segments.lookup import Blocking, OffsetAtTime, Search
+    from kbroker.storage.segments.region import Region
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class ReadCounters:
+    """One broker's reads from archives since its start. Loads are those of blocks, manifests and indexes."""
+
+    loads: int = 0
+    errors: int = 0  # loads that have failed
+    loaded_bytes: int = 0
+    served_bytes: int = 0
+    cached_bytes: int = 0  # in memory now
 
 
 class Tier(Protocol):
@@ -26,6 +42,25 @@ class Tier(Protocol):
         """The reason why this broker's last attempt to seal has failed; empty if it has not."""
 
     def note_sealing(self, problem: str) -> None: ...
+
+    def read(
+        self, offset: int, up_to: int, max_bytes: int, *, at_least_one: bool, optional: bool
+    ) -> Region | None:
+        """Read between `start` and the local start, as `Partition.read` says. A gap gives a batch without records."""
+
+    def search(
+        self, timestamp: int | None, up_to: int, local: OffsetAtTime | None, blocking: Blocking
+    ) -> Search:
+        """Search below `up_to` as `lookup.find` does. `local` is the result from there on; return the better one."""
+
+    def epoch_at(self, offset: int) -> int:
+        """Return the leader epoch of a record below the local start. NotLoaded."""
+
+    def end_of_epoch(self, epoch: int) -> tuple[int, int]:
+        """Answer as `Partition.end_of_epoch` does, also for the epochs before the local log. NotLoaded."""
+
+    def when_loaded(self, read: Callable[[], T], deadline: float | None = None) -> Steps[T]:
+        """Repeat `read` until it raises no NotLoaded. KafkaError at a monotonic `deadline`, or after some seconds."""
 
     def archive_changed(self) -> None:
         """Take note of a committed seal or trim."""

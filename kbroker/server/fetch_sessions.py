@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 from kbroker.cooperative import Work
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, NotLoaded
 from kbroker.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition
 from kbroker.replication.partition import Partition, Watcher
 from kbroker.replication.replicas import Replicas
@@ -64,6 +64,7 @@ class SessionPartition(Watcher):
         "is_full",
         "last_fetched_epoch",
         "max_bytes",
+        "not_loaded",
         "offset",
         "partition",
         "sent_start",
@@ -92,6 +93,7 @@ class SessionPartition(Watcher):
         )
         self.is_full = False  # waiting would add no records to the last read
         self.sifted_headers = 0  # the cost of the last read, in a compacted log
+        self.not_loaded: NotLoaded | None = None  # why the last read got nothing from an archive
 
     def update(self, asked: FetchPartition) -> None:
         """Take the offset, the size limit and the epochs from a request."""
@@ -136,20 +138,26 @@ class SessionPartition(Watcher):
             and partition.is_leader
             and (self.epoch < 0 or self.epoch == partition.leader_epoch)
             and (self.last_fetched_epoch < 0 or self.last_fetched_epoch == partition.leader_epoch)
-            and self.sent_start == partition.log.start <= self.offset
+            and self.sent_start == partition.start <= self.offset
             and not session.rack
             and (session.access is None or self.topic in session.access.topics)
         )
 
     def read(
-        self, partitions: Replicas, room: int, *, at_least_one: bool, wait: bool = True
+        self,
+        partitions: Replicas,
+        room: int,
+        *,
+        at_least_one: bool,
+        wait: bool = True,
+        optional: bool = False,
     ) -> PartitionAnswer:
         """Read the next records, at most `room` bytes. Without `wait`, raises NotCached in place of reading the disk."""
-        access = self.session.access
+        access, self.not_loaded = self.session.access, None
         if not (
             access is None or self.topic in access.topics or access.allows(Resource.TOPIC, self.topic, True)
         ):
-            return self._refusal(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+            return self.refusal(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         partition = self.partition
         try:
             if partition is None or partition.gone is not None:
@@ -169,10 +177,12 @@ class SessionPartition(Watcher):
                 return elsewhere
             decided = self.session.decided_only
             room = min(room, self.max_bytes)
-            region = partition.read(self.offset, room, at_least_one=at_least_one, decided=decided, wait=wait)
+            region = partition.read(
+                self.offset, room, at_least_one=at_least_one, decided=decided, wait=wait, optional=optional
+            )
             records: Region | bytes = b"" if region is None else region
             self.is_full, self.sifted_headers = region is not None and region.is_full, 0
-            if region is not None and partition.may_have_emptied(self.offset):
+            if region is not None and region.archived is None and partition.may_have_emptied(self.offset):
                 end = partition.last_stable_offset if decided else partition.high_watermark
                 sifted = sift(log, region, up_to=end, max_bytes=room, min_one=at_least_one, wait=wait)
                 records, region = (b"", None) if sifted is None else (sifted.records, sifted.source)
@@ -182,13 +192,17 @@ class SessionPartition(Watcher):
             if decided:
                 aborted = NO_ABORTED if region is None else _aborted_in(partition, self.offset, region)
         except KafkaError as error:
-            return self._refusal(error.code)
+            return self.refusal(error.code)
+        except NotLoaded as missing:  # rule T14
+            self.not_loaded = missing.with_traceback(None)
+            records, aborted = b"", NO_ABORTED if self.session.decided_only else None
+        assert partition is not None
         return PartitionAnswer(
             self.topic,
             self.index,
             partition.high_watermark,
             partition.last_stable_offset,
-            log.start,
+            partition.start,
             records=records,
             aborted=aborted,
         )
@@ -205,7 +219,7 @@ class SessionPartition(Watcher):
             self.index,
             partition.high_watermark,
             partition.last_stable_offset,
-            partition.log.start,
+            partition.start,
             aborted=NO_ABORTED,
             read_replica=replica,
         )
@@ -215,7 +229,8 @@ class SessionPartition(Watcher):
 
         KafkaError OFFSET_OUT_OF_RANGE for an epoch that the log does not know, as Kafka answers.
         """
-        epoch, end = partition.end_of_epoch(self.last_fetched_epoch)
+        tier, asked = partition.tier, self.last_fetched_epoch
+        epoch, end = partition.end_of_epoch(asked) if tier is None else tier.end_of_epoch(asked)
         if end < 0:
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
         if epoch == self.last_fetched_epoch and end >= self.offset:
@@ -225,12 +240,13 @@ class SessionPartition(Watcher):
             self.index,
             partition.high_watermark,
             partition.last_stable_offset,
-            partition.log.start,
+            partition.start,
             aborted=NO_ABORTED,
             diverging_epoch=EpochEndOffset(epoch=epoch, end_offset=end),
         )
 
-    def _refusal(self, error: ErrorCode) -> PartitionAnswer:
+    def refusal(self, error: ErrorCode) -> PartitionAnswer:
+        """Return the answer that has only an error."""
         return PartitionAnswer(self.topic, self.index, -1, -1, -1, aborted=NO_ABORTED, error_code=error)
 
 
@@ -244,13 +260,15 @@ def _aborted_in(partition: Partition, offset: int, region: Region) -> list[Abort
 class ReadResult:
     """The records, errors and offsets that were read from a session's ready partitions."""
 
-    __slots__ = ("answers", "failed", "is_full", "not_cached", "sifted_headers", "size")
+    __slots__ = ("answers", "failed", "is_full", "is_loading", "not_cached", "sifted_headers", "size")
 
     def __init__(self) -> None:
         self.answers: list[tuple[SessionPartition, PartitionAnswer]] = []
         self.size = 0  # bytes of records
         self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
         self.is_full = False  # a partition can add no more records to this response: answer without waiting
+        # A partition waits for a load from its archive. Further loads are optional, so that all requests take turns.
+        self.is_loading = False
         self.sifted_headers = 0
         self.not_cached: list[NotCached] = []  # if there are any, the result is not complete
 
@@ -344,10 +362,12 @@ class FetchSession:
         *,
         incremental: bool,
         wait: bool,
+        is_last: bool = False,
     ) -> None:
         """Add `entries`, which are ready, to `found`: at most `max_bytes` in all, beyond the first batch.
 
         An incremental response names only partitions with records, an error, or another watermark or start than before.
+        `is_last`: the request waits no longer, so a lost object of an archive is an error (rule T16).
         """
         ready = self.ready
         for entry in entries:
@@ -358,10 +378,21 @@ class FetchSession:
                 continue
             entry.size_read = 0
             try:
-                data = entry.read(partitions, max(room, 0), at_least_one=not found.size, wait=wait)
+                data = entry.read(
+                    partitions,
+                    max(room, 0),
+                    at_least_one=not found.size,
+                    wait=wait,
+                    optional=found.is_loading,
+                )
             except NotCached as headers:
                 found.not_cached.append(headers.with_traceback(None))
                 continue
+            missing = entry.not_loaded
+            if missing is not None and not missing.failure:
+                found.is_loading = True
+            elif missing is not None and missing.is_lost and is_last:
+                data = entry.refusal(ErrorCode.KAFKA_STORAGE_ERROR)
             if data.size:
                 entry.size_read = data.size
                 found.size += data.size
@@ -376,10 +407,10 @@ class FetchSession:
                 found.answers.append((entry, data))
             else:
                 end = data.last_stable_offset if self.decided_only else data.high_watermark
-                if room >= ROOM_MIN and entry.offset >= end:
+                if room >= ROOM_MIN and entry.offset >= end and missing is None:
                     entry.watch()
                     del ready[entry]
-                elif found.size:  # its next batch does not fit
+                elif found.size and (missing is None or room < ROOM_MIN):  # its next batch does not fit
                     found.is_full = True
                 if not incremental:
                     found.answers.append((entry, data))

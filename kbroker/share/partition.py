@@ -151,7 +151,7 @@ class SharePartition:
         elif not partition.is_watermark_current:  # rule 20
             self._later(lambda: self._choose_start(stored))
         elif reset in ("earliest", "latest"):
-            self._begin(stored, partition.log.start if reset == "earliest" else partition.high_watermark)
+            self._begin(stored, partition.start if reset == "earliest" else partition.high_watermark)
         else:
             since_ms = max(0, self._context.clock.wall_ms() - duration_ms_of(reset))
             end = partition.high_watermark
@@ -164,6 +164,8 @@ class SharePartition:
     ) -> None:
         if error is None:
             self._begin(stored, end if found is None else found[0])
+        elif isinstance(error, KafkaError) and error.code is ErrorCode.REQUEST_TIMED_OUT:  # by the bucket
+            self._later(lambda: self._choose_start(stored))
         elif not self.ended:
             self.end(error.code if isinstance(error, KafkaError) else ErrorCode.UNKNOWN_SERVER_ERROR)
 
@@ -264,10 +266,10 @@ class SharePartition:
 
     # -- records
 
-    def available(self, records_max: int, max_bytes: int, *, wait: bool) -> Available:
+    def available(self, records_max: int, max_bytes: int, *, wait: bool, optional: bool = False) -> Available:
         """Measure the batches from the next available record on, within the limits of a fetch."""
         offer = None if self._window is None else self._window.offer(records_max)
-        region = None if offer is None else self._read(offer.first, max_bytes, True, wait)
+        region = None if offer is None else self._read(offer.first, max_bytes, True, wait, optional)
         if offer is None or region is None:
             return Available(0, 0, is_full=False)
         end = self.partition.last_stable_offset if self._reads_committed else self.partition.high_watermark
@@ -282,19 +284,22 @@ class SharePartition:
         at_least_one: bool,
         exact: bool,
         wait: bool,
+        optional: bool = False,
     ) -> Delivery | None:
         """Lock the next records for a member; None if there are none. `exact`: no more than `records_max`.
 
         KafkaError if the log cannot be read. Without `wait`, raises NotCached in place of reading the disk.
+        For NotLoaded and `optional`, see `Partition.read`.
         """
         window, partition = self._window, self.partition
         if window is None or partition.gone is not None:  # `partition_moved` may follow some turns later
             return None
-        if window.start < partition.log.start:
-            window.archive(window.start, partition.log.start - 1)
+        # Rule T17. Only a leader's state surely has the seals that its local start rests on.
+        if partition.is_leader and window.start < partition.start:
+            window.archive(window.start, partition.start - 1)
             self._store_changes(window)
         offer = window.offer(records_max)
-        region = None if offer is None else self._read(offer.first, max_bytes, at_least_one, wait)
+        region = None if offer is None else self._read(offer.first, max_bytes, at_least_one, wait, optional)
         if offer is None or region is None:
             return None
         decided, exact = self._reads_committed, exact or self.config.record_limit_enable
@@ -324,16 +329,19 @@ class SharePartition:
     def _reads_committed(self) -> bool:
         return bool(self.config.share_isolation_level == "read_committed")
 
-    def _read(self, offset: int, max_bytes: int, at_least_one: bool, wait: bool) -> Region | None:
+    def _read(
+        self, offset: int, max_bytes: int, at_least_one: bool, wait: bool, optional: bool
+    ) -> Region | None:
         partition = self.partition
         if offset > partition.log.end:  # a start offset may be set beyond the end
             return None
         return partition.read(
-            max(offset, partition.log.start),
+            max(offset, partition.start),
             max_bytes,
             at_least_one=at_least_one,
             decided=self._reads_committed,
             wait=wait,
+            optional=optional,
         )
 
     def take_back(self, holder: Hashable, acquired: list[Acquired]) -> None:

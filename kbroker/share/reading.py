@@ -11,7 +11,7 @@ from kbroker.protocol.records import CONTROL, TRANSACTIONAL
 from kbroker.replication.partition import Partition
 from kbroker.share.window import Offer
 from kbroker.storage.checks.spot_checks import check_edges
-from kbroker.storage.derived.aborted import AbortedBatches
+from kbroker.storage.derived.aborted import AbortedBatches, AbortedIndex
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.region import Region
 
@@ -46,13 +46,12 @@ def trim(
     """
     wanted, at, size, work = offer.last, offer.first, 0, 0
     skipped: list[tuple[int, int]] = []
-    transactions = partition.log.transactions
-    aborted = AbortedBatches(transactions.aborted) if decided and transactions is not None else None
+    aborted = _aborted_of(partition, region, offer.first) if decided else None
     try:
         for batch in scan.walk(region.file, region.at, region.at + region.size, wait=wait):
             if batch.last >= partition.high_watermark or batch.last < at or (size and batch.base < at):
                 raise scan.Damaged(batch.position, f"a batch has the offsets {batch.base} to {batch.last}")
-            if batch.base > at:
+            if batch.base > at and region.archived is None:  # the CRC of a block covers its offsets
                 _check_gap(partition, region, batch, at)
                 work += GAP_BATCHES
             skip_to = batch.last + 1 if _is_empty(region, batch, aborted) else batch.base
@@ -71,7 +70,17 @@ def trim(
     except OSError as error:
         raise partition.log.unreadable(error) from error
     last = min(at - 1, wanted if exact else offer.bound)
-    return Batches(Region(partition.log, region.file, region.at, size), last, skipped)
+    return Batches(region.first_bytes(size), last, skipped)
+
+
+def _aborted_of(partition: Partition, region: Region, offset: int) -> AbortedBatches | None:
+    if region.archived is None:
+        transactions = partition.log.transactions
+        return None if transactions is None else AbortedBatches(transactions.aborted)
+    index = AbortedIndex()
+    for each in region.archived.aborted_from(offset):  # rule T13
+        index.add(each)
+    return AbortedBatches(index)
 
 
 def _is_empty(region: Region, batch: scan.BatchHeader, aborted: AbortedBatches | None) -> bool:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from kbroker.client.isolation import READ_COMMITTED, aborted_batches, level_of
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config import Settings
-from kbroker.errors import DiskFailed
+from kbroker.errors import DiskFailed, NotLoaded
 from kbroker.model import host_port
 from kbroker.net.loop import LoopClock, new_loop
 from kbroker.net.threads import LoopThreads
@@ -50,6 +50,7 @@ TIMEOUT_MS = int(CALL_SECONDS_MAX * 1000)
 # A turn takes milliseconds; whoever waits for its log lines does not wait for a loop that stands still.
 TURN_SECONDS_MAX = 1.0
 READ_BYTES = 1 << 20  # of a partition at a time: others are served in between
+LOAD_PAUSE_SECONDS = 0.002
 
 
 class BrokerThread:
@@ -223,7 +224,7 @@ class BrokerThread:
         spans = self.call(lambda node: _readable(node, topic, partition, decided=decided))
         for there, offset, end in spans:
             while offset < end:
-                part = self.call(partial(_part, partition=there, offset=offset, decided=decided))
+                part = self.call(partial(_loaded_part, partition=there, offset=offset, decided=decided))
                 if part is None:
                     break
                 page: list[Record] = []
@@ -276,8 +277,21 @@ def _readable(node: Node, topic: str, only: int | None, *, decided: bool) -> lis
         if partition is None:
             raise KeyError(f"topic {topic!r} has no partition {index}")
         end = partition.last_stable_offset if decided else partition.high_watermark
-        found.append((partition, partition.log.start, end))
+        found.append((partition, partition.start, end))
     return found
+
+
+async def _loaded_part(
+    node: Node, *, partition: Partition, offset: int, decided: bool
+) -> tuple[memoryview, list[tuple[int, int]]] | None:
+    """Read as `_part` does, and wait for records that are in the bucket. The caller has a time limit."""
+    while True:
+        try:
+            return _part(node, partition=partition, offset=offset, decided=decided)
+        except NotLoaded as missing:
+            if missing.is_lost:
+                raise missing.error() from None
+        await asyncio.sleep(LOAD_PAUSE_SECONDS)
 
 
 def _part(
@@ -286,13 +300,13 @@ def _part(
     """Read whole batches, from the one that holds `offset`. With `decided`, name their aborted transactions too."""
     if node.partitions.get(*partition.tp) is not partition:
         raise KeyError(f"there is no topic {partition.tp.topic!r}")  # deleted meanwhile
-    offset = max(offset, partition.log.start)
+    offset = max(offset, partition.start)
     region = partition.read(offset, READ_BYTES, at_least_one=True, decided=decided)
     if region is None:
         return None
     view = memoryview(bytearray(region.size))
-    region.file.read_into(view, region.at)
     aborted = partition.aborted_in(offset, region) if decided else []
+    region.skip(region.file.read_into(view, region.at))
     return view, [(each.producer_id, each.first) for each in aborted]
 
 

@@ -9,6 +9,7 @@ from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.cooperative import Queue
 from kbroker.seams import Clock, Threads
+from kbroker.tiering.reads import ArchiveReads
 from kbroker.tiering.trims import Trims
 
 
@@ -23,3 +24,4 @@ class TieringContext:
     clock: Clock
     threads: Threads  # for retention's requests to the bucket
     queue: Queue
+    reads: ArchiveReads

@@ -3,24 +3,55 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TypeVar
 
 from kbroker.cluster.archive import Archive, Trim
-from kbroker.cooperative import PAUSE, Done, Steps, as_long_as
-from kbroker.errors import KafkaError
+from kbroker.cooperative import PAUSE, Done, Event, Queue, Steps, as_long_as
+from kbroker.errors import KafkaError, NotLoaded
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
+from kbroker.storage.segments.lookup import Blocking, OffsetAtTime, Search
+from kbroker.storage.segments.region import Region
 from kbroker.storage.segments.scan import Damaged
 from kbroker.tiering import log_restart
 from kbroker.tiering.context import TieringContext
+from kbroker.tiering.epochs import ArchivedEpochs
+from kbroker.tiering.reads import gap_until
 from kbroker.tiering.retention import TierRetention
+from kbroker.tiering.search import ArchiveSearch
 
 logger = logs.get_logger("tiering")
+
+
+T = TypeVar("T")
+
+# The usual limit of a wait for a load. The caller tries again, and finds the load further on.
+LOAD_SECONDS_MAX = 5.0
+
+
+class _Moved:
+    """A watcher that wakes a job."""
+
+    def __init__(self, queue: Queue) -> None:
+        self.event = Event(queue)
+
+    def partition_moved(self) -> None:
+        self.event.set()
 
 
 class PartitionTier:
     """Lasts while its partition is hosted and tiered. The cluster's state owns the archive."""
 
-    __slots__ = ("_context", "_key", "_partition", "_restarting_in", "_retention", "sealing_problem")
+    __slots__ = (
+        "_context",
+        "_epochs",
+        "_key",
+        "_logged_gap",
+        "_partition",
+        "_restarting_in",
+        "_retention",
+        "sealing_problem",
+    )
 
     def __init__(self, context: TieringContext, partition: Partition) -> None:
         self._context = context
@@ -28,6 +59,8 @@ class PartitionTier:
         self._key = partition.topic_id, partition.tp.partition
         self._retention = TierRetention(context, partition)
         self._restarting_in: int | None = None  # the leader epoch of a restart that has not ended
+        self._epochs = ArchivedEpochs(context.reads.manifests, partition)
+        self._logged_gap = -1  # its first offset
         self.sealing_problem = ""
 
     @property
@@ -48,6 +81,66 @@ class PartitionTier:
         if problem and not self.sealing_problem:
             logger.warning("records not tiered", partition=str(self._partition.tp), why=problem)
         self.sealing_problem = problem
+
+    # -- reading
+
+    def read(
+        self, offset: int, up_to: int, max_bytes: int, *, at_least_one: bool, optional: bool
+    ) -> Region | None:
+        """Read below the local start. NotLoaded."""
+        partition, archive = self._partition, self.archive
+        if offset < archive.end:
+            return self._context.reads.read(
+                partition,
+                archive,
+                offset,
+                self._load_ended,
+                up_to=up_to,
+                max_bytes=max_bytes,
+                at_least_one=at_least_one,
+                optional=optional or (max_bytes <= 0 and not at_least_one),
+            )
+        if self._logged_gap != archive.end:  # rule T23
+            self._logged_gap = archive.end
+            logger.warning(
+                "readers skip offsets that neither the archive nor the log has",
+                partition=str(partition.tp),
+                offsets=f"{archive.end}-{partition.log.start - 1}",
+            )
+        return gap_until(partition, partition.log.start, max_bytes, at_least_one=at_least_one)
+
+    def _load_ended(self, value: object, error: BaseException | None) -> None:
+        self._partition.call_watchers()
+
+    def search(
+        self, timestamp: int | None, up_to: int, local: OffsetAtTime | None, blocking: Blocking
+    ) -> Search:
+        """Complete a search of the local log with the records below `up_to`."""
+        return ArchiveSearch(self._context, self.archive, timestamp, up_to, blocking).run(local)
+
+    def epoch_at(self, offset: int) -> int:
+        """Return the leader epoch of a record below the local start. NotLoaded."""
+        return self._epochs.epoch_at(self.archive, offset)
+
+    def end_of_epoch(self, epoch: int) -> tuple[int, int]:
+        """Return the largest epoch up to `epoch`, and its end. NotLoaded."""
+        return self._epochs.end_of(self.archive, epoch)
+
+    def when_loaded(self, read: Callable[[], T], deadline: float | None = None) -> Steps[T]:
+        """Repeat `read` whenever the partition moves, until it raises no NotLoaded. KafkaError at the deadline."""
+        clock, watcher = self._context.clock, _Moved(self._context.queue)
+        end, is_over = clock.monotonic() + LOAD_SECONDS_MAX if deadline is None else deadline, False
+        try:
+            while True:
+                try:
+                    return read()
+                except NotLoaded as missing:
+                    if is_over or clock.monotonic() >= end:
+                        raise missing.error() from None
+                self._partition.watch(watcher)
+                is_over = not (yield from watcher.event.wait(end - clock.monotonic()))
+        finally:
+            self._partition.unwatch(watcher)
 
     # -- deleting
 

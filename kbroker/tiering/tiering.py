@@ -9,6 +9,7 @@ from kbroker.cooperative import JobGroup, Queue
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
 from kbroker.tiering.context import TieringContext
+from kbroker.tiering.reads import ArchiveReads
 from kbroker.tiering.tier import PartitionTier
 from kbroker.tiering.trims import Trims
 
@@ -32,7 +33,9 @@ class Tiering:
         self._jobs = JobGroup(queue)
         pool = threads.pool("archive-expiry", RETENTION_THREADS, low_priority=True)
         trims = Trims(cluster, self._jobs, queue)
-        self._context = TieringContext(store, trims, cluster.state, settings, clock, pool, queue)
+        reads = ArchiveReads(store, settings=settings, clock=clock, threads=threads, queue=queue)
+        self.counters = reads.counters
+        self._context = TieringContext(store, trims, cluster.state, settings, clock, pool, queue, reads)
 
     def tier_of(self, partition: Partition) -> PartitionTier:
         """Return a new tier for a partition."""
@@ -41,3 +44,4 @@ class Tiering:
     def stop(self) -> None:
         """Give up what is under way."""
         self._jobs.cancel()
+        self._context.reads.stop()

@@ -7,7 +7,7 @@ changes. It is answered after the first read for which one of these holds (`_Fet
 
 - The read has found `min_bytes` of records.
 - Waiting would add nothing, because any partition's records end at one of the request's byte limits, or with a closed
-  segment.
+  segment or a block of an archive.
 - The client must act: a partition has an error, a diverging epoch, or a replica nearer to the client.
 - The time is over. `max_wait_ms` counts from the first read that found too little, and is cut to a minute.
   A request without partitions does not wait.
@@ -18,6 +18,9 @@ Three cases differ:
 - When the session's next request arrives on another connection, the waiting one is answered at once with what is there.
 - When over 1,000 partitions of a session move at once, a request that began with few is answered without records,
   because it cannot pause while it reads. The client's next request can pause, and reads them.
+
+A partition that waits for a block of its archive has no records, and moves when the block arrives. A lost block is an error
+only once the time is over, because clients ask again at once.
 
 A client beyond its quota is answered at the same moment, but without records. It finds them with its next request.
 
@@ -299,9 +302,16 @@ class _Fetch(WaitingRequest, Reader):
 
     def _read(self, entries: list[SessionPartition], found: ReadResult, *, wait: bool) -> None:
         """Add these partitions to `found`. If the request may have to wait, watch them before they can move."""
-        partitions = self._services.partitions
+        partitions, step = self._services.partitions, self._step
+        is_last = self._wait_ms <= 0 or (step is not None and step.is_over)
         self._session.read(
-            entries, found, partitions, self._max_bytes, incremental=self._incremental, wait=wait
+            entries,
+            found,
+            partitions,
+            self._max_bytes,
+            incremental=self._incremental,
+            wait=wait,
+            is_last=is_last,
         )
         if self._session.ready and not self.is_enough(found):
             for entry in entries:

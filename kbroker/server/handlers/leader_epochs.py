@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Work
-from kbroker.errors import KafkaError
+from contextlib import suppress
+from functools import partial
+
+from kbroker.cooperative import Steps
+from kbroker.errors import ErrorCode, KafkaError, NotLoaded
 from kbroker.protocol.messages.list_offsets import (
     EpochEndOffset,
     OffsetForLeaderEpochRequest,
@@ -17,25 +20,48 @@ from kbroker.server.large_requests import each_partition
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
+# A request waits so long for the manifests that have the epochs before its local logs.
+MANIFESTS_SECONDS_MAX = 5.0
+
 
 def handle_offset_for_leader_epoch(
     services: Services, call: Call, request: OffsetForLeaderEpochRequest
-) -> Work[OffsetForLeaderEpochResponse]:
+) -> Steps[OffsetForLeaderEpochResponse]:
     """OffsetForLeaderEpoch: v2-4.
 
     Only the leader answers, and only a client that names no leader epoch (-1) or the current one.
     v2 current leader epoch (KIP-320) · v3 replica id (KIP-392) · v4 flexible
     """
+    loading: list[Steps[None]] = []
+    deadline = services.clock.monotonic() + MANIFESTS_SECONDS_MAX
+
+    def begin(topic: str, asked: OffsetForLeaderPartition) -> EpochEndOffset:
+        answer = EpochEndOffset(partition=asked.partition)
+        try:
+            _fill(services, call, topic, asked, answer)
+        except NotLoaded:
+            tier = services.partitions.hosted(topic, asked.partition).tier
+            assert tier is not None
+            answer.error_code = ErrorCode.KAFKA_STORAGE_ERROR  # until it is filled; clients ask again
+            loading.append(tier.when_loaded(partial(_fill, services, call, topic, asked, answer), deadline))
+        return answer
+
     topics = yield from each_partition(
         request.topics,
         lambda topic: topic.partitions,
-        lambda topic, asked: _answer(services, call, topic.topic, asked),
+        lambda topic, asked: begin(topic.topic, asked),
         lambda topic, answers: OffsetForLeaderTopicResult(topic=topic.topic, partitions=answers),
     )
+    for steps in loading:
+        with suppress(KafkaError):
+            yield from steps
+        yield 1
     return OffsetForLeaderEpochResponse(topics=topics)
 
 
-def _answer(services: Services, call: Call, topic: str, asked: OffsetForLeaderPartition) -> EpochEndOffset:
+def _fill(
+    services: Services, call: Call, topic: str, asked: OffsetForLeaderPartition, answer: EpochEndOffset
+) -> None:
     try:
         if not call.allows(Resource.TOPIC, topic):
             raise denial(Resource.TOPIC)
@@ -44,6 +70,9 @@ def _answer(services: Services, call: Call, topic: str, asked: OffsetForLeaderPa
         if asked.leader_epoch > partition.leader_epoch:  # the consumer may have read from a successor
             services.partitions.check_lease(partition)
     except KafkaError as error:
-        return EpochEndOffset(error_code=error.code, partition=asked.partition)
-    epoch, end = partition.end_of_epoch(asked.leader_epoch)
-    return EpochEndOffset(partition=asked.partition, leader_epoch=epoch, end_offset=end)
+        answer.error_code = error.code
+    else:
+        answer.leader_epoch, answer.end_offset = (partition.tier or partition).end_of_epoch(
+            asked.leader_epoch
+        )
+        answer.error_code = ErrorCode.NONE

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
+from math import inf
 
-from kbroker.cooperative import Awaited, Steps, counted
+from kbroker.cooperative import TIMED_OUT, Awaited, Steps, counted, fan_out, with_timeout
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.list_offsets import (
     ListOffsetsPartition,
@@ -14,6 +16,7 @@ from kbroker.protocol.messages.list_offsets import (
     ListOffsetsTopicResponse,
 )
 from kbroker.replication.partition import Partition
+from kbroker.replication.time_search import ARCHIVE_SECONDS_MAX
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.readable_end import WhenReadable, is_behind
@@ -35,6 +38,11 @@ READ_COMMITTED = 1
 
 UNKNOWN = -1
 
+# The tiered partitions of one request that may wait for the bucket at a time.
+TIERED_AT_ONCE = 10
+# The earliest offset waits so long for its leader epoch, which a manifest has. Then it goes without one (rule T12).
+EPOCH_SECONDS_MAX = 0.5
+
 
 # Special timestamps whose answer does not depend on the log's end.
 NOT_OF_THE_END = (EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD)
@@ -47,8 +55,8 @@ def handle_list_offsets(
 
     latest is the high watermark; a time gives the first offset with that timestamp or a later one, or -1. For
     read_committed the last stable offset takes the watermark's place, and records beyond it are not there. Answered when
-    the high watermark has passed what the log holds now: records that were answered before are in it. Nothing is
-    tiered here: the earliest local offset is the log's start, the latest tiered one unknown.
+    the high watermark has passed what the log holds now: records that were answered before are in it.
+    Searches cover tiered records, and end with REQUEST_TIMED_OUT if they need a bucket that does not answer.
     v2 isolation · v4 leader epochs (KIP-320) · v6 flexible · v7 max timestamp (KIP-734) · v8 earliest local (KIP-405) ·
     v9 latest tiered (KIP-1005) · v10 timeout (KIP-1075) · v11 earliest pending upload (KIP-1023)
     """
@@ -66,19 +74,36 @@ def handle_list_offsets(
         if there.value is not None:
             raise there.value
     response = ListOffsetsResponse()
-    decided = request.isolation_level == READ_COMMITTED
+    began = services.clock.monotonic()
+    tiered: list[Steps[None]] = []
     for topic in request.topics:
         times = yield from counted(asked.partition_index for asked in topic.partitions)
         answers: list[ListOffsetsPartitionResponse] = []
         response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=answers))
         for asked in topic.partitions:
             double = times[asked.partition_index] > 1
-            answers.append(
-                (yield from _answer(services, call, topic.name, asked, decided=decided, double=double))
-            )
-            yield 1
+            answers.append(ListOffsetsPartitionResponse(partition_index=asked.partition_index))
+            steps = _answer(services, call, request, topic.name, asked, answers[-1], began, double=double)
+            if services.partitions.tiering is not None and _is_tiered(services, topic.name, asked):
+                tiered.append(steps)
+                yield 1
+            else:
+                yield from steps
         yield 1
+    if tiered:
+        queue = services.directory.queue.scheduler.requests
+        try:
+            yield fan_out(iter(tiered), min(len(tiered), TIERED_AT_ONCE), queue)
+        finally:
+            tiered.clear()  # the jobs of a cancelled wait would go on
     return response
+
+
+def _is_tiered(services: Services, topic: str, asked: ListOffsetsPartition) -> bool:
+    with suppress(KafkaError):  # the answer will say it
+        partition = services.partitions.get(topic, asked.partition_index)
+        return partition is not None and partition.tier is not None
+    return False
 
 
 def _if_behind(services: Services, topic: str, asked: ListOffsetsPartition) -> Partition | None:
@@ -92,9 +117,16 @@ def _if_behind(services: Services, topic: str, asked: ListOffsetsPartition) -> P
 
 
 def _answer(
-    services: Services, call: Call, topic: str, asked: ListOffsetsPartition, *, decided: bool, double: bool
-) -> Steps[ListOffsetsPartitionResponse]:
-    answer = ListOffsetsPartitionResponse(partition_index=asked.partition_index)
+    services: Services,
+    call: Call,
+    request: ListOffsetsRequest,
+    topic: str,
+    asked: ListOffsetsPartition,
+    answer: ListOffsetsPartitionResponse,
+    began: float,
+    *,
+    double: bool,
+) -> Steps[None]:
     try:
         if not call.allows(Resource.TOPIC, topic):
             raise denial(Resource.TOPIC)
@@ -104,7 +136,7 @@ def _answer(
         partition.check_epoch(asked.current_leader_epoch)
         if asked.timestamp not in NOT_OF_THE_END:
             services.partitions.check_lease(partition)
-        found = yield from _find(services, partition, asked.timestamp, call.version, decided=decided)
+        found = yield from _find(services, request, partition, asked.timestamp, call.version, began)
     except KafkaError as error:
         answer.error_code = error.code
     else:
@@ -112,11 +144,16 @@ def _answer(
             answer.offset, answer.timestamp, epoch = found
             if call.version >= FIRST_WITH_EPOCHS:
                 answer.leader_epoch = epoch
-    return answer
+    yield 1
 
 
 def _find(
-    services: Services, partition: Partition, timestamp: int, version: int, *, decided: bool
+    services: Services,
+    request: ListOffsetsRequest,
+    partition: Partition,
+    timestamp: int,
+    version: int,
+    began: float,
 ) -> Steps[OffsetAtTime | None]:
     """Return offset, timestamp and leader epoch for `timestamp`; None if there is no such record."""
     if timestamp < EARLIEST and version < FIRST_VERSION_WITH.get(timestamp, 1 << 15):
@@ -124,18 +161,45 @@ def _find(
     if timestamp not in NOT_OF_THE_END and not partition.is_watermark_current:  # rule 20, KIP-207
         known = version >= FIRST_WITH_OFFSET_NOT_AVAILABLE
         raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE if known else ErrorCode.LEADER_NOT_AVAILABLE)
-    log = partition.log
+    decided = request.isolation_level == READ_COMMITTED
     end = partition.last_stable_offset if decided else partition.high_watermark
     if timestamp == LATEST:
         return end, UNKNOWN, partition.leader_epoch
-    if timestamp in (EARLIEST, EARLIEST_LOCAL):
-        return log.start, UNKNOWN, partition.epoch_at(log.start)
-    if timestamp in (LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
-        return None
-    search: Awaited[OffsetAtTime | None] = Awaited()
+    if timestamp in NOT_OF_THE_END:
+        return (yield from _boundary(partition, timestamp, began))
     if timestamp == MAX_TIMESTAMP:  # as Kafka answers: not the newest one of those that may be read
-        services.partitions.searches.find(partition, None, partition.high_watermark, search.resume)
+        search = partial(services.partitions.searches.find, partition, None, partition.high_watermark)
     else:
-        services.partitions.searches.find(partition, timestamp, end, search.resume)
-    found = yield from search
+        search = partial(services.partitions.searches.find, partition, timestamp, end)
+    seconds = inf
+    if partition.tier is not None:
+        limit = request.timeout_ms * 0.001 if request.timeout_ms > 0 else inf
+        seconds = began + min(limit, ARCHIVE_SECONDS_MAX) - services.clock.monotonic()
+    if seconds <= 0 or (found := (yield with_timeout(services.clock, seconds, search))) is TIMED_OUT:
+        raise KafkaError(ErrorCode.REQUEST_TIMED_OUT)
     return found if found is not None and found[0] < end else None
+
+
+def _boundary(partition: Partition, timestamp: int, began: float) -> Steps[OffsetAtTime | None]:
+    """Return the start of the partition or of its local log, or the end of its archive."""
+    tier, offset = partition.tier, partition.start
+    if timestamp in (LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
+        if tier is None or tier.archive.manifest is None:
+            return None
+        offset = tier.archive.end
+        if timestamp == LATEST_TIERED:
+            return offset - 1, UNKNOWN, tier.archive.last_epoch
+    elif timestamp == EARLIEST and tier is not None:
+        with suppress(KafkaError):
+            return (yield from tier.when_loaded(partial(_earliest, partition), began + EPOCH_SECONDS_MAX))
+        partition.check_epoch(-1)
+        return partition.start, UNKNOWN, UNKNOWN
+    offset = max(offset, partition.log.start)
+    return offset, UNKNOWN, partition.epoch_at(offset)
+
+
+def _earliest(partition: Partition) -> OffsetAtTime:
+    partition.check_epoch(-1)  # one that was dropped meanwhile has no tier, and knows only its local start
+    tier, start = partition.tier, partition.start
+    source = partition if tier is None or start >= partition.log.start else tier
+    return start, UNKNOWN, source.epoch_at(start)

@@ -6,7 +6,7 @@ from functools import partial
 from itertools import islice
 
 from kbroker.cooperative import Work
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, NotLoaded
 from kbroker.net.responses import Slot
 from kbroker.observe import logs
 from kbroker.protocol.messages.share_fetch import (
@@ -125,10 +125,12 @@ class _ShareFetch:
         "_deliveries",
         "_exact",
         "_failed",
+        "_is_loading",
         "_left",
         "_max_bytes",
         "_max_records",
         "_min_bytes",
+        "_not_loaded",
         "_services",
         "_session",
         "_step",
@@ -150,6 +152,8 @@ class _ShareFetch:
         self._answers: dict[ShareKey, SharePartitionData] = {}
         self._deliveries: list[tuple[SharePartition, Delivery]] = []
         self._failed = False  # a partition has an error
+        self._is_loading = False  # this look waits for a load from an archive, so further ones are optional
+        self._not_loaded: set[FollowedPartition] | None = None  # ready, but read in vain since the last move
         self._left = 2  # parts of the response: the acknowledgements, the read, and each proof of leadership
         self._step = ReadStep(services, self, request.max_wait_ms)
         self.slot = Slot()
@@ -181,6 +185,7 @@ class _ShareFetch:
 
     def ready(self) -> None:
         """Look again: a partition may have records."""
+        self._not_loaded = None
         self._step.ready()
 
     def look(self) -> None:
@@ -189,6 +194,7 @@ class _ShareFetch:
         entries = list(islice(session.ready, PARTITIONS_PER_LOOK))
         has_more = len(session.ready) > len(entries)
         not_cached: list[NotCached] = []
+        self._is_loading = False
         if step.is_over or self._min_bytes <= 1 or has_more or self._has_enough(entries, not_cached):
             self._acquire(entries, not_cached)
         if self._deliveries or self._failed:
@@ -204,7 +210,7 @@ class _ShareFetch:
             step.wait_at_most(session.owing_wait_ms)
         else:
             step.wait_for_records()
-        if has_more:
+        if has_more and (self._not_loaded is None or len(self._not_loaded) < len(session.ready)):
             self._services.clock.call_at(self._services.clock.monotonic(), step.ready)
 
     def _owes_acknowledgements(self, entries: list[FollowedPartition]) -> bool:
@@ -228,12 +234,17 @@ class _ShareFetch:
                 share = self._serving(entry)
                 if share is not None:
                     found = share.available(
-                        self._max_records - records, self._max_bytes - size, wait=self._step.waits
+                        self._max_records - records,
+                        self._max_bytes - size,
+                        wait=self._step.waits,
+                        optional=self._is_loading,
                     )
                     size, records = size + found.size, records + found.records
                     if found.is_full or size >= self._min_bytes or records >= self._max_records:
                         return True
                     share.watch(entry)
+            except NotLoaded as missing:
+                self._wait_for_load(entry, missing)
             except NotCached as headers:
                 not_cached.append(headers.with_traceback(None))
             except KafkaError as error:
@@ -255,8 +266,16 @@ class _ShareFetch:
                 if share is None:
                     continue
                 delivery = share.acquire(
-                    member, records, room, at_least_one=is_first, exact=self._exact, wait=self._step.waits
+                    member,
+                    records,
+                    room,
+                    at_least_one=is_first,
+                    exact=self._exact,
+                    wait=self._step.waits,
+                    optional=self._is_loading,
                 )
+            except NotLoaded as missing:
+                self._wait_for_load(entry, missing)
             except NotCached as headers:
                 not_cached.append(headers.with_traceback(None))
             except KafkaError as error:
@@ -270,6 +289,17 @@ class _ShareFetch:
                     share.watch(entry)
                     continue
             ready[entry] = None
+
+    def _wait_for_load(self, entry: FollowedPartition, missing: NotLoaded) -> None:
+        """Watch a partition whose records are in its archive. A lost object is an error once the time is over."""
+        if self._not_loaded is None:
+            self._not_loaded = set()
+        self._not_loaded.add(entry)
+        self._is_loading = self._is_loading or not missing.failure
+        if missing.is_lost and self._step.is_over:
+            self._refuse(entry.key, ErrorCode.KAFKA_STORAGE_ERROR)
+        elif entry.share is not None:
+            entry.share.watch(entry)
 
     def _serving(self, entry: FollowedPartition) -> SharePartition | None:
         if not self._call.allows(Resource.TOPIC, entry.key.topic_id):

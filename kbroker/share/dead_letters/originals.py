@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from kbroker.cooperative import Steps, Threads, Work, in_thread
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
@@ -47,6 +48,7 @@ class Originals:
         self._decompressed_max = decompressed_max
         self._batches: deque[RecordBatch] = deque()  # that were read and not passed yet
         self._records: _Records | None = None  # of the first of them
+        self._is_archived = False  # they come from an archive, whose gaps are no damage
 
     def read(self, offset: int) -> Steps[KeyAndValue | None]:
         """Return a record's key and value; None if retention or compaction has removed it.
@@ -59,10 +61,11 @@ class Originals:
             self._records = None
         if not batches:
             yield from self._read_batches(offset)
-        if offset < log.start:
+        self._check()
+        if offset < self._partition.start:
             return None
         if not batches or offset < batches[0].base_offset:
-            if not log.may_have_gaps:
+            if not (log.may_have_gaps or (batches and self._is_archived)):
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log.tp} lacks offset {offset}")
             return None
         if self._records is None:
@@ -74,6 +77,12 @@ class Originals:
         log = self._partition.log
         region = yield from self._find(offset)
         if region is None:
+            return
+        self._is_archived = region.archived is not None
+        if self._is_archived:  # in memory, and checked by its load
+            data = memoryview(bytearray(region.size))
+            region.skip(region.file.read_into(data, region.at))
+            self._batches.extend(split_batches(data))
             return
         try:
             found = yield in_thread(self._threads, _checked_batches, region)
@@ -91,19 +100,22 @@ class Originals:
     def _find(self, offset: int) -> Steps[Region | None]:
         partition, loads = self._partition, 0
         while True:
-            self._check()
-            if offset < partition.log.start:
-                return None
-            if offset >= partition.high_watermark:  # rule 20: a new leader's may be behind
-                raise KafkaError(
-                    ErrorCode.OFFSET_NOT_AVAILABLE, f"{partition.tp} ends before offset {offset}"
-                )
+            read = partial(self._region_at, offset, wait=loads >= LOADS_MAX)
             try:
-                return partition.read(offset, READ_BYTES, at_least_one=True, wait=loads >= LOADS_MAX)
+                return read() if partition.tier is None else (yield from partition.tier.when_loaded(read))
             except scan.NotCached as headers:
                 loads += 1
                 with suppress(OSError):  # the loop meets the error again
                     yield in_thread(self._threads, headers.load)
+
+    def _region_at(self, offset: int, *, wait: bool) -> Region | None:
+        partition = self._partition
+        self._check()
+        if offset < partition.start:
+            return None
+        if offset >= partition.high_watermark:  # rule 20: a new leader's may be behind
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, f"{partition.tp} ends before offset {offset}")
+        return partition.read(offset, READ_BYTES, at_least_one=True, wait=wait)
 
     def _decompressed(self, batch: RecordBatch) -> Steps[bytes | memoryview]:
         if batch.codec == compression.NONE or batch.is_emptied:

@@ -125,7 +125,7 @@ def _first_since(
         at = index.floor(max(segment.times.floor(timestamp), start - segment.base))
         while batch := (yield from _next_batch(segment.file, at, up_to, timestamp, blocking)):
             if batch.last >= start and (
-                found := (yield from _record_in(segment.file, batch, timestamp, start, bytes_max, blocking))
+                found := (yield from record_in(segment.file, batch, timestamp, start, bytes_max, blocking))
             ):
                 return found if found[0] < up_to else None
             at = batch.position + batch.size
@@ -153,7 +153,7 @@ def _newest(
     at = (yield from _load(log, where, blocking)).floor(offset - where.base)
     while batch := (yield from _next_batch(where.file, at, offset + 1, newest, blocking)):
         if batch.last == offset:
-            return (yield from _record_in(where.file, batch, newest, 0, bytes_max, blocking))
+            return (yield from record_in(where.file, batch, newest, 0, bytes_max, blocking))
         at = batch.position + batch.size
         yield 1
     return None
@@ -214,7 +214,7 @@ def _quietly(load: Callable[[], None]) -> None:
         load()
 
 
-def _record_in(
+def record_in(
     file: File, header: scan.BatchHeader, timestamp: int, start: int, bytes_max: int, blocking: Blocking
 ) -> Search:
     """Find the first record in the batch, from offset `start` on, whose timestamp is at or after `timestamp`."""

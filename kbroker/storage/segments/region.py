@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kbroker.storage.segments.segment_file import SegmentFile
 
 if TYPE_CHECKING:
+    from kbroker.cooperative import Resume
     from kbroker.seams import File
+    from kbroker.storage.derived.aborted import AbortedTxn
     from kbroker.storage.segments.index_cache import IndexCache
     from kbroker.storage.segments.segment import Segment
 
@@ -27,10 +29,23 @@ class TruncatableLog(Protocol):
     def hole_met(self, segment: Segment, offset: int, next_base: int) -> None: ...
 
 
-class Region:
-    """Whole batches in a segment file, to be read when they are sent."""
+class Archived(Protocol):
+    """The file of a region that comes from an archive: a block in memory, which may be evicted in a later turn."""
 
-    __slots__ = ("at", "file", "is_final", "is_full", "log", "size", "truncations")
+    def piece(self, at: int, size: int) -> memoryview | None:
+        """Return these bytes without a copy. None: call `reload`."""
+
+    def reload(self, done: Resume) -> None: ...
+
+    def sent(self, at: int, size: int) -> None: ...
+
+    def aborted_from(self, offset: int) -> list[AbortedTxn]: ...
+
+
+class Region:
+    """Whole batches in a segment file or an archive's block, to be read when they are sent."""
+
+    __slots__ = ("archived", "at", "file", "is_final", "is_full", "log", "size", "truncations")
 
     def __init__(self, log: TruncatableLog, file: File, at: int, size: int, *, is_full: bool = False) -> None:
         self.log = log
@@ -41,6 +56,7 @@ class Region:
         self.is_full = is_full
         self.truncations = log.truncations
         self.is_final = False  # committed in a log without other replicas, so no leader has them cut
+        self.archived: Archived | None = None
 
     def __len__(self) -> int:
         return self.size
@@ -49,8 +65,20 @@ class Region:
         """Take note that these bytes are committed, and that their log has no other replica."""
         self.is_final = True
 
+    def mark_archived(self, archived: Archived) -> None:
+        """Take note that the file is a block of an archive."""
+        self.archived = archived
+
+    def first_bytes(self, size: int) -> Region:
+        """Return a region of the first `size` bytes."""
+        region = Region(self.log, self.file, self.at, size)
+        region.archived = self.archived
+        return region
+
     def skip(self, size: int) -> None:
         """Leave out the first `size` bytes: they have been sent."""
+        if self.archived is not None:
+            self.archived.sent(self.at, size)
         self.at += size
         self.size -= size
 

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 
+from kbroker.cooperative import Awaited
 from kbroker.errors import KafkaError
 from kbroker.groups.coordinator import MINUTE_MS
 from kbroker.groups.group_shard import HostedGroup
 from kbroker.replication.partition import Partition
 from kbroker.server.services import Services
-from kbroker.storage.segments.lookup import find_now
+from kbroker.storage.segments.lookup import OffsetAtTime, find_now
 from kbroker.testing.faults.script import Advance
 from kbroker.transactions.hosted import HostedId
 from kbroker.transactions.machine import Status
@@ -35,7 +36,7 @@ async def advance(services: Services, advances: list[Advance], age_ms: int) -> N
         await _until_idle(each)
     for partition in services.partitions:
         partition.log.producers.expire(oldest_kept_ms(advances, now_ms, settings.producer_id_expiration_ms))
-        await _delete_old_records(partition, advances, now_ms)
+        await _delete_old_records(services, partition, advances, now_ms)
     for hosted in list(services.groups.hosted_groups()):
         await _expire_offsets(services, hosted, advances)
 
@@ -64,21 +65,35 @@ async def _until_idle(hosted: HostedId) -> None:
         await asyncio.sleep(PAUSE_SECONDS)
 
 
-async def _delete_old_records(partition: Partition, advances: list[Advance], now_ms: int) -> None:
-    """Move the log's start to the first record that `retention.ms` keeps."""
-    config, log = partition.config, partition.log
+async def _delete_old_records(
+    services: Services, partition: Partition, advances: list[Advance], now_ms: int
+) -> None:
+    """Move the partition's start to the first record that `retention.ms` keeps."""
+    config = partition.config
     if "delete" not in config.cleanup_policy or config.retention_ms < 0:
         return
-    start, age_ms = log.start, sum(each.age_ms for each in advances)
+    start, age_ms = partition.start, sum(each.age_ms for each in advances)
     # Offsets tell which advances a record has seen: its timestamp is the client's choice.
     for each in advances:
         end, oldest_ms = each.ends.get(_key_of(partition), 0), max(now_ms + age_ms - config.retention_ms, 0)
-        kept = find_now(log, oldest_ms, up_to=end) if start < end else None
+        kept = await _first_since(services, partition, oldest_ms, end) if start < end else None
         start = max(start, end if kept is None else kept[0])
         await _delete_before(partition, start)
         if kept is not None:
             return
         age_ms -= each.age_ms
+
+
+async def _first_since(
+    services: Services, partition: Partition, since_ms: int, end: int
+) -> OffsetAtTime | None:
+    if partition.tier is None:
+        return find_now(partition.log, since_ms, up_to=end)
+    search: Awaited[OffsetAtTime | None] = Awaited()
+    services.partitions.searches.find(partition, since_ms, end, search.resume)
+    while not search.ended:
+        await asyncio.sleep(PAUSE_SECONDS)
+    return search.result()
 
 
 async def _delete_before(partition: Partition, offset: int) -> None:

@@ -1,0 +1,179 @@
+"""Blocks in memory, and the files by which regions refer to them.
+
+A `LoadedBlock` has the bytes. A response may wait for its client for minutes, so its region has only a `BlockFile`, which
+asks the cache for each piece. If the block was evicted meanwhile, the connection has it loaded again.
+"""
+
+from __future__ import annotations
+
+import mmap
+from array import array
+from bisect import bisect_left, bisect_right
+from typing import cast
+
+from kbroker.bucket.archive.manifest import BATCH_HEAD, BATCH_PREFIX_BYTES, Block
+from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.cooperative import Resume
+from kbroker.model import NO_EPOCH
+from kbroker.protocol.records import HEADER_BYTES, NO_TIMESTAMP, seal_batch
+from kbroker.replication.tier import ReadCounters
+from kbroker.seams import File
+from kbroker.storage.derived.aborted import AbortedTxn
+from kbroker.storage.segments.region import Region, TruncatableLog
+from kbroker.tiering.cache import ENTRY_BYTES_MIN, LoadCache
+
+_MAP_FLAGS = mmap.MAP_PRIVATE | getattr(mmap, "MAP_POPULATE", 0)
+
+
+class LoadedBlock:
+    """A block's batches, without those that compaction has emptied: some clients break on them. Never changes."""
+
+    __slots__ = ("_lasts", "_positions", "data", "path", "size")
+
+    def __init__(self, name: str, data: memoryview) -> None:
+        """Index the batches in a writable buffer. A thread calls this."""
+        lasts, positions, at, size = array("q"), array("I", [0]), 0, 0
+        while at < len(data):
+            base, length, delta, _ = BATCH_HEAD.unpack_from(data, at)
+            length += BATCH_PREFIX_BYTES
+            if length > HEADER_BYTES:
+                if size < at:
+                    data[size : size + length] = data[at : at + length]
+                size += length
+                lasts.append(base + delta)
+                positions.append(size)
+            at += length
+        self.path, self.data, self.size = name, data, size
+        self._lasts = lasts  # the last offset of each batch
+        self._positions = positions  # of each batch, and of the end
+
+    def memory_bytes(self) -> int:
+        """Return the size of the buffer and its index."""
+        return len(self.data) + len(self._lasts) * (self._lasts.itemsize + self._positions.itemsize)
+
+    def position_of(self, offset: int) -> int:
+        """Return the position of the first batch that has `offset` or higher ones; `size` if there is none."""
+        return self._positions[bisect_left(self._lasts, offset)]
+
+    def end_within(self, at: int, max_bytes: int, *, at_least_one: bool) -> int:
+        """Return the position behind the batches from position `at` on that fit into `max_bytes`."""
+        count = bisect_right(self._positions, at + max(max_bytes, 0)) - 1
+        return self._positions[count + (at_least_one and self._positions[count] == at)]
+
+    def offset_before(self, position: int) -> int:
+        """Return the last offset of the batch that ends at `position`."""
+        return self._lasts[bisect_left(self._positions, position) - 1]
+
+    def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
+        """Read as from a file."""
+        return _copy(self.data[at : min(at + len(view), self.size)], view)
+
+
+def load_block(store: ArchiveStore, block: Block) -> LoadedBlock:
+    """Read a block from the bucket. A thread calls this."""
+    # A memory map goes back to the system when it is dropped. malloc would keep a budget's worth for each thread.
+    is_small = block.size < ENTRY_BYTES_MIN
+    data = memoryview(bytearray(block.size) if is_small else mmap.mmap(-1, block.size, flags=_MAP_FLAGS))
+    data[:] = store.read_block(block)
+    return LoadedBlock(block.name, data)
+
+
+class _ArchivedFile:
+    """The part of a `seams.File` that the readers of a region use. Only the loop may call it."""
+
+    path = "archive"
+
+    def region(self, log: TruncatableLog, at: int, size: int) -> Region:
+        region = Region(log, cast("File", self), at, size, is_full=True)
+        region.mark_archived(self)
+        return region
+
+    def from_memory(self, at: int, size: int) -> None:
+        return None  # `piece` needs no copy
+
+    def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
+        piece = self.piece(at, len(view))
+        if piece is None:
+            raise OSError("a block of an archive was evicted before it was read")
+        return _copy(piece, view)
+
+    def piece(self, at: int, size: int) -> memoryview | None:
+        raise NotImplementedError
+
+    def reload(self, done: Resume) -> None:
+        done(None, None)
+
+    def sent(self, at: int, size: int) -> None:
+        pass
+
+    def aborted_from(self, offset: int) -> list[AbortedTxn]:
+        return []
+
+
+class BlockFile(_ArchivedFile):
+    """A cached block of `size` bytes, for one region whose last offset is `last`."""
+
+    def __init__(
+        self,
+        cache: LoadCache[Block, LoadedBlock],
+        counters: ReadCounters,
+        key: Block,
+        aborted: tuple[tuple[int, int, int], ...],
+        *,
+        size: int,
+        last: int,
+    ) -> None:
+        self._cache, self._counters, self._key, self._aborted = cache, counters, key, aborted
+        self.size, self._last = size, last
+
+    def piece(self, at: int, size: int) -> memoryview | None:
+        """Return some of the bytes without a copy; None if the block was evicted."""
+        loaded = self._cache.use(self._key)
+        return None if loaded is None else loaded.data[at : min(at + size, self.size)]
+
+    def reload(self, done: Resume) -> None:
+        """Load the evicted block again."""
+        self._cache.load(self._key, lambda _, error: done(None, error and OSError(str(error))))
+
+    def sent(self, at: int, size: int) -> None:
+        """Count bytes that the reader has. After the block's last byte, its memory is free for others."""
+        self._counters.served_bytes += size
+        if at + size == self.size:
+            self._cache.release(self._key)
+
+    def aborted_from(self, offset: int) -> list[AbortedTxn]:
+        """Return the aborted transactions that overlap the region. Their stable offsets are not known."""
+        return [
+            AbortedTxn(producer_id, first, marker, 0)
+            for producer_id, first, marker in self._aborted
+            if marker >= offset and first <= self._last
+        ]
+
+
+class GapFile(_ArchivedFile):
+    """A batch without records, which moves its reader over a gap to offset `end`, as in a compacted log."""
+
+    size = HEADER_BYTES
+
+    def __init__(self, end: int) -> None:
+        self._data = memoryview(
+            seal_batch(
+                b"",
+                0,
+                attributes=0,
+                base_timestamp=NO_TIMESTAMP,
+                max_timestamp=NO_TIMESTAMP,
+                base_offset=end - 1,
+                epoch=NO_EPOCH,
+                last_offset_delta=0,
+            )
+        )
+
+    def piece(self, at: int, size: int) -> memoryview:
+        """Return some of the bytes."""
+        return self._data[at : at + size]
+
+
+def _copy(piece: memoryview, view: memoryview) -> int:
+    view[: len(piece)] = piece
+    return len(piece)

@@ -1,0 +1,58 @@
+"""`ArchivedEpochs`: the leader epochs of one partition below its local start, which only the manifest has (rule T18)."""
+
+from __future__ import annotations
+
+from kbroker.bucket.archive.manifest import Manifest
+from kbroker.cluster.archive import Archive, ObjectRef
+from kbroker.replication.partition import Partition
+from kbroker.storage.derived.epochs import EpochCache
+from kbroker.tiering.cache import LoadCache
+
+
+class ArchivedEpochs:
+    """Keeps the epochs of a manifest until a seal adds another one. Its methods raise NotLoaded."""
+
+    __slots__ = ("_epochs", "_loading", "_manifests", "_partition", "_valid_for")
+
+    def __init__(self, manifests: LoadCache[ObjectRef, Manifest], partition: Partition) -> None:
+        self._manifests, self._partition = manifests, partition
+        self._epochs: EpochCache | None = None
+        self._valid_for = -1, -1  # the partition's leader epoch, and the archive's last one
+        self._loading: ObjectRef | None = None
+
+    def epoch_at(self, archive: Archive, offset: int) -> int:
+        """Return the leader epoch of an archived record."""
+        return archive.last_epoch if archive.last_epoch <= 0 else self._of(archive).epoch_at(offset)
+
+    def end_of(self, archive: Archive, epoch: int) -> tuple[int, int]:
+        """Answer as `Partition.end_of_epoch` does, for the archive and the local log together."""
+        log, local = self._partition.log, self._partition.end_of_epoch(epoch)
+        if archive.manifest is None or archive.start >= log.start or not 0 <= local[1] <= log.start:
+            return local
+        if epoch < archive.last_epoch:
+            return self._of(archive).end_of(epoch, archive.end)
+        if epoch == self._partition.leader_epoch or archive.end < log.start:  # a gap may have had this epoch
+            return epoch, log.start
+        return archive.last_epoch, log.start
+
+    def _of(self, archive: Archive) -> EpochCache:
+        wanted = self._partition.leader_epoch, archive.last_epoch
+        if self._loading is None and (self._epochs is None or self._valid_for != wanted):
+            assert archive.manifest is not None
+            self._epochs, self._valid_for, self._loading = None, wanted, archive.manifest
+            if (cached := self._manifests.get(archive.manifest, self._load_ended)) is not None:
+                self._take(cached)
+        if self._epochs is None:
+            assert self._loading is not None
+            raise self._manifests.not_loaded(self._loading)
+        return self._epochs
+
+    def _take(self, manifest: Manifest | None) -> None:
+        ref, self._loading = self._loading, None
+        if manifest is not None and ref is not None:
+            self._epochs = EpochCache(list(manifest.epochs))
+            self._manifests.release(ref)
+
+    def _load_ended(self, manifest: Manifest | None, error: BaseException | None) -> None:
+        self._take(manifest)
+        self._partition.call_watchers()

@@ -1,0 +1,148 @@
+"""`BlockFinder`: finds the block of an offset, mostly without its manifest.
+
+A decoded manifest or index takes up to 400 KB, so those of a hundred partitions do not fit into their cache. A *lookup*
+therefore keeps an *excerpt*: the next few blocks from its offset on. Readers need a manifest again only at the excerpt's
+end, and not after each seal. An excerpt is valid for one leader epoch, within which an archive's blocks never change.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from uuid import UUID
+
+from kbroker.bucket.archive.manifest import Block, Manifest, count_below
+from kbroker.bucket.store import BucketError
+from kbroker.cluster.archive import Archive, ObjectRef
+from kbroker.cooperative import Queue, Resume, Steps
+from kbroker.errors import NotLoaded
+from kbroker.seams import Clock, Timer
+from kbroker.tiering.cache import IDLE_SECONDS, THREADS, LoadCache
+
+EXCERPT_BLOCKS = 32
+# Beyond these limits, the excerpts that were used least recently are dropped.
+EXCERPTS_BYTES_MAX = 3 << 20
+EXCERPTS_PER_PARTITION_MAX = 128
+# The memory of a decoded block or index entry, and of an aborted transaction or a leader epoch.
+_BLOCK_BYTES = 360
+_TUPLE_BYTES = 170
+
+Leadership = tuple[UUID, int, int]  # topic id, partition, leader epoch
+
+
+def memory_bytes(manifest: Manifest) -> int:
+    """Estimate the size of a decoded manifest."""
+    tuples = len(manifest.epochs) + sum(len(each.aborted) for each in manifest.blocks)
+    return (1 + len(manifest.blocks) + len(manifest.indexes)) * _BLOCK_BYTES + tuples * _TUPLE_BYTES
+
+
+@dataclass(eq=False, frozen=True, slots=True)
+class _Excerpt:
+    """All blocks that have offsets from `first` to below `end`."""
+
+    of: Leadership
+    first: int
+    end: int
+    blocks: tuple[Block, ...]
+    weight: int
+
+
+class BlockFinder:
+    """The excerpts and lookups of one broker."""
+
+    def __init__(self, manifests: LoadCache[ObjectRef, Manifest], *, clock: Clock, queue: Queue) -> None:
+        self._manifests, self._clock, self._queue = manifests, clock, queue
+        self._excerpts: dict[Leadership, list[_Excerpt]] = {}
+        self._used_at: dict[_Excerpt, float] = {}  # the least recently used one is first
+        self._weight = 0
+        self._lookups: dict[tuple[Leadership, int], ObjectRef] = {}  # with the object that each waits for
+        self._timer: Timer | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether another lookup would have to wait for a thread."""
+        return len(self._lookups) >= THREADS
+
+    def find(
+        self, of: Leadership, archive: Archive, offset: int, wake: Resume, *, may_load: bool
+    ) -> Block | int:
+        """Return the first block with `offset` or higher ones, or else the end of a gap that `offset` is in.
+
+        The offset lies within the archive. After NotLoaded, `wake` is called when the lookup has ended, if one has begun.
+        """
+        excerpt = self._excerpt_at(of, offset)
+        if excerpt is None and may_load and (of, offset) not in self._lookups:
+            self._queue.add(self._look_up(of, archive, offset, wake))
+            excerpt = self._excerpt_at(of, offset)
+        if excerpt is None:
+            awaited = self._lookups.get((of, offset))
+            raise NotLoaded() if awaited is None else self._manifests.not_loaded(awaited)
+        del self._used_at[excerpt]
+        self._used_at[excerpt] = self._clock.monotonic()
+        return excerpt.blocks[count_below(excerpt.blocks, offset)] if excerpt.blocks else excerpt.end
+
+    def stop(self) -> None:
+        """Cancel the timer."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _excerpt_at(self, of: Leadership, offset: int) -> _Excerpt | None:
+        for each in reversed(self._excerpts.get(of, ())):
+            if each.first <= offset < each.end:
+                return each
+        return None
+
+    def _look_up(self, of: Leadership, archive: Archive, offset: int, wake: Resume) -> Steps[None]:
+        assert archive.manifest is not None
+        key = of, offset
+        try:
+            found = yield from self._manifest(key, archive.manifest)
+            if (at := count_below(found.indexes, offset)) < len(found.indexes):
+                ref = found.indexes[at].ref
+                del found  # it would stay in memory, outside the budget
+                found = yield from self._manifest(key, ref)
+            at = count_below(found.blocks, offset)
+            blocks = found.blocks[at : at + EXCERPT_BLOCKS]
+            while (weight := memory_bytes(Manifest(blocks=blocks))) > EXCERPTS_BYTES_MAX // 128 and blocks[
+                1:
+            ]:
+                blocks = blocks[: len(blocks) // 2]  # they have many aborted transactions
+            self._keep(_Excerpt(of, offset, blocks[-1].end if blocks else archive.end, blocks, weight))
+        except BucketError:
+            pass  # the cache keeps the error for the next lookup
+        finally:
+            if self._lookups.pop(key, None) is not None:
+                wake(None, None)
+
+    def _manifest(self, key: tuple[Leadership, int], ref: ObjectRef) -> Steps[Manifest]:
+        found = self._manifests.use(ref)
+        if found is None:
+            self._lookups[key] = ref
+            found = yield partial(self._manifests.load, ref)
+        self._manifests.release(ref)
+        return found
+
+    def _keep(self, excerpt: _Excerpt) -> None:
+        while self._used_at and self._weight + excerpt.weight > EXCERPTS_BYTES_MAX:
+            self._drop(next(iter(self._used_at)))
+        own = self._excerpts.setdefault(excerpt.of, [])
+        if len(own) >= EXCERPTS_PER_PARTITION_MAX:
+            self._drop(min(own, key=self._used_at.__getitem__))
+        own.append(excerpt)
+        self._used_at[excerpt] = self._clock.monotonic()
+        self._weight += excerpt.weight
+        if self._timer is None:
+            self._drop_idle()
+
+    def _drop(self, excerpt: _Excerpt) -> None:
+        del self._used_at[excerpt]
+        self._weight -= excerpt.weight
+        self._excerpts[excerpt.of].remove(excerpt)
+        if not self._excerpts[excerpt.of]:
+            del self._excerpts[excerpt.of]
+
+    def _drop_idle(self) -> None:
+        now = self._clock.monotonic()
+        for excerpt in [each for each, at in self._used_at.items() if at + IDLE_SECONDS <= now]:
+            self._drop(excerpt)
+        self._timer = self._clock.call_at(now + IDLE_SECONDS, self._drop_idle) if self._used_at else None

@@ -1,0 +1,150 @@
+"""`ArchiveReads`: serves the records below the local starts of one broker's partitions (rules T13 to T16, and T23).
+
+A read never waits. It returns batches of one cached block, or begins a load and raises `NotLoaded`.
+
+Read-ahead needs no identity of readers. Whoever asks for the block behind one that was read a moment ago is taken to read
+in sequence, and gets more blocks ahead each time. So a seek costs one request, and a reader that pauses gets none ahead.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from kbroker.bucket.archive.manifest import BLOCK_BYTES_MAX, Block, Manifest
+from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.cluster.archive import Archive, ObjectRef
+from kbroker.config import Settings
+from kbroker.cooperative import Places, Queue, Resume
+from kbroker.errors import NotLoaded
+from kbroker.replication.partition import Partition
+from kbroker.replication.throttle import Throttle
+from kbroker.replication.tier import ReadCounters
+from kbroker.seams import Clock, Threads
+from kbroker.storage.segments.region import Region
+from kbroker.tiering.blocks import BlockFile, GapFile, LoadedBlock, load_block
+from kbroker.tiering.cache import HOLD_SECONDS, THREADS, LoadCache, Source
+from kbroker.tiering.finder import BlockFinder, Leadership, memory_bytes
+
+# The memory of blocks that are loading, cached or being sent. Further loads wait.
+BLOCKS_BYTES_MAX = 32 << 20
+# The memory of decoded manifests and indexes.
+MANIFESTS_BYTES_MAX = 6 << 20
+AHEAD_BLOCKS_MAX = 10
+# The blocks whose latest read is remembered. The reader of an older one begins anew without read-ahead.
+RECENT_BLOCKS_MAX = 512
+
+
+def key_of(block: Block) -> Block:
+    """Return a block's key in the cache. Its aborted transactions would take long to hash."""
+    return replace(block, aborted=()) if block.aborted else block
+
+
+def gap_until(partition: Partition, end: int, max_bytes: int, *, at_least_one: bool) -> Region | None:
+    """Return a batch without records that moves a reader to offset `end`, or to the local start if that is lower."""
+    file = GapFile(min(end, partition.log.start))
+    return file.region(partition.log, 0, file.size) if at_least_one or file.size <= max_bytes else None
+
+
+class ArchiveReads:
+    """The caches of one broker, and its read-ahead."""
+
+    def __init__(
+        self, store: ArchiveStore, *, settings: Settings, clock: Clock, threads: Threads, queue: Queue
+    ) -> None:
+        self.counters = ReadCounters()
+        self.blocks: LoadCache[Block, LoadedBlock] = LoadCache(
+            Source(partial(load_block, store), attrgetter("size"), LoadedBlock.memory_bytes),
+            BLOCKS_BYTES_MAX,
+            counters=self.counters,
+            clock=clock,
+            threads=threads.pool("archive-blocks", THREADS),
+            queue=queue,
+            throttle=Throttle(lambda: settings.remote_log_manager_fetch_max_bytes_per_second),
+        )
+        self.manifests: LoadCache[ObjectRef, Manifest] = LoadCache(
+            Source(store.read_manifest, attrgetter("size"), memory_bytes),
+            MANIFESTS_BYTES_MAX,
+            counters=self.counters,
+            clock=clock,
+            threads=threads.pool("archive-manifests", THREADS),
+            queue=queue,
+        )
+        self.searching = Places(THREADS, queue)  # each search by time holds a manifest and a block
+        self._finder = BlockFinder(self.manifests, clock=clock, queue=queue)
+        self._clock = clock
+        # By the end position of a block: the time of its latest read, and the blocks that are loaded ahead of it.
+        self._recent: dict[tuple[Leadership, int], tuple[float, int]] = {}
+
+    def read(
+        self,
+        partition: Partition,
+        archive: Archive,
+        offset: int,
+        wake: Resume,
+        *,
+        up_to: int,
+        max_bytes: int,
+        at_least_one: bool,
+        optional: bool,
+    ) -> Region | None:
+        """Read at an offset within the archive, as `Tier.read` says."""
+        of = *archive.key, partition.leader_epoch
+        block = self._find(of, archive, offset, wake, optional=optional)
+        if isinstance(block, int):
+            return gap_until(partition, block, max_bytes, at_least_one=at_least_one)
+        key = key_of(block)
+        loaded = self.blocks.get(key, wake, optional=optional)
+        if loaded is not None or not optional:
+            self._read_ahead(of, archive, block, min(partition.log.start, archive.end), wake)
+        if loaded is None:
+            raise self.blocks.not_loaded(key)
+        at = loaded.position_of(offset)
+        if at == loaded.size:
+            self.blocks.release(key)
+            return gap_until(partition, block.end, max_bytes, at_least_one=at_least_one)
+        end = min(loaded.end_within(at, max_bytes, at_least_one=at_least_one), loaded.position_of(up_to))
+        if end <= at:
+            return None
+        last = loaded.offset_before(end)
+        file = BlockFile(self.blocks, self.counters, key, block.aborted, size=loaded.size, last=last)
+        return file.region(partition.log, at, end - at)
+
+    def stop(self) -> None:
+        """Give up the loads."""
+        self.blocks.stop()
+        self.manifests.stop()
+        self._finder.stop()
+
+    def _find(
+        self, of: Leadership, archive: Archive, offset: int, wake: Resume, *, optional: bool
+    ) -> Block | int:
+        may_load = not optional or (not self._finder.is_busy and self.blocks.has_spare_room(BLOCK_BYTES_MAX))
+        return self._finder.find(of, archive, offset, wake, may_load=may_load)
+
+    def _read_ahead(self, of: Leadership, archive: Archive, block: Block, end: int, wake: Resume) -> None:
+        with suppress(NotLoaded):  # the next index is on its way
+            for _ in range(self._blocks_ahead(of, block)):
+                found = self._find(of, archive, block.end, wake, optional=True) if block.end < end else end
+                if isinstance(found, int):
+                    return
+                block = found
+                self.blocks.get(key_of(block), _ignore, optional=True)
+
+    def _blocks_ahead(self, of: Leadership, block: Block) -> int:
+        recent, now = self._recent, self._clock.monotonic()
+        before = recent.get((of, block.end_position - block.size))
+        is_next = before is not None and now < before[0] + HOLD_SECONDS
+        count = min(2 * before[1] + 2, AHEAD_BLOCKS_MAX) if before and is_next else 0
+        recent.pop((of, block.end_position), None)
+        recent[of, block.end_position] = now, count
+        if len(recent) > RECENT_BLOCKS_MAX:
+            del recent[next(iter(recent))]
+        return count
+
+
+def _ignore(value: object, error: BaseException | None) -> None:
+    """The waiter of a block that no reader has reached."""

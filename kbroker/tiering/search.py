@@ -1,0 +1,115 @@
+"""`ArchiveSearch`: one search by time in the records that only an archive has (rule T18).
+
+The `max_timestamp` of an archive, an index or a block is only an upper bound: its record may be deleted, or local.
+So bounds choose the blocks to load, and only records give the result. The most promising part is opened first, and the
+search ends when no part can beat the best record so far.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterable
+from functools import partial
+from typing import cast
+
+from kbroker.bucket.archive.manifest import Block, BlockIndex
+from kbroker.bucket.store import BucketError
+from kbroker.cluster.archive import Archive, ObjectRef
+from kbroker.cooperative import TIMED_OUT, Steps, with_timeout
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.replication.time_search import ARCHIVE_SECONDS_MAX
+from kbroker.seams import File
+from kbroker.storage.segments import lookup, scan
+from kbroker.storage.segments.lookup import Blocking, OffsetAtTime, Search
+from kbroker.tiering.blocks import LoadedBlock
+from kbroker.tiering.cache import K, LoadCache, V, is_loss
+from kbroker.tiering.context import TieringContext
+from kbroker.tiering.reads import key_of
+
+
+class ArchiveSearch:
+    """Finds the first record below offset `end` since `timestamp`; without one, the first with the largest timestamp."""
+
+    def __init__(
+        self, context: TieringContext, archive: Archive, timestamp: int | None, end: int, blocking: Blocking
+    ) -> None:
+        self._context, self._archive, self._blocking = context, archive, blocking
+        self._timestamp, self._end = timestamp, end
+        self._deadline = context.clock.monotonic() + ARCHIVE_SECONDS_MAX
+        self._best: OffsetAtTime | None = None
+        self._parts: list[tuple[tuple[int, int], Block | BlockIndex]] = []  # a heap by rank
+
+    def run(self, local: OffsetAtTime | None) -> Search:
+        """Return the archive's record if it beats that of the local log, and else `local`. KafkaError."""
+        archive, self._best = self._archive, local
+        if archive.manifest is not None and self._may_win(archive.start, archive.max_timestamp):
+            yield from self._context.reads.searching.holding(self._search(archive.manifest))
+        return self._best
+
+    def _rank(self, offset: int, timestamp: int) -> tuple[int, int]:
+        return -timestamp if self._timestamp is None else 0, offset
+
+    def _may_win(self, offset: int, timestamp: int) -> bool:
+        if offset >= self._end or timestamp < (self._timestamp or 0):
+            return False
+        return self._best is None or self._rank(offset, timestamp) < self._rank(*self._best[:2])
+
+    def _search(self, root: ObjectRef) -> Steps[None]:
+        blocks = self._context.reads.blocks
+        yield from self._add_parts(root)
+        while self._parts:
+            _, part = heapq.heappop(self._parts)
+            if not self._may_win(part.base, part.max_timestamp):
+                return
+            if isinstance(part, BlockIndex):
+                yield from self._add_parts(part.ref)
+                continue
+            try:
+                yield from self._search_block((yield from self._load(blocks, key_of(part))))
+            except scan.Damaged as error:
+                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{part.name}: {error.why}") from error
+            finally:
+                blocks.release(key_of(part))
+
+    def _add_parts(self, ref: ObjectRef) -> Steps[None]:
+        manifests = self._context.reads.manifests
+        manifest = yield from self._load(manifests, ref)
+        manifests.release(ref)
+        parts: Iterable[Block | BlockIndex] = (*manifest.indexes, *manifest.blocks)
+        for part in parts:
+            if part.end > self._archive.start and self._may_win(part.base, part.max_timestamp):
+                heapq.heappush(self._parts, (self._rank(part.base, part.max_timestamp), part))
+            yield 1
+
+    def _search_block(self, block: LoadedBlock) -> Steps[None]:
+        file, start = cast("File", block), self._archive.start
+        bytes_max = self._context.settings.kbroker_batch_decompressed_bytes_max
+        batches: list[tuple[tuple[int, int], int]] = []  # a heap of ranks and positions
+        for batch in scan.walk(file, block.position_of(start), block.size):
+            if self._may_win(batch.base, batch.max_timestamp):
+                heapq.heappush(batches, (self._rank(batch.base, batch.max_timestamp), batch.position))
+            yield 1
+        while batches:
+            batch = next(scan.walk(file, heapq.heappop(batches)[1], block.size))
+            if not self._may_win(batch.base, batch.max_timestamp):
+                return
+            # As in a local log, a batch's newest record counts as long as a part of that batch is left.
+            since, first = (batch.max_timestamp, 0) if self._timestamp is None else (self._timestamp, start)
+            found = yield from lookup.record_in(file, batch, since, first, bytes_max, self._blocking)
+            if found is not None and self._may_win(*found[:2]):
+                self._best = max(found[0], start), *found[1:]
+            yield 1
+
+    def _load(self, cache: LoadCache[K, V], key: K) -> Steps[V]:
+        clock = self._context.clock
+        while (seconds := self._deadline - clock.monotonic()) > 0:
+            try:
+                value: V = yield with_timeout(clock, seconds, partial(cache.load, key))
+            except BucketError as error:
+                if is_loss(error):
+                    raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from None
+            else:
+                if value is TIMED_OUT:
+                    break
+                return value
+        raise cache.not_loaded(key).error()
