@@ -29,7 +29,9 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.client.retention import find_losses
 from kbroker.client.schemas.registry import Registry
+from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, is_tiered
 from kbroker.errors import KafkaError
+from kbroker.protocol.messages.own import DescribeBackupRequest
 from kbroker.provisioning import acl_names, applying, dead_letters, logins, registry_check
 from kbroker.provisioning.changes import ALLOW_DELETE, Change, Plan, Step
 from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition
@@ -92,6 +94,7 @@ class Provisioner:
 
     async def plan(self) -> Plan:
         """Return the validated changes. Changes nothing. Raises WrongDefinition and SectionRefused."""
+        await self._skip_tiering()
         with self._file.naming_lines():
             plan = await self._compare(self._choices)
             if self._registry is not None and self._registry_origin is not None:
@@ -182,6 +185,20 @@ class Provisioner:
             await self._subjects.read(state)
         self._state = state
         return make_plan(self._wanted, state, choices)
+
+    async def _skip_tiering(self) -> None:
+        """Leave tiering out for a cluster for development that has no bucket."""
+        choices = self._choices
+        is_wanted = any(is_tiered(each.configs) for each in self._wanted.topics)
+        if not (choices.dev and is_wanted) or REMOTE_STORAGE_ENABLE in choices.skip_config:
+            return
+        connection = await self._cluster.any()
+        if (
+            connection.offers(DescribeBackupRequest)
+            and not (await connection.ask(DescribeBackupRequest())).url
+        ):
+            self._choices = replace(choices, skip_config=(*choices.skip_config, REMOTE_STORAGE_ENABLE))
+            self._skipped.append(f"{REMOTE_STORAGE_ENABLE} is skipped: the cluster has no bucket")
 
     def _skip(self, section: str, why: str) -> None:
         if getattr(self._wanted, section):

@@ -199,8 +199,9 @@ def test_changes_outside_the_prefixes_get_one_warning():
     assert [] == warnings(Definitions(), "shop.a")
 
 
-def test_pruning_lifts_no_suspension_of_retention():
-    present = Definitions([Topic("shop.a", 1, 3, {RETENTION_SUSPENDED: "true", "segment.ms": "1"})])
+@pytest.mark.parametrize("config", [RETENTION_SUSPENDED, "remote.storage.enable"])
+def test_pruning_lifts_no_suspension_of_retention_and_ends_no_tiering(config):
+    present = Definitions([Topic("shop.a", 1, 3, {config: "true", "segment.ms": "1"})])
 
     plan = planned(present, topics=[Topic("shop.a")])
 
