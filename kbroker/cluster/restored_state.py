@@ -39,7 +39,7 @@ def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
     """Return a state without the backup's progress and the secrets of configs, and with the defaults of topics.
 
     The configs of single brokers hold private keys, and no restore takes them. Only the fact that there were some stays.
-    A topic that is being restored is left out: a half of it would hide the last point that has all.
+    A topic that is being restored is left out, unless it is tiered. Then it keeps its mark, by which restores pass it over.
     """
     if unfinished := {name for _, name, values in saved.configs if not state_of(values).is_backed_up}:
         saved = _without_topics(saved, unfinished)
@@ -50,6 +50,11 @@ def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
     return replace(saved, configs=configs, backup=BackupProgress(), topic_defaults=topic_defaults(settings))
 
 
+def half_restored(saved: Snapshot) -> set[str]:
+    """Return the topics that a point holds only for the sake of their archives."""
+    return {name for _, name, values in saved.configs if state_of(values).is_half_restored}
+
+
 def _without_topics(saved: Snapshot, names: set[str]) -> Snapshot:
     ids = {topic_id for name, topic_id, _ in saved.topics if name in names}
     by_partition = ("reassignments", "planned", "crowded", "conditions", "tombstone_bounds", "losses")
@@ -57,6 +62,7 @@ def _without_topics(saved: Snapshot, names: set[str]) -> Snapshot:
         saved,
         topics=[each for each in saved.topics if each[0] not in names],
         configs=[each for each in saved.configs if each[0] != ResourceType.TOPIC or each[1] not in names],
+        archives=[each for each in saved.archives if each.topic_id not in ids],
         **{field: [each for each in getattr(saved, field) if each[0] not in ids] for field in by_partition},
     )
 
@@ -121,6 +127,7 @@ def fit(saved: Snapshot, brokers: Mapping[int, Broker]) -> Fitted:
 
     The replicas stay where they were if the brokers have the same ids and racks as before.
     """
+    saved = _without_topics(saved, half_restored(saved))
     is_alike = {each.id: each.rack for each in saved.brokers} == {
         id: each.rack for id, each in brokers.items()
     }

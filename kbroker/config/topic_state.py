@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple
 
+from kbroker.config.tiering import is_tiered
 from kbroker.model import same_cluster_id
 
 RESTORE_SOURCE = "kbroker.restore.source"
@@ -25,6 +26,7 @@ class TopicState(Enum):
     OPEN = "open"
     HELD = "held"  # the mark of a restore names no point, so any records are the topic's own
     RESTORING = "restoring"
+    RESTORING_TIERED = "restoring tiered"  # it is sealed meanwhile, or it would not fit the disks
     FOLLOWING = "following"
     STOPPED = "stopped"  # it cannot be a true copy of its source any more
     CLOSING = "closing"  # a promotion ends its open transactions
@@ -38,11 +40,16 @@ class TopicState(Enum):
     @property
     def is_readable(self) -> bool:
         """Whether consumers and compaction may read the logs."""
-        return self not in (TopicState.HELD, TopicState.RESTORING)
+        return self is not TopicState.HELD and not self.is_half_restored
+
+    @property
+    def is_half_restored(self) -> bool:
+        """Whether a restore fills the topic. No restore takes it from a point: it would hide the last that has all."""
+        return self in (TopicState.RESTORING, TopicState.RESTORING_TIERED)
 
     @property
     def is_backed_up(self) -> bool:
-        """Whether restore points hold the topic. A half-restored one would hide the last point that has all."""
+        """Whether restore points hold the topic. Only points seal records, and keep their objects from the sweep."""
         return self is not TopicState.RESTORING
 
     @property
@@ -90,7 +97,9 @@ def state_of(configs: Mapping[str, str]) -> TopicState:
     """Return the state of a topic with these configs."""
     if restore := configs.get(RESTORE_SOURCE, "").strip():
         number, separator, _ = restore.partition("/")
-        return TopicState.RESTORING if separator and number.isdigit() else TopicState.HELD
+        if not (separator and number.isdigit()):
+            return TopicState.HELD
+        return TopicState.RESTORING_TIERED if is_tiered(configs) else TopicState.RESTORING
     mark = mirror_mark(configs)
     return TopicState.OPEN if mark is None else mark.state
 

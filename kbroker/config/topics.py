@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from kbroker.config.options import BOOLEAN, DOUBLE, INT, LIST, LONG, LONG_MAX, STRING, option, options_of
+from kbroker.config.tiering import REMOTE_STORAGE_ENABLE
 from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE, TopicState, check_mirror_mark, state_of
 
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
@@ -280,7 +281,7 @@ class TopicConfig:
     @property
     def state(self) -> TopicState:
         """The topic's state of restore or mirroring."""
-        return state_of(self.marks)
+        return state_of(self.marks | {REMOTE_STORAGE_ENABLE: str(self.remote_storage_enable)})
 
     def __repr__(self) -> str:
         changed = {name: value for name, value in vars(self).items() if value != _COMPARED.get(name, value)}

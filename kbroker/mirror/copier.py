@@ -181,10 +181,17 @@ class Copier:
         if not self._has_goals:
             return list(self._jobs.values())
         return [
-            job
-            for job in self._jobs.values()
-            if job.is_busy or not (job.is_done or self._has_failed(job, GIVE_UP_SECONDS))
+            job for job in self._jobs.values() if job.is_busy or not (job.is_done or self._is_given_up(job))
         ]
+
+    def _is_given_up(self, job: _Job) -> bool:
+        """A tiered copy that makes room on its disk is waited for: that may take several backups."""
+        makes_room = self._target.name, ErrorCode.THROTTLING_QUOTA_EXCEEDED
+        return (
+            job.error is not None
+            and (job.error.side, job.error.code) != makes_room
+            and self._has_failed(job, GIVE_UP_SECONDS)
+        )
 
     def _has_failed(self, job: _Job, seconds: float) -> bool:
         return job.error is not None and (

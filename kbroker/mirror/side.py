@@ -208,8 +208,7 @@ class Side:
         """Fetch at least one batch from an offset below a partition's end. An offset out of range gives none."""
         place, position = (topic.name, index), Position(topic.id, offset)
         leader = await self.call(Cluster.leader, *place)
-        wait_ms = REMOTE_WAIT_MS if self.name == SOURCE else 0
-        fetched = (await self.fetch(leader, {place: position}, max_bytes, wait_ms=wait_ms)).get(place)
+        fetched = (await self.fetch(leader, {place: position}, max_bytes, wait_ms=REMOTE_WAIT_MS)).get(place)
         if fetched is None:
             raise self.error_at(place, ErrorCode.THROTTLING_QUOTA_EXCEEDED)
         if fetched.error_code not in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from kbroker.client import admin, groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
+from kbroker.config.tiering import is_tiered
 from kbroker.config.topic_state import (
     ADOPTED,
     MIRROR_SOURCE,
@@ -190,6 +191,16 @@ class TopicSync:
             )
         if verdict.state == topics.NEW and "retention.ms" not in configs:
             logger.warning("the source does not tell its retention, so the copy has the target's", topic=name)
+        if (
+            verdict.state == topics.NEW
+            and is_tiered(original.configs)
+            and not (copy and is_tiered(copy.configs))
+        ):
+            logger.warning(
+                "the source is tiered, but the copy keeps all records on the target's disks",
+                topic=name,
+                cure="if they may not fit, set remote.storage.enable=true on the copy",
+            )
         return True
 
     async def _adopt(self, copy: Topic, changes: Mapping[str, str | None]) -> None:

@@ -26,6 +26,7 @@ from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import LogMaintenance
 from kbroker.replication.replicas import Replicas
 from kbroker.retention.disk_retention import DiskRetention
+from kbroker.retention.survey import OFFLOAD_PERCENT
 from kbroker.seams import Clock
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.fetch_sessions import FetchSessions
@@ -33,7 +34,7 @@ from kbroker.server.large_requests import Driver
 from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.quotas.limits import Quotas
-from kbroker.server.services import Services
+from kbroker.server.services import IS_ABOVE_SHARE, Services
 from kbroker.server.share_sessions import ShareSessions
 from kbroker.server.unsupported_clients import UnsupportedClients
 from kbroker.share.shares import Shares
@@ -175,6 +176,7 @@ def build_services(
         controller_counts=membership.controller_counts,
         backup=backup,
     )
+    calls.serve(IS_ABOVE_SHARE, lambda _, answer: answer((_is_above_share(services.disk_retention),)))
     if services.authenticator and services.authorizer:
         services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)
     return services
@@ -197,6 +199,14 @@ def build_background(services: Services, *, compact_in_process: bool = False) ->
             uploads=None if services.backup is None else services.backup.participant,
         ),
     )
+
+
+def _is_above_share(disk_retention: DiskRetention) -> bool:
+    try:
+        space = disk_retention.survey.space()
+    except OSError:  # the directory is gone, which fails it soon
+        return False
+    return space.room_bytes(space.share_percent if space.has_share else OFFLOAD_PERCENT) < 0
 
 
 def _authorizer(settings: Settings, state: ClusterState, clock: Clock) -> Authorizer | None:

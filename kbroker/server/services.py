@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from kbroker.cluster.log import ControllerCounts
+from kbroker.coordination.calls import Calls, Method
 
 if TYPE_CHECKING:
     from kbroker.bucket.backup import Backup
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
     from kbroker.cluster.log import ReplicatedLog
     from kbroker.config import Settings
     from kbroker.cooperative import Awaited
-    from kbroker.coordination.calls import Calls
     from kbroker.coordination.feature_gate import FeatureGate
     from kbroker.groups.coordinator import GroupCoordinator
     from kbroker.model import BrokerId
@@ -36,6 +36,9 @@ if TYPE_CHECKING:
     from kbroker.storage.directory import LogDirectory
     from kbroker.transactions.coordinator import TransactionCoordinator
     from kbroker.turn import Turn
+
+# The leader of a tiered partition that is being restored or mirrored asks a replica about its disk, and names itself.
+IS_ABOVE_SHARE = Method(24, tuple[int], tuple[bool])
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from kbroker.bucket.restore import points, reads
 from kbroker.bucket.restore.coordinators import group_entries
 from kbroker.bucket.restore.points import Choice
 from kbroker.bucket.restore.salvage import salvage
-from kbroker.bucket.restore.topics import entries_of
+from kbroker.bucket.restore.topics import entries_of, topic_in
 from kbroker.bucket.store import Bucket, BucketRefused, ObjectDamaged
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.protocol.records import split_batches
@@ -62,9 +62,12 @@ class _Judge:
             point = read_point(self._bucket, summary.number)
         except ObjectDamaged:
             return ""  # the caller reads the point next, and reports the damage
-        if flaw := self._flaw_in(point):
+        flaw = self._flaw_in(point)
+        if flaw and (topic := topic_in(point, points.state_of(point), self._wanted.topic)):
             self._passed = {
-                entry.partition: entry for entry in self._entries(point) if entry.data_bytes
+                entry.partition: entry
+                for entry in topic.entries
+                if entry.data_bytes or entry.partition in topic.archives
             } | self._passed
         return flaw
 
@@ -100,7 +103,10 @@ class _Judge:
         return entries_of(point, points.state_of(point), self._wanted.topic)
 
     def _may_have_transactions(self, entries: list[PartitionEntry]) -> bool:
-        """Read the topic up to its first transactional batch, the newest first. Older points get the same answer."""
+        """Read the topic up to its first transactional batch, the newest first. Older points get the same answer.
+
+        Archives are not read: their transactions were decided before the point.
+        """
         if not self._has_met_transaction:
             plan = reads.plan(self._bucket, [(entry, entry.start) for entry in entries], exact=True)
             views = (view for read in reversed(plan.reads) for view in salvage(self._bucket, read).views)

@@ -9,27 +9,37 @@ from itertools import pairwise
 from typing import NamedTuple
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from kbroker.bucket.layout import PartitionEntry, Point, Summary
 from kbroker.bucket.points import read_point
 from kbroker.bucket.restore import points
 from kbroker.bucket.restore.source import AHEAD_REQUESTS_MAX, Source
 from kbroker.bucket.store import Bucket, ObjectDamaged, ObjectMissing
+from kbroker.cluster.archive import Archive
+from kbroker.cluster.restored_state import half_restored
 from kbroker.cluster.snapshot import Snapshot
 
 
 class SavedTopic(NamedTuple):
-    """A topic in a point."""
+    """A topic in a point.
+
+    The start and the end of a tiered partition's entry include its archive, whose batches come before the entry's. The
+    point's own seals are not needed: its entries still have their records.
+    """
 
     name: str
     id: UUID
     replication_factor: int
     entries: list[PartitionEntry]  # of all its partitions
     leader_epoch: int  # the highest
+    archives: dict[int, Archive]  # those with records, by partition
 
     @property
     def data_bytes(self) -> int:
-        """The bytes of all its batches."""
-        return sum(entry.data_bytes for entry in self.entries)
+        """The bytes of all its batches. An object that reaches across an archive's end counts in full."""
+        archived = sum(each.size for each in self.archives.values())
+        return archived + sum(entry.data_bytes for entry in self.entries)
 
 
 class Held(NamedTuple):
@@ -55,10 +65,13 @@ class Life(NamedTuple):
 
 
 def topic_in(point: Point, state: Snapshot, name: str) -> SavedTopic | None:
-    """Return the topic of this name in a point."""
+    """Return the topic of this name in a point, unless it was being restored itself."""
     for each, topic_id, partitions in state.topics:
-        if each == name:
+        if each == name and name not in half_restored(state):
             entries = {entry.partition: entry for entry in point.entries if entry.topic_id == topic_id}
+            archives = {found.partition: found for found in state.archives if found.topic_id == topic_id}
+            for index, archive in archives.items():
+                entries[index] = _behind(archive, entries.get(index) or PartitionEntry(*archive.key))
             moved = (target for id, index, (_, target) in state.reassignments if (id, index) == (topic_id, 0))
             return SavedTopic(
                 name,
@@ -66,8 +79,21 @@ def topic_in(point: Point, state: Snapshot, name: str) -> SavedTopic | None:
                 len(next(moved, partitions[0][3])),
                 [entries.get(index) or PartitionEntry(topic_id, index) for index in range(len(partitions))],
                 max(epoch for _, epoch, *_ in partitions),
+                {index: archive for index, archive in archives.items() if archive.manifest is not None},
             )
     return None
+
+
+def _behind(archive: Archive, entry: PartitionEntry) -> PartitionEntry:
+    """Return an entry with the offsets that clients saw, and without the objects that the archive covers."""
+    return replace(
+        entry,
+        start=max(archive.start, entry.start) if archive.manifest is None else archive.start,
+        end=max(archive.end, entry.end),
+        last_epoch=max(archive.last_epoch, entry.last_epoch),
+        indexes=tuple(each for each in entry.indexes if each.end > archive.end),
+        extents=tuple(each for each in entry.extents if each.end > archive.end),
+    )
 
 
 def entries_of(point: Point, state: Snapshot, name: str) -> list[PartitionEntry]:

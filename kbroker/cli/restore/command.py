@@ -98,6 +98,11 @@ def _topic_id(ctx: click.Context, param: click.Parameter, text: str | None) -> U
     is_flag=True,
     help="Restore what is readable from a partial restore point or a damaged backup.",
 )
+@click.option(
+    "--untiered",
+    is_flag=True,
+    help="Restore a tiered topic as an ordinary one, with all its records on the disks.",
+)
 @remote
 @prints(GAPS)
 async def restore(

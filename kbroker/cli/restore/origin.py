@@ -17,6 +17,7 @@ from kbroker.cli.output import printable
 from kbroker.cli.progress import Progress
 from kbroker.cli.proposals import command_line
 from kbroker.cli.restore.wish import Wish, notice
+from kbroker.cluster.restored_state import configs_for_copy
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.model import uuid_text
@@ -36,6 +37,11 @@ class Origin(NamedTuple):
         """The value of `kbroker.restore.source`: the point's number, a part of its token, and the topic's id."""
         summary = self.point.summary
         return f"{summary.number}/{summary.token.hex()[:16]}/{uuid_text(self.topic.id)}"
+
+    @property
+    def configs(self) -> dict[str, str]:
+        """The topic's own configs, as far as a copy gets them."""
+        return configs_for_copy(self.state, self.topic.name, self.topic.replication_factor)
 
     def lost_partitions(self) -> dict[int, list[str]]:
         """Return the topic's partitions with a loss that was not accepted, by the last point before it."""

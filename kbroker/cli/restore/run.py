@@ -6,24 +6,27 @@ import asyncio
 import sys
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
 import click
 
 from kbroker.bucket.layout import PartitionEntry
+from kbroker.bucket.opening import open_bucket
+from kbroker.bucket.restore.archives import store_of
 from kbroker.bucket.restore.coordinators import Coordinators, GroupOffsets
 from kbroker.bucket.restore.losses import offsets_text
 from kbroker.bucket.restore.points import time_text
 from kbroker.bucket.restore.reads import Fault, Plan
 from kbroker.bucket.restore.source import Source
+from kbroker.bucket.restore.topic_archives import WithFormerPrefixes
 from kbroker.bucket.store import Bucket, BucketError
 from kbroker.cli.common import Failure, Session
 from kbroker.cli.output import printable
 from kbroker.cli.progress import Progress
 from kbroker.cli.restore import origin as origins
-from kbroker.cli.restore import rights
+from kbroker.cli.restore import rights, tiering
 from kbroker.cli.restore import target as targets
 from kbroker.cli.restore.copying import Copying
 from kbroker.cli.restore.gaps import show_gaps
@@ -48,7 +51,8 @@ LINE_SECONDS = 5.0  # between two lines of progress, where stderr is no terminal
 
 async def run(session: Session, bucket: Bucket, wish: Wish) -> None:
     """Restore a topic, or go on with its restore."""
-    with _source_of(bucket) as source:
+    with ExitStack() as sources:
+        source = sources.enter_context(_source_of(bucket))
         async with session.cluster() as cluster:
             await rights.require_for_start(cluster, wish)
             there = await targets.find(cluster, wish.target)
@@ -56,12 +60,16 @@ async def run(session: Session, bucket: Bucket, wish: Wish) -> None:
                 origin = await origins.resumed(source, wish, there.mark)
             else:
                 origin = await origins.chosen(source, wish, await id_of(cluster, wish.topic))
+            if origin.topic.archives and origin.state.former_urls:
+                store = store_of(bucket, origin.state, open_bucket)
+                source = sources.enter_context(_source_of(WithFormerPrefixes(bucket, store)))
             if await targets.is_restored(cluster, source, there, origin):
                 said = f"{wish.target} has the records of {origin} already: nothing is changed, and no offsets are set"
                 return session.done(
                     said, {"topic": wish.target, "point": origin.point.summary.number, "changed": False}
                 )
             await targets.check_unused(cluster, there, origin, wish)
+            await tiering.require_bucket(cluster, origin, wish)
             result = await _Restore(cluster, source, origin, wish).run(there)
     if session.json:
         session.document(result)
@@ -116,6 +124,7 @@ class _Restore:
         try:
             configs = await targets.keep_retention(cluster, target, origin, wish)
             answers = await self._fill(target, configs)
+            await targets.keep_sealing_stopped(cluster, target, origin, configs)
             await targets.raise_epochs(cluster, target, origin)
             for group, saved in offsets.items():
                 await self._commit(group, saved)
@@ -179,12 +188,19 @@ class _Restore:
     async def _fill(self, target: TopicWriter, configs: Mapping[str, str]) -> list[RestoreRecordsResponse]:
         topic = self._origin.topic
         copying = Copying(
-            self._cluster, self._source, target, topic.entries, partial(self._check_faults, topic.name)
+            self._cluster,
+            self._source,
+            target,
+            topic.entries,
+            partial(self._check_faults, topic.name),
+            topic.archives,
         )
-        plan = await copying.plan()
-        _warn_of_retention(plan, configs)
-        with Progress("restoring", total_bytes=plan.data_bytes) as progress:
-            await copying.copy(plan, _Meter(progress, plan.data_bytes).add)
+        oldest_ms = time.time_ns() // 1_000_000 - int(configs["retention.ms"])
+        plan = await copying.plan(oldest_ms)
+        _warn_of_retention(_bytes_before(oldest_ms, plan) + copying.archives.expired_bytes, configs)
+        total_bytes = plan.data_bytes + copying.archives.data_bytes
+        with Progress("restoring", total_bytes=total_bytes) as progress:
+            await copying.copy(plan, _Meter(progress, total_bytes).add)
         decided = await self._coordinators.decided_commits(copying.open_producer_ids)
 
         def committed_in(entry: PartitionEntry) -> list[int]:
@@ -254,7 +270,12 @@ class _Meter:
             notice(words)
 
 
-def _warn_of_retention(plan: Plan, configs: Mapping[str, str]) -> None:
+def _bytes_before(time_ms: int, plan: Plan) -> int:
+    extents = (part.extent for read in plan.reads for part in read.parts)
+    return sum(each.size for each in extents if 0 <= each.max_timestamp < time_ms)
+
+
+def _warn_of_retention(old_bytes: int, configs: Mapping[str, str]) -> None:
     retention_ms = int(configs["retention.ms"])
     if (
         retention_ms < 0
@@ -262,9 +283,7 @@ def _warn_of_retention(plan: Plan, configs: Mapping[str, str]) -> None:
         or configs.get(RETENTION_SUSPENDED) == "true"
     ):
         return
-    oldest_ms = time.time_ns() // 1_000_000 - retention_ms
-    extents = (part.extent for read in plan.reads for part in read.parts)
-    if old_bytes := sum(each.size for each in extents if 0 <= each.max_timestamp < oldest_ms):
+    if old_bytes:
         notice(
             f"{size_text(old_bytes)} are older than retention.ms={retention_ms}, and may be deleted right after the "
             "restore: --suspend-retention keeps them"

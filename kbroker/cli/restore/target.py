@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from functools import partial
 from uuid import UUID
 
-from kbroker.bucket.restore import reads
+from kbroker.bucket.restore import reads, topic_archives
 from kbroker.bucket.restore.reads import Part
 from kbroker.bucket.restore.salvage import salvage
 from kbroker.bucket.restore.source import Source
 from kbroker.cli.common import Failure
-from kbroker.cli.restore import rights
+from kbroker.cli.restore import rights, tiering
 from kbroker.cli.restore.origin import Origin
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import admin
@@ -21,7 +21,8 @@ from kbroker.client.topic_writer import TopicWriter
 from kbroker.cluster import restored_state
 from kbroker.cluster.names import restored_name
 from kbroker.config.alter import members_of
-from kbroker.config.topic_state import REPLACED, RESTORE_SOURCE, TopicState, state_of
+from kbroker.config.tiering import defaults_for
+from kbroker.config.topic_state import REPLACED, RESTORE_SOURCE, state_of
 from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import uuid_text
@@ -32,12 +33,14 @@ from kbroker.security.acls import Operation
 
 # A client may create the topic again between the deletion of an empty one and the creation. So many tries are made.
 CREATIONS_MAX = 10
+# The longest wait for a batch that the broker loads from its bucket.
+FETCH_WAIT_MS = 5000
 _JUST_CREATED = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 
 
 def is_unfinished(there: TopicWriter) -> bool:
     """Tell whether a restore has begun to fill a topic."""
-    return state_of({RESTORE_SOURCE: there.mark}) is TopicState.RESTORING
+    return state_of({RESTORE_SOURCE: there.mark}).is_half_restored
 
 
 async def find(cluster: Cluster, name: str) -> TopicWriter | None:
@@ -60,10 +63,13 @@ async def is_restored(cluster: Cluster, source: Source, there: TopicWriter | Non
         return False
     if not all(end >= entry.end for end, entry in zip(await _ends(cluster, there), entries, strict=False)):
         return False
-    for entry in (each for each in entries if each.extents):
-        _, [view], _ = await source.call(
-            partial(salvage, read=reads.read_of([Part(entry, entry.extents[-1])]))
-        )
+    for entry in entries:
+        extents = list(entry.extents)
+        if not extents and (archive := origin.topic.archives.get(entry.partition)):
+            extents = await source.call(partial(topic_archives.last_extents, entry=entry, archive=archive))
+        if not extents:
+            continue
+        _, [view], _ = await source.call(partial(salvage, read=reads.read_of([Part(entry, extents[-1])])))
         for batch in reversed(split_batches(view)):
             if batch.count and not batch.is_control:
                 return await _has_batch(cluster, there, entry.partition, batch)
@@ -72,7 +78,9 @@ async def is_restored(cluster: Cluster, source: Source, there: TopicWriter | Non
 
 async def _has_batch(cluster: Cluster, there: TopicWriter, partition: int, batch: RecordBatch) -> bool:
     asked = FetchPartition(partition=partition, fetch_offset=batch.last_offset, partition_max_bytes=1)
-    request = FetchRequest(topics=[FetchTopic(topic=there.name, partitions=[asked])])
+    request = FetchRequest(
+        max_wait_ms=FETCH_WAIT_MS, min_bytes=1, topics=[FetchTopic(topic=there.name, partitions=[asked])]
+    )
     answer = await (await cluster.leader(there.name, partition)).ask(request, newest=12)
     found = split_batches(memoryview(answer.responses[0].partitions[0].records or b""), cut_tail=True)[:1]
     return any(
@@ -119,12 +127,12 @@ async def create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
 async def keep_retention(
     cluster: Cluster, target: TopicWriter, origin: Origin, wish: Wish
 ) -> Mapping[str, str]:
-    """Set those configs of retention that the topic had from other defaults. Return all its configs."""
+    """Set those configs of retention that the topic had from other defaults, and its tiering. Return all its configs."""
     present = await _configs(cluster, target.name)
-    own = restored_state.configs_for_copy(origin.state, origin.topic.name, origin.topic.replication_factor)
+    own = origin.configs
     setting = {
         name: value
-        for name, value in origin.state.topic_defaults.items()
+        for name, value in defaults_for(own, origin.state.topic_defaults).items()
         if name not in own and set(members_of(value)) != set(members_of(present.get(name, "")))
     }
     if setting:
@@ -136,7 +144,22 @@ async def keep_retention(
         setting[RETENTION_SUSPENDED] = "true"
     # Also without a change: a broker before 0.12 shows only now whether the user may open the topic at the end.
     await _alter(cluster, target.name, setting or {RESTORE_SOURCE: target.mark})
-    return present | setting
+    if switch := tiering.before_records(origin, wish):
+        try:
+            await _alter(cluster, target.name, switch)
+        except KafkaError as error:
+            if error.code not in (ErrorCode.INVALID_CONFIG, ErrorCode.UNSUPPORTED_VERSION):
+                raise
+            raise tiering.refusal(error.message or str(error), origin, wish) from None
+    return present | setting | switch
+
+
+async def keep_sealing_stopped(
+    cluster: Cluster, target: TopicWriter, origin: Origin, present: Mapping[str, str]
+) -> None:
+    """Let a filled topic tier no more records, if the original did not."""
+    if setting := tiering.after_records(origin, present):
+        await _alter(cluster, target.name, setting)
 
 
 async def raise_epochs(cluster: Cluster, target: TopicWriter, origin: Origin) -> None:
@@ -182,7 +205,7 @@ async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
     topic = origin.topic
 
     async def with_replicas(count: int) -> bytes:
-        configs = restored_state.configs_for_copy(origin.state, topic.name, count) | {
+        configs = tiering.at_creation(restored_state.configs_for_copy(origin.state, topic.name, count)) | {
             RESTORE_SOURCE: origin.mark
         }
         created = await admin.create_topic(

@@ -28,6 +28,7 @@ class Wish:
     replication_factor: int | None
     suspend_retention: bool
     allow_partial: bool
+    untiered: bool
     connection: tuple[str, ...]  # the words that name the cluster and the login
     user: str  # empty without a password
 
@@ -45,6 +46,7 @@ class Wish:
             "--offsets": self.offsets and not self.groups,
             "--suspend-retention": self.suspend_retention,
             "--allow-partial": self.allow_partial,
+            "--untiered": self.untiered,
         }
         words = [word for flag, value in valued.items() if value is not None for word in (flag, str(value))]
         words += [word for group in self.groups for word in ("--group", group)]

@@ -1,4 +1,8 @@
-"""RestoreRecords: the leader of a topic that is being restored or mirrored appends batches at their own offsets."""
+"""RestoreRecords: the leader of a topic that is being restored or mirrored appends batches at their own offsets.
+
+A tiered topic is sealed and offloaded meanwhile, so its local log may be empty, or start late, although the partition has
+records. Only a request's own start may become `Partition.start`, and it is committed before the log follows (rule T6).
+"""
 
 from __future__ import annotations
 
@@ -14,8 +18,9 @@ from kbroker.cluster.commands import EpochFloor, Loss, NoteLosses, RaiseEpochs
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.topic_state import TopicState, closing_mark
 from kbroker.config.topics import TopicConfig
-from kbroker.cooperative import ITEM_BYTES, Awaited, Steps
+from kbroker.cooperative import ITEM_BYTES, Awaited, Steps, wait
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError, wait_for_code
+from kbroker.model import BrokerId
 from kbroker.net.responses import Slot
 from kbroker.observe import stderr
 from kbroker.protocol.messages.own import (
@@ -33,8 +38,7 @@ from kbroker.server.handlers.admitted import disk_is_behind, until_granted
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.needs import audit_log_full, denial
-from kbroker.server.services import Services
-from kbroker.storage.log import PartitionLog
+from kbroker.server.services import IS_ABOVE_SHARE, Services
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX
 
 OFFSET_MAX = 1 << 62
@@ -54,6 +58,7 @@ def handle_restore_records(
     Needs WRITE on the topic too. Only a topic whose mark is the request's takes batches. A restore's batches that the
     log has are skipped, so a request may come twice. A mirror's must begin at the log's end: it has compared the log with
     its source only up to `reached_offset`. Answers once the in-sync set has the whole log.
+    THROTTLING_QUOTA_EXCEEDED: a tiered partition first makes room on the disk.
     """
     try:
         if request.rights and (missing := (yield from _missing_rights(call, request.rights))):
@@ -72,7 +77,10 @@ def handle_restore_records(
         yield from _await_mark(services, request)
         partition = services.partitions.hosted(request.topic_id, request.partition)
         restoring = _Restoring(services, request, partition)
-        with _audited(call, request, partition.log):
+        with _audited(call, request, partition):
+            if batches:
+                yield from _check_room(services, partition)
+            yield from restoring.reach_archive()
             yield from restoring.note_losses()
             yield from restoring.append(batches)
             if request.is_last:
@@ -117,21 +125,22 @@ def _raise_epochs(services: Services, call: Call, request: RestoreRecordsRequest
 
 
 @contextmanager
-def _audited(call: Call, request: RestoreRecordsRequest, log: PartitionLog) -> Iterator[None]:
+def _audited(call: Call, request: RestoreRecordsRequest, partition: Partition) -> Iterator[None]:
     """Audit a moved start, a last request, and a connection's first append to a log: a mirror appends without end."""
-    start, end = log.start, log.end
+    log = partition.log
+    start, end = partition.start, log.end
     is_finished = False
     try:
         yield
         is_finished = request.is_last
     finally:
         is_first = log.end > end and call.is_first_change((request.topic_id, request.partition))
-        if is_first or is_finished or log.start > start:
+        if is_first or is_finished or partition.start > start:
             details = {
                 "partition": request.partition,
                 "source": request.source,
                 "offsets_before": [start, end],
-                "offsets": [log.start, log.end],
+                "offsets": [partition.start, log.end],
                 "finished": is_finished,
             }
             call.changed("TOPIC", request.topic, ErrorCode.NONE, details)
@@ -151,6 +160,31 @@ def _batches_of(call: Call, request: RestoreRecordsRequest) -> list[RecordBatch]
         return split_batches(data if call.pause(1).keeps_frame else memoryview(bytearray(data)))
     except ProtocolError as error:
         raise KafkaError(ErrorCode.INVALID_RECORD, str(error)) from None
+
+
+def _check_room(services: Services, partition: Partition) -> Steps[None]:
+    """Hold batches back while a replica's disk is above its share, and a segment of this log waits for its seal.
+
+    The last segment cannot be sealed, nor one with an open transaction: they need more batches, so no wait would end.
+    """
+    if partition.tier is None or services.backup is None:
+        return
+    from kbroker.bucket.archive.sealer import seal_limit
+
+    if not seal_limit(partition, partition.tier.archive):
+        return
+    in_sync = services.cluster.state.topics[partition.tp.topic].partitions[partition.tp.partition].isr
+    responses: dict[int, Awaited[tuple[bool] | None]] = {each: Awaited() for each in in_sync}
+    for broker, response in responses.items():
+        services.calls.call(BrokerId(broker), IS_ABOVE_SHARE, (services.node_id,), response)
+    for broker, response in responses.items():
+        if (yield from response) == (True,):
+            services.backup.ask_for_seals()
+            why = (
+                f"The disk of broker {broker} is nearly full, so {partition.tp} takes more records once the bucket has "
+                "its older ones: `kbroker cluster status` shows the backup."
+            )
+            raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, why)
 
 
 def _await_mark(services: Services, request: RestoreRecordsRequest) -> Steps[None]:
@@ -202,6 +236,14 @@ class _Restoring:
     def _losses(self) -> Sequence[Loss]:
         return self._services.cluster.state.losses_of(self._partition.topic_id, self._request.partition)
 
+    def reach_archive(self) -> Steps[None]:
+        """Restart the log at a start that an earlier request has committed, and did not live to apply."""
+        tier = self._partition.tier
+        if tier is not None and self._log.end < tier.archive.start:
+            self._check(self._reached)
+            self._partition.restart_restored(tier.archive.start)
+            yield from self._start_saved(self._log.start)
+
     def note_losses(self) -> Steps[None]:
         """Have the cluster note the offsets that the backup lacks. A later leader, or a later run, must know them."""
         request = self._request
@@ -252,7 +294,7 @@ class _Restoring:
             self._check_may_write()
             self._bridge_to(request.end_offset)
             self._reached = log.end
-        if log.saved_start < request.start_offset:
+        if min(log.saved_start, self._partition.start) < request.start_offset:
             yield from self._raise_start()
 
     def finish(self) -> Steps[None]:
@@ -272,7 +314,7 @@ class _Restoring:
         self._reached = log.end
         if log.may_have_gaps:
             log.roll()  # a Fetch expects no emptied batches in the last segment of this epoch
-        if log.size and request.start_offset:
+        if request.start_offset and (log.size or self._partition.start < request.start_offset):
             yield from self._raise_start()
 
     def answer(self) -> RestoreRecordsResponse | Slot:
@@ -283,7 +325,7 @@ class _Restoring:
             end_offset=log.end,
             open_producer_ids=[each & ~RESTORED_PRODUCER for each in losses.open_producers(log)],
         )
-        if self._request.is_last:
+        if self._request.is_last or self._partition.tier is not None:  # which forgets aborted transactions
             response.gaps = [RestoredGap(**each._asdict()) for each in losses.gaps_of(log, self._losses)]
         pending = PendingResponse(partial(_with_outcome, response), 0)
         self._partition.when_readable(WAIT_MS, pending)
@@ -292,12 +334,17 @@ class _Restoring:
     def _begin_at(self, offset: int) -> Steps[None]:
         """Restart a log that ends below `offset`. Records above an older start on a disk would look like a lost segment."""
         self._check(self._reached)
+        tier = self._partition.tier
+        if tier is not None and self._log.end < offset:
+            self._check_may_write()
+            yield wait(tier.trim, offset)
+            self._check_may_write()
         if self._log.end < offset:
             self._check_may_write()
             self._partition.restart_restored(offset)
             self._reached = offset
-        if self._log.start:
-            yield from self._start_saved(self._log.start)
+        if start := self._partition.start:
+            yield from self._start_saved(start)
 
     def _raise_start(self) -> Steps[None]:
         """Move the log's start to the request's, which may lie within a batch."""

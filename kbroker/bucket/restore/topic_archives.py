@@ -1,0 +1,147 @@
+"""`ArchiveReads`: plans the reads of a tiered topic's archives, for the restore of that topic.
+
+An archive has a block for each MiB, too many to plan at once. So the reads come in several plans, each with the blocks of
+one index of a few partitions. A partition's blocks come by offset, and the partitions take turns, so that their leaders
+work together. A lost manifest or index becomes a fault for all the offsets that it lists.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import groupby, zip_longest
+from operator import attrgetter
+from typing import NamedTuple
+
+from kbroker.bucket.archive import manifest
+from kbroker.bucket.archive.manifest import Block, BlockIndex, Manifest
+from kbroker.bucket.archive.store import ArchiveStore, read_checked
+from kbroker.bucket.layout import Extent, PartitionEntry
+from kbroker.bucket.restore import reads
+from kbroker.bucket.restore.reads import Fault, Part, Plan, Read
+from kbroker.bucket.restore.source import AHEAD_REQUESTS_MAX, Source
+from kbroker.bucket.store import Bucket, ObjectDamaged, ObjectMissing
+from kbroker.cluster.archive import Archive, ObjectRef
+
+PARTITIONS_PER_PLAN = AHEAD_REQUESTS_MAX
+
+
+class _Listing(NamedTuple):
+    """A manifest or an index, whose own blocks are wanted from offset `base` to below `end`."""
+
+    entry: PartitionEntry
+    ref: ObjectRef
+    base: int
+    end: int
+
+
+class ArchiveReads:
+    """One run. `archives` has those with records, by partition. `survey` comes before `next_plan`."""
+
+    def __init__(self, source: Source, archives: Mapping[int, Archive]) -> None:
+        self._source = source
+        self._archives = archives
+        self._waiting: deque[deque[_Listing]] = deque()  # for each partition
+        self.data_bytes = 0  # to read; an index that an earlier run has begun counts in full
+        self.expired_bytes = 0  # of these, at least
+
+    def end_of(self, partition: int) -> int:
+        """Return the offset from which a partition's entry is read."""
+        archive = self._archives.get(partition)
+        return 0 if archive is None else archive.end
+
+    async def survey(
+        self, wanted: Iterable[tuple[PartitionEntry, int]], expired_before_ms: int
+    ) -> list[Fault]:
+        """Read the manifests of entries that are wanted from an offset on. Return the faults of lost ones."""
+        roots = [
+            _Listing(entry, archive.manifest, max(offset, archive.start), archive.end)
+            for entry, offset in wanted
+            if (archive := self._archives.get(entry.partition)) and archive.manifest and offset < archive.end
+        ]
+        faults: list[Fault] = []
+        for at in range(0, len(roots), PARTITIONS_PER_PLAN):
+            for root, content in await self._read(roots[at : at + PARTITIONS_PER_PLAN], faults):
+                self._count(root, content, expired_before_ms)
+                if listings := deque(_listings_in(root, content)):
+                    self._waiting.append(listings)
+        return faults
+
+    async def next_plan(self) -> Plan | None:
+        """Return the next reads; None after the last."""
+        if not self._waiting:
+            return None
+        partitions = [self._waiting.popleft() for _ in range(min(len(self._waiting), PARTITIONS_PER_PLAN))]
+        faults: list[Fault] = []
+        found = await self._read([each.popleft() for each in partitions], faults)
+        self._waiting.extend(filter(None, partitions))
+        turns = zip_longest(*(_reads_of(*each) for each in found))
+        return Plan([read for turn in turns for read in turn if read is not None], faults)
+
+    async def _read(
+        self, listings: Sequence[_Listing], faults: list[Fault]
+    ) -> list[tuple[_Listing, Manifest]]:
+        outcomes = await asyncio.gather(
+            *(self._source.call(partial(_content_of, listing=each)) for each in listings)
+        )
+        faults += [fault for _, lost in outcomes for fault in lost]
+        return [(each, content) for each, (content, _) in zip(listings, outcomes, strict=True)]
+
+    def _count(self, root: _Listing, content: Manifest, expired_before_ms: int) -> None:
+        position = self._archives[root.entry.partition].start_position
+        parts: tuple[BlockIndex | Block, ...] = (*content.indexes, *content.blocks)
+        for part in parts:
+            size, position = max(part.end_position - position, 0), max(part.end_position, position)
+            if part.end > root.base:
+                self.data_bytes += size
+                self.expired_bytes += size if part.max_timestamp < expired_before_ms else 0
+
+
+def last_extents(bucket: Bucket, entry: PartitionEntry, archive: Archive) -> list[Extent]:
+    """Return the newest blocks of an archive; none if they are lost. Blocks."""
+    assert archive.manifest is not None
+    root = _Listing(entry, archive.manifest, archive.start, archive.end)
+    content, _ = _content_of(bucket, root)
+    if content.indexes and not content.blocks:
+        content, _ = _content_of(bucket, root._replace(ref=content.indexes[-1].ref))
+    return [_extent_of(each) for each in manifest.beyond(content.blocks, archive.start)]
+
+
+def _content_of(bucket: Bucket, listing: _Listing) -> tuple[Manifest, list[Fault]]:
+    try:
+        return manifest.decode(listing.ref.name, read_checked(bucket, listing.ref)), []
+    except (ObjectMissing, ObjectDamaged) as error:
+        return Manifest(), reads.faults_of(listing.entry, [(listing.base, listing.end)], error)
+
+
+def _listings_in(root: _Listing, content: Manifest) -> Iterator[_Listing]:
+    """Yield the wanted indexes, and the manifest itself: the blocks of all manifests would not fit into memory."""
+    for index in manifest.beyond(content.indexes, root.base):
+        yield _Listing(root.entry, index.ref, max(index.base, root.base), index.end)
+    if blocks := manifest.beyond(content.blocks, root.base):
+        yield root._replace(base=max(blocks[0].base, root.base))
+
+
+def _reads_of(listing: _Listing, content: Manifest) -> Iterator[Read]:
+    for _, blocks in groupby(manifest.beyond(content.blocks, listing.base), attrgetter("name")):
+        yield reads.read_of([Part(listing.entry, _extent_of(each)) for each in blocks])
+
+
+def _extent_of(block: Block) -> Extent:
+    """A block does not tell whether it has gaps, so nothing is salvaged from a damaged one."""
+    return Extent(block.name, block.at, block.size, block.crc, block.base, block.end, is_dense=False)
+
+
+class WithFormerPrefixes:
+    """A `Bucket` whose reads also find the objects that its cluster had borrowed, and not yet copied (rule T11)."""
+
+    def __init__(self, bucket: Bucket, store: ArchiveStore) -> None:
+        self._store = store
+        self.url = bucket.url
+        self.put, self.create, self.list, self.delete = bucket.put, bucket.create, bucket.list, bucket.delete
+
+    def get(self, name: str, at: int = 0, size: int | None = None) -> bytes:
+        """Return an object's bytes from the first prefix that has it."""
+        return self._store.read(lambda bucket: bucket.get(name, at, size))
