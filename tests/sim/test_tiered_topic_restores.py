@@ -125,14 +125,16 @@ def test_a_half_restored_topic_keeps_its_objects_and_no_restore_takes_it():
         assert (6, 8, [b"6", b"7"]) == (entry.start, entry.end, archived(sim))
 
 
-def test_a_transaction_that_a_gap_has_aborted_is_reported_after_it_is_offloaded():
+@pytest.mark.parametrize("behind", [batch_at(2), marker_at(2, 1, COMMIT)], ids=["no marker", "a marker"])
+def test_a_transaction_in_doubt_holds_back_no_seal_and_is_reported_after_it_is_offloaded(behind):
     backup = HandMade(bucket=MemoryBucket())
-    entry = backup.entry(in_transaction(0, 1), batch_at(1), marker_at(2, 1, COMMIT), batch_at(3))
+    entry = backup.entry(in_transaction(0, 1), batch_at(1), behind, batch_at(3))
     backup.bucket.delete([entry.extents[1].name])
     with tiered(configs=RESTORING) as sim:
         [answer] = sim.wait(copied(Target(sim, 4), backup.bucket, [entry]))
 
-        assert [(1, 2, 0, 3)] == [
+        assert 4 == partition_of(sim).log.start
+        assert [(1, 2, 0, 2)] == [
             (each.base, each.end, each.aborted_base, each.aborted_end) for each in answer.gaps
         ]
 

@@ -273,9 +273,26 @@ class _Restoring:
             if batch.next_offset > log.end:
                 if 0 <= batch.producer_id < RESTORED_PRODUCER:
                     batch.stamp_producer_id(batch.producer_id | RESTORED_PRODUCER)
+                if lost and self._partition.tier is not None:
+                    self._abort_in_gap(batch)
                 self._append(losses.with_safe_marker(batch, log, lost) if lost else batch)
             self._reached = batch.next_offset
             yield 1 + batch.size // ITEM_BYTES
+
+    def _abort_in_gap(self, batch: RecordBatch) -> None:
+        """Abort the transactions in doubt at the lost offsets before a batch, as far as these suffice.
+
+        Their producers may never write another marker, and nothing behind an open transaction leaves the disk. Later
+        records of such a transaction count as one that has begun in the gap: their own marker decides.
+        """
+        log, end = self._log, batch.base_offset
+        for producer_id in losses.open_producers(log):
+            if log.end < end and losses.is_in_doubt(log, producer_id, self._losses, end):
+                self._append(
+                    losses.last_marker(
+                        log, producer_id, commit=False, epoch=self._epoch, time_ms=batch.max_timestamp
+                    )
+                )
 
     def _until_admitted(self, size: int) -> Steps[None]:
         admission, clock = self._services.directory.admission, self._services.clock
