@@ -190,9 +190,16 @@ class _Pass:
             yield from self._side_by_side(self._visit(each, visited, visit) for each in archives)
 
     def _visit(self, archive: Archive, visited: set[str], visit: _Visit) -> Steps[None]:
-        objects = inventory.objects_of(self._store, archive, visited)
+        objects = self._objects_of(archive, visited)
         while some := (yield in_thread(self._threads, list, islice(objects, OBJECTS_PER_STEP))):
             yield from self._side_by_side(visit(archive, each) for each in some if self._lacks(each))
+
+    def _objects_of(self, archive: Archive, visited: set[str]) -> Iterator[Needed]:
+        """Yield an archive's objects. A prefix that refuses its manifests holds up no other archive. Blocks."""
+        try:
+            yield from inventory.objects_of(self._store, archive, visited)
+        except BucketRefused as error:
+            yield Needed("", 0, archive.start, archive.end, error)
 
     def _side_by_side(self, jobs: Iterator[Steps[None]]) -> Steps[None]:
         def while_running(steps: Steps[None]) -> Steps[None]:
@@ -253,10 +260,13 @@ class _Pass:
         if needed.end > self._loss_end:
             topic = self._state.topics_by_id.get(archive.topic_id)
             self._loss_end = needed.end
+            hint = f"`kbroker backup verify {self._bucket.url}` lists all losses; put the objects back"
+            if isinstance(error, BucketRefused):
+                hint = "let the brokers read the former prefix"
             self.loss = (
                 f"{archive.topic_id if topic is None else topic.name}-{archive.partition} lacks offsets "
-                f"{needed.base}-{needed.end - 1} ({error}): `kbroker backup verify {self._bucket.url}` lists all "
-                f"losses; put the objects back, or delete the records below offset {needed.end}"
+                f"{needed.base}-{needed.end - 1} ({error}): {hint}. If they are gone for good, delete the records "
+                f"below offset {needed.end}"
             )
 
 

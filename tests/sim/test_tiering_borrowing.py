@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from kbroker.bucket import layout
 from kbroker.bucket.archive import inventory, manifest
+from kbroker.bucket.store import BucketRefused
 from kbroker.errors import ErrorCode, StartError
 from kbroker.sizes import size_text
 from tests.sim.backups import RARELY, SWEEPING, ask, swept, write
@@ -224,3 +225,39 @@ def test_a_partial_point_without_the_local_log_goes_on_at_the_end_of_the_archive
 
     assert "offsets=18- " in sim[0].lines("records not restored")[0]
     assert (18, numbered(18)) == (sim.wait(sim.client.produce("t", 0, b"new")), copied(sim))
+
+
+def test_a_former_prefix_that_refuses_is_not_forgotten(sim):
+    name = archive_of(sim).manifest.name
+
+    def refuse(broker, operation, asked):
+        if asked == name:
+            raise BucketRefused("access denied")
+
+    sim.store.on_request.append(refuse)
+    restart(sim, SECOND)
+
+    assert "(access denied): let the brokers read the former prefix" in ask(sim, seconds=3).error_message
+    sim.store.on_request.remove(refuse)
+    assert numbered(18) == copied(sim)
+
+
+def test_a_restore_with_suspended_retention_keeps_expired_archives(sim):
+    sim.wait(sim.client.set_config("t", "retention.ms", "20000"))
+    ask(sim)
+    sim[0].kill()
+    sim.run(30)
+
+    restore(sim, options={"kbroker.retention.suspended": "true"})
+    sim.run(3)
+
+    assert numbered(20) == sim.wait(sim.client.values("t"))
+    restart(sim, SECOND, {"kbroker.retention.suspended": "false"})
+    sim.until(lambda: archive_of(sim).start == 20)
+
+
+def test_restored_archives_keep_the_former_default_of_retention(sim):
+    restore(sim, options={"log.retention.bytes": "1"})
+    sim.run(3)
+
+    assert numbered(18) == copied(sim)

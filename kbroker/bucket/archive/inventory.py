@@ -10,7 +10,7 @@ from kbroker.bucket.archive.manifest import Block
 from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.bucket.layout import Point
 from kbroker.bucket.object_sizes import ObjectSizes
-from kbroker.bucket.store import ObjectDamaged, ObjectMissing
+from kbroker.bucket.store import BucketError, ObjectDamaged, ObjectMissing
 from kbroker.cluster import snapshot
 from kbroker.cluster.archive import Archive, ObjectRef
 
@@ -22,9 +22,7 @@ class Needed(NamedTuple):
     size: int  # at least
     base: int
     end: int
-    error: ObjectDamaged | ObjectMissing | None = (
-        None  # of a manifest or an index, whose blocks are not known
-    )
+    error: BucketError | None = None  # of a manifest or an index, whose blocks are not known
     parts: tuple[Block, ...] | tuple[ObjectRef] = ()  # have the checksums
 
     @property
