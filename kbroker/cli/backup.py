@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import click
 
+from kbroker.bucket.archive import inventory
+from kbroker.bucket.archive.store import ArchiveStore, retried
 from kbroker.bucket.layout import Point, Summary
-from kbroker.bucket.restore import points, reads, topics
+from kbroker.bucket.opening import open_bucket
+from kbroker.bucket.restore import archive_checks, archives, losses, points, reads, topics
 from kbroker.bucket.restore.reads import Fault, Read
 from kbroker.bucket.restore.salvage import salvage
-from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectDamaged
+from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged
 from kbroker.cli.backup_now import now
 from kbroker.cli.buckets import time_of, url_argument
 from kbroker.cli.common import Failure, output_option, stdout_written
@@ -33,13 +36,13 @@ from kbroker.cli.output import (
 )
 from kbroker.cli.progress import Progress
 from kbroker.cli.restore.command import restore
+from kbroker.cluster.snapshot import Snapshot
 from kbroker.model import uuid_text
 from kbroker.sizes import counted, size_text
 
 T = TypeVar("T")
 R = TypeVar("R")
 
-TRIES = 3  # of one read
 SUMMARIES_AT_ONCE = 16
 READS_AT_ONCE = 6  # of up to 8 MiB each
 
@@ -60,15 +63,22 @@ POINTS = Table(
     Column("state", "STATE", "`whole`, `partial` or `damaged`."),
     Column("topics", "TOPICS", "The number of topics.", NUMBER),
     Column("partitions", "PARTITIONS", "The number of partitions.", NUMBER),
-    Column("bytes", "SIZE", "Bytes of its records.", SIZE),
+    Column("bytes", "SIZE", "Bytes of its records, without those that only the bucket has.", SIZE),
     Column("why", "WHY", "The reason why it is partial or damaged.", PROSE),
     json_field("time_ms", "Its time in milliseconds since 1970."),
     json_field("cluster_id", "The cluster that wrote it."),
     json_field("version", "That cluster's version of kbroker."),
     *_OF_TOPIC,
+    Column(
+        "tiered_bytes",
+        "TIERED",
+        "Bytes of its tiered records. A table has the column if any point has some.",
+        SIZE,
+    ),
 )
 FAULTS = Table(
-    "One row for each missing or damaged object. The JSON document also has `ok`, `records` and the point's fields.",
+    "One row for each missing or damaged object. The JSON document also has `ok`, `records`, the point's fields, "
+    "and `borrowed_from`: the other prefixes from which tiered records were read.",
     Column("partitions", "PARTITIONS", "The partitions that lack records.", PROSE),
     Column("fault", "FAULT", "The object, and what is wrong with it.", PROSE),
     Column(
@@ -81,6 +91,13 @@ FAULTS = Table(
     ),
     under="faults",
 )
+
+
+class _Check(NamedTuple):
+    """The check of one object, which returns the number of its sound records, and its faults."""
+
+    size: int
+    run: Callable[[], tuple[int, list[Fault]]]
 
 
 @click.group()
@@ -126,6 +143,8 @@ def list_points(bucket: Bucket, topic: str | None, output: str) -> None:
         for each in listed:
             each["last_of_topic_id"] = each["point"] == last.get(each["topic_id"])
     table = POINTS.without(*(each.key for each in _OF_TOPIC)) if topic is None else POINTS
+    if output != "json" and not any(each["tiered_bytes"] for each in listed):
+        table = table.without("tiered_bytes")
     with stdout_written():
         show(table, listed, as_json=output == "json")
 
@@ -147,7 +166,7 @@ def _listed(bucket: Bucket, topic: str | None, number: int) -> dict[str, Any] | 
 def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
     if isinstance(found, ObjectDamaged):
         unknown = dict.fromkeys(("time", "time_ms", "topics", "partitions", "bytes", "cluster_id", "version"))
-        return {"point": number, "state": "damaged", "why": str(found)} | unknown
+        return {"point": number, "state": "damaged", "why": str(found), "tiered_bytes": None} | unknown
     return {
         "point": number,
         "state": "whole" if found.is_whole else "partial",
@@ -159,6 +178,7 @@ def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
         "bytes": found.data_bytes,
         "cluster_id": found.cluster_id,
         "version": found.kbroker_version,
+        "tiered_bytes": found.archived_bytes,
     }
 
 
@@ -178,7 +198,7 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
     """Read a restore point completely, and verify its checksums.
 
     The point is the one that a restore would choose. Each missing or damaged object is listed with its offsets, and
-    the exit status is then 1.
+    the exit status is then 1. All tiered records are read too, and they may be many.
 
     \b
     Examples:
@@ -189,7 +209,15 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
         choice, point = points.read_chosen(bucket, at_ms, allow_partial=allow_partial)
         if passed := choice.passed_over:
             click.echo(printable(f"newer points passed over: {len(passed)}; {passed[0]}"), err=True)
-        records, faults = _check(bucket, point)
+        state = points.state_of(point)
+        store = archives.store_of(bucket, state, open_bucket)
+        records, lost = _check(bucket, store, point, state)
+    faults, borrowed = _by_object(state, lost), sorted(store.urls_read - {bucket.url})
+    if borrowed:
+        click.echo(
+            printable(f"tiered records were read from {' and '.join(borrowed)}: delete nothing there"),
+            err=True,
+        )
     found = _described(choice.summary.number, choice.summary)
     which = f"point {found['point']} of {found['time']}"
     with stdout_written():
@@ -198,52 +226,68 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
                 FAULTS,
                 faults,
                 as_json=output == "json",
-                beside=found | {"ok": not faults, "records": records},
+                beside=found | {"ok": not faults, "records": records, "borrowed_from": borrowed},
             )
         else:
             click.echo(
                 f"{which} is {found['state']} and matches its checksums: {counted(found['topics'], 'topic')}, "
                 f"{counted(records, 'record')}, {size_text(found['bytes'])}"
+                + (f", {size_text(found['tiered_bytes'])} tiered" if found["tiered_bytes"] else "")
             )
     if faults:
         raise Failure(
             f"{which} cannot be restored whole: put these objects back, or restore the rest with --allow-partial"
+            + (
+                ". Consumers stop at lost tiered records until you delete the records up to them"
+                if found["tiered_bytes"]
+                else ""
+            )
         )
 
 
-def _check(bucket: Bucket, point: Point) -> tuple[int, list[dict[str, Any]]]:
-    """Return the number of a point's sound records, and its faults."""
-    records, done, wanted = 0, 0, [(entry, entry.start) for entry in point.entries]
-    with Progress("verifying", total_bytes=point.summary.data_bytes) as progress:
-        planned, faults = _tried(partial(reads.plan, bucket, indexes={}), wanted)
-        check = partial(_tried, partial(_records_in, bucket))
-        for read, (count, found) in _side_by_side(check, planned, READS_AT_ONCE):
+def _check(bucket: Bucket, store: ArchiveStore, point: Point, state: Snapshot) -> tuple[int, list[Fault]]:
+    """Return the number of a point's sound records, and its faults. Those both sealed and local count once."""
+    tiered = archives.archives_of(point, state)
+    wanted = [(entry, entry.start) for entry in archives.local_entries(point, tiered)]
+    starts = {entry.key: start for entry, start in wanted}
+    records, done, total = 0, 0, point.summary.data_bytes + point.summary.archived_bytes
+
+    def checks(planned: list[Read]) -> Iterator[_Check]:
+        for read in planned:
+            size = sum(extent.size for _, extent in read.parts)
+            yield _Check(size, partial(retried, partial(_records_in, bucket, read)))
+        for key, archive in tiered.items():
+            for each in inventory.objects_of(store, archive, set()):
+                size = sum(block.size for block in each.blocks)
+                yield _Check(size, partial(archive_checks.check, store, archive, each, starts[key]))
+
+    with Progress("verifying", total_bytes=total) as progress:
+        planned, faults = retried(partial(reads.plan, bucket, wanted, indexes={}))
+        for check, (count, found) in _side_by_side(lambda each: each.run(), checks(planned), READS_AT_ONCE):
             records += count
             faults += found
-            done += sum(extent.size for _, extent in read.parts)
+            done += check.size
             progress.show(done, records)
-    return records, _by_object(point, faults)
+    return records, faults
 
 
-def _by_object(point: Point, faults: list[Fault]) -> list[dict[str, Any]]:
-    names = {topic_id: name for name, topic_id, _ in points.state_of(point).topics}
-    lacking: dict[str, list[dict[str, Any]]] = {}
+def _by_object(state: Snapshot, faults: list[Fault]) -> list[dict[str, Any]]:
+    names = {topic_id: name for name, topic_id, _ in state.topics}
+    lacking: dict[str, dict[str, list[tuple[int, int]]]] = {}
     for (topic_id, partition, base, end), why in faults:
-        lacking.setdefault(why, []).append(
-            {"partition": f"{names.get(topic_id)}-{partition}", "first": base, "last": end - 1}
-        )
+        lacking.setdefault(why, {}).setdefault(f"{names.get(topic_id)}-{partition}", []).append((base, end))
     return [
-        {"fault": why, "partitions": list(dict.fromkeys(each["partition"] for each in of)), "offsets": of}
+        {
+            "fault": why,
+            "partitions": list(of),
+            "offsets": [
+                {"partition": name, "first": base, "last": end - 1}
+                for name, ranges in of.items()
+                for base, end in losses.joined(ranges)
+            ],
+        }
         for why, of in lacking.items()
     ]
-
-
-def _tried(work: Callable[[T], R], item: T) -> R:
-    """Return the result of `work`. An outage gets further tries."""
-    for _ in range(TRIES - 1):
-        with suppress(BucketUnavailable):
-            return work(item)
-    return work(item)
 
 
 def _records_in(bucket: Bucket, read: Read) -> tuple[int, list[Fault]]:
@@ -254,12 +298,7 @@ def _records_in(bucket: Bucket, read: Read) -> tuple[int, list[Fault]]:
     count = 0
     for (entry, extent), view in zip(read.parts, fetched.views, strict=True):
         try:
-            for batch in reads.batches_of(extent, view):
-                if not batch.crc_ok:
-                    raise ObjectDamaged(
-                        f"{read.name} is damaged: the batch at offset {batch.base_offset} has a wrong CRC"
-                    )
-                count += batch.count if batch.next_offset > entry.start and not batch.is_control else 0
+            count += reads.count_records(extent, view, entry.start, extent.end)
         except ObjectDamaged as damage:
             fetched.faults.extend(reads.faults_of(entry, [(extent.base, extent.end)], damage))
     return count, fetched.faults

@@ -31,6 +31,8 @@ async def now(session: Session, timeout: int) -> None:
     """Back up all acknowledged records now, and wait for the restore point.
 
     A point is written even if nothing has changed, so exit status 0 proves that backups work.
+    After a restore or a change of kbroker.bucket.url, the command also waits until tiered records are copied from the
+    former prefix.
 
     \b
     Examples:

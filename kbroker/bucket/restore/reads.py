@@ -145,3 +145,16 @@ def batches_of(extent: Extent, data: memoryview) -> Iterator[RecordBatch]:
             yield batch
     except ProtocolError as error:
         raise ObjectDamaged(f"{extent.name} is damaged: {error}") from None
+
+
+def count_records(extent: Extent, data: memoryview, start: int, end: int) -> int:
+    """Return the records of an extent's batches that end above `start`, and up to `end`. Raise ObjectDamaged."""
+    count = 0
+    for batch in batches_of(extent, data):
+        if not batch.crc_ok:
+            raise ObjectDamaged(
+                f"{extent.name} is damaged: the batch at offset {batch.base_offset} has a wrong CRC"
+            )
+        if start < batch.next_offset <= end and not batch.is_control:
+            count += batch.count
+    return count

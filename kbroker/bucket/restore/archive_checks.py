@@ -1,0 +1,52 @@
+"""Reads the blocks of an archive for `kbroker backup verify`. A block fails as a whole, as it does for consumers."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from kbroker.bucket import layout
+from kbroker.bucket.archive.inventory import Needed
+from kbroker.bucket.archive.manifest import Block
+from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.bucket.layout import Extent
+from kbroker.bucket.restore import losses, reads
+from kbroker.bucket.restore.reads import Fault
+from kbroker.bucket.store import Bucket, ObjectDamaged, ObjectMissing
+from kbroker.cluster.archive import Archive
+from kbroker.cluster.commands import Loss
+
+
+def check(store: ArchiveStore, archive: Archive, needed: Needed, count_below: int) -> tuple[int, list[Fault]]:
+    """Return the number of an object's sound records below an offset, and its faults. Blocks."""
+    error, blocks, data = needed.error, needed.blocks, None
+    try:
+        if blocks:
+            data = memoryview(store.read(partial(_read_all, blocks=blocks)))
+    except ObjectMissing as missing:
+        error = missing
+    except ObjectDamaged:
+        pass  # the blocks are read one by one
+    if error is not None:
+        return 0, [Fault(Loss(*archive.key, needed.base, needed.end), str(error))]
+    count, lost, why = 0, [], ""
+    for block in blocks:
+        try:
+            view = memoryview(store.read_block(block)) if data is None else _part_of(data, block, blocks[0])
+            extent = Extent(block.name, block.at, block.size, block.crc, block.base, block.end, False)
+            count += reads.count_records(extent, view, archive.start, count_below)
+        except (ObjectDamaged, ObjectMissing) as damage:
+            why = why or str(damage)
+            lost.append((max(block.base, archive.start), block.end))
+    return count, [Fault(Loss(*archive.key, *each), why) for each in losses.joined(lost)]
+
+
+def _read_all(bucket: Bucket, blocks: list[Block]) -> bytes:
+    first, last = blocks[0], blocks[-1]
+    data = bucket.get(first.name, first.at, last.at + last.size - first.at)
+    for block in blocks:
+        layout.check(block, _part_of(memoryview(data), block, first))
+    return data
+
+
+def _part_of(data: memoryview, block: Block, first: Block) -> memoryview:
+    return data[block.at - first.at :][: block.size]
