@@ -14,13 +14,17 @@ from typing import Any
 
 import click
 
+from kbroker.bucket.opening import open_bucket
+from kbroker.bucket.restore import recovered
+from kbroker.bucket.store import Bucket
 from kbroker.cli import GivenPath
+from kbroker.cli.buckets import bucket_at
 from kbroker.cli.common import ask, login_of, login_options, stdout_written
 from kbroker.cli.fixes import say
 from kbroker.cli.output import printable
 from kbroker.client.controller_search import Finding, ask_all
 from kbroker.client.errors import ClientError
-from kbroker.cluster.journal import RAFT_JOURNAL
+from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.raft.forming import brokers
 from kbroker.errors import StartError
@@ -49,6 +53,13 @@ _STEPS_OF_DRILL = """\
 This copy is a drill for good: it replaces no cluster, and writes no backup.
 Start broker {broker}, and after it the other brokers: on empty directories, or on copies without the folder `cluster`.
 Give all of them listeners and voters of their own, since an empty broker joins the cluster that its options name."""
+_WITHOUT_BUCKET = (
+    "Give this command the bucket's credentials, and name the brokers' last kbroker.bucket.url with --bucket. "
+    "With --force, records that were tiered after the end of this log may be lost."
+)
+_NEW_PREFIX = """\
+Set kbroker.bucket.url to a new, empty prefix on every broker, or no further records are tiered.
+Delete nothing under the old prefix until `kbroker backup now` succeeds: it has the only copy of tiered records."""
 
 
 @click.command()
@@ -72,10 +83,19 @@ Give all of them listeners and voters of their own, since an empty broker joins 
 @click.option(
     "--force",
     is_flag=True,
-    help="Skip the check for an active controller. Old brokers that still run stop when they reach the recovered one.",
+    help="Skip the check for an active controller. Old brokers that still run stop when they reach the recovered one. "
+    "Also recover tiered topics whose bucket cannot be read, which may lose records.",
+)
+@click.option(
+    "--bucket",
+    metavar="URL",
+    callback=lambda ctx, param, url: None if url is None else bucket_at(url),
+    help="The kbroker.bucket.url that the brokers used last, for tiered topics. Default: the one in the log.",
 )
 @login_options
-def recover(data_dir: Path, dry_run: bool, yes: bool, drill: bool, force: bool, **login: Any) -> None:
+def recover(
+    data_dir: Path, dry_run: bool, yes: bool, drill: bool, force: bool, bucket: Bucket | None, **login: Any
+) -> None:
     """Recover the controller quorum after most voters have lost their disks.
 
     Stop all brokers first. The cluster continues from the metadata log in one data directory, of a voter or of any
@@ -87,6 +107,9 @@ def recover(data_dir: Path, dry_run: bool, yes: bool, drill: bool, force: bool, 
     The command first contacts the brokers in the log, with the options for TLS and SASL. It refuses if they have a
     controller, or if one accepts connections but cannot be queried.
 
+    Tiered topics get the records in the bucket from the newest restore point, so the command needs the bucket's
+    credentials. With such topics, run it also on an old copy of a single broker's directory.
+
     \b
     Examples:
       kbroker recover --data-dir /var/lib/kbroker --dry-run
@@ -95,9 +118,15 @@ def recover(data_dir: Path, dry_run: bool, yes: bool, drill: bool, force: bool, 
     path = str(data_dir.absolute())
     folder = f"{path}/{CLUSTER_FOLDER}"
     with stdout_written(), _locked(path) as disk:
-        found = recovery.plan(disk, folder, _node_id(disk, path))
+        found, tiers = recovered.plan(disk, folder, _node_id(disk, path), bucket, open_bucket)
+        if found.origin is None and not (tiers.is_tiered or tiers.needs_force):
+            _describe_tiers(tiers)
+            raise _no_journal(path)
         _describe(found, is_drill=drill)
+        _describe_tiers(tiers)
         objection = None if drill or force else _ask_old_brokers(found, login)
+        if tiers.needs_force and not (force or objection):
+            objection = f"the newest restore point is not known. {_WITHOUT_BUCKET}"
         if dry_run:
             if objection:
                 click.echo(f"\nA recovery would be refused now: {objection}")
@@ -114,21 +143,28 @@ def recover(data_dir: Path, dry_run: bool, yes: bool, drill: bool, force: bool, 
         now_ms = time.time_ns() // 1_000_000
         recovery.carry_out(disk, folder, found, SystemRandom(), time_ms=now_ms, is_drill=drill)
     with stdout_written():
-        click.echo(f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.")
-        click.echo((_STEPS_OF_DRILL if drill else _STEPS).format(broker=found.node_id))
+        if found.origin is None:
+            click.echo(
+                "\nRecovered. "
+                + (_STEPS_OF_DRILL.splitlines()[0] if drill else "The broker can start alone, as before.")
+            )
+        else:
+            click.echo(f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.")
+            click.echo((_STEPS_OF_DRILL if drill else _STEPS).format(broker=found.node_id))
+        if tiers.needs_new_prefix and not drill:
+            click.echo(_NEW_PREFIX)
 
 
 @contextmanager
 def _locked(path: str) -> Iterator[Disk]:
     """Hold the directory's lock, and turn errors into sentences. New files get the journal's owner and mode."""
-    journal = f"{CLUSTER_FOLDER}/{RAFT_JOURNAL}"
+    folder = f"{path}/{CLUSTER_FOLDER}"
     try:
-        if not os.path.exists(f"{path}/{journal}"):
-            raise StartError(
-                f"{path} has no {journal}: name the data directory of a broker of a cluster "
-                "(one that ran alone starts as it is)"
-            )
-        disk = RealDisk(ownership=ownership_of(f"{path}/{journal}"))
+        names = os.listdir(folder) if os.path.isdir(folder) else []
+        journal = RAFT_JOURNAL if RAFT_JOURNAL in names else next(filter(is_local_file, names), None)
+        if journal is None:
+            raise _no_journal(path)
+        disk = RealDisk(ownership=ownership_of(f"{folder}/{journal}"))
         lock = disk.lock(f"{path}/{LOCK_FILE}")
         try:
             yield disk
@@ -142,6 +178,13 @@ def _locked(path: str) -> Iterator[Disk]:
         raise click.ClickException(f"{path} was not recovered ({error}): {cure_of(error)}") from None
     except (StartError, ClientError) as error:
         raise click.ClickException(say(error)) from None
+
+
+def _no_journal(path: str) -> StartError:
+    return StartError(
+        f"{path} has no {CLUSTER_FOLDER}/{RAFT_JOURNAL}: name the data directory of a broker of a cluster "
+        "(one that ran alone starts as it is)"
+    )
 
 
 def _ask_old_brokers(found: recovery.Recovery, login: dict[str, Any]) -> str | None:
@@ -189,11 +232,34 @@ def _describe(found: recovery.Recovery, *, is_drill: bool) -> None:
         "Unless another disk has them, the latest records where the replica here was not in sync",
         found.behind,
     )
-    if not is_drill:
+    if not is_drill and found.origin is not None:
         click.echo(
             "\nOnce this broker runs, every broker that has the present log stops when they meet, also a whole cluster.\n"
             "So rehearse only with --drill."
         )
+
+
+def _describe_tiers(tiers: recovered.Outcome) -> None:
+    if tiers.problem:
+        risk = (
+            "" if tiers.is_tiered else " That matters only if a topic was tiered after the end of this log."
+        )
+        click.echo(f"\nThe bucket cannot be used: {printable(tiers.problem)}.{risk}")
+    if not (tiers.newest and (tiers.is_tiered or tiers.is_asked)):
+        return
+    click.echo("\nTiered records:")
+    for url, number in tiers.newest.items():
+        click.echo(
+            f"- {printable(url)} " + (f"ends with point {number}." if number else "has no restore point.")
+        )
+    if not tiers.is_asked:
+        click.echo("- If the brokers have used another kbroker.bucket.url since, name it with --bucket.")
+    _list("Taken from that point, with their topics' configs of retention", tiers.taken)
+    _list(
+        "Not in this log, and not recovered. Keep the prefix until `kbroker backup restore` has them",
+        tiers.unknown,
+    )
+    _list("Deleted since, so the bucket may lack their records. Delete these topics again", tiers.deleted)
 
 
 def _list(what: str, partitions: list[TopicPartition]) -> None:

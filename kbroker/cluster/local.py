@@ -406,50 +406,21 @@ class LocalLog:
                 "--seed or kbroker.cluster.open=true as before, or run `kbroker recover` if the other brokers' "
                 "disks are gone for good"
             )
-        self._read_snapshot(names)
-        firsts = sorted(
-            first for first in (journal.index_of(name, "journal") for name in names) if first is not None
-        )
-        # After a crash in a compaction an older journal may stand beside; all it holds is in the snapshot.
-        usable = [first for first in firsts if first <= self._index + 1]
-        if firsts and not usable:
-            raise journal.damaged(
-                f"{folder}/{journal.journal_name(firsts[0])}", "what comes before is missing"
-            )
-        if not usable:
-            if self._index:
-                raise journal.damaged(
-                    f"{folder}/{journal.snapshot_name(self._index)}", "its journal is missing"
-                )
+        self.state, self._index, self._snapshot_bytes = _read_snapshot(disk, folder, names)
+        self._snapshot_index = self._index
+        current, unused = _find_journals(folder, names, self._index)
+        for first in unused:
+            self._remove_unused_journal(first)
+        if current is None:
             self._file = self._new_journal(1)
         else:
-            for first in firsts[len(usable) :]:
-                self._remove_unused_journal(first)
-            self._read_journal(usable[-1])
+            self._read_journal(current)
 
     def _remove_unused_journal(self, first_index: int) -> None:
         """Remove an empty journal whose snapshot a power cut has lost: after the next snapshot a start would read it."""
         path = f"{self._folder}/{journal.journal_name(first_index)}"
-        if journal.read_journal(self._disk.read(path), path).entries:
-            raise journal.damaged(path, "what comes before is missing")
+        _check_unused(self._disk, path)
         self._disk.remove(path)
-
-    def _read_snapshot(self, names: list[str]) -> None:
-        indexes = [
-            index for index in (journal.index_of(name, "snapshot") for name in names) if index is not None
-        ]
-        if not indexes:
-            return
-        path = f"{self._folder}/{journal.snapshot_name(max(indexes))}"
-        index, _, state = journal.read_snapshot(self._disk.read(path), path)
-        try:
-            self.state = ClusterState.restore(state)
-        except msgspec.ValidationError as error:  # well formed, and its checksum is right
-            raise journal.newer(path, str(error)) from error
-        except msgspec.MsgspecError as error:
-            raise journal.damaged(path, str(error)) from error
-        self._index = self._snapshot_index = index
-        self._snapshot_bytes = len(state)
 
     def _read_journal(self, first_index: int) -> None:
         path = f"{self._folder}/{journal.journal_name(first_index)}"
@@ -458,13 +429,7 @@ class LocalLog:
             run_now(drop_unwritten(self._disk, path))
         data = self._disk.read(path)
         entries, end = journal.read_journal(data, path)
-        for expected, entry in enumerate(entries, first_index):
-            if entry.number != expected:
-                raise journal.damaged(path, f"entry {expected} is missing")
-            if entry.number > self._index:
-                self._replay(entry, path)
-        if first_index + len(entries) <= self._snapshot_index:
-            raise journal.damaged(path, f"entries up to {self._snapshot_index} are missing")
+        self._index = _replay(self.state, self._index, entries, first_index, path)
         if not end:
             self._file = self._new_journal(first_index)
             return
@@ -472,16 +437,6 @@ class LocalLog:
         if end < len(data):
             self._truncate_to = end
             self._truncate_journal()
-
-    def _replay(self, entry: journal.Entry, path: str) -> None:
-        try:
-            command = commands.decode(entry.command)
-        except msgspec.ValidationError as error:  # well formed, and its checksum is right
-            raise journal.newer(path, f"entry {entry.number}: {error}") from error
-        except msgspec.MsgspecError as error:
-            raise journal.damaged(path, f"entry {entry.number} is not a command: {error}") from error
-        self.state.apply(command)
-        self._index = entry.number
 
     def _form_cluster(self, cluster_id: str) -> None:
         """Write the first entry: the cluster's id."""
@@ -491,3 +446,74 @@ class LocalLog:
         self._index += 1
         self.state.apply(command)
         self.formed = True
+
+
+def read_state(disk: Disk, folder: str) -> tuple[ClusterState, int]:
+    """Return the state of a stopped broker and the index of its last entry, and change no file. Raise StartError."""
+    names = disk.list(folder)
+    state, index, _ = _read_snapshot(disk, folder, names)
+    current, unused = _find_journals(folder, names, index)
+    for first in unused:
+        _check_unused(disk, f"{folder}/{journal.journal_name(first)}")
+    if current is not None:
+        path = f"{folder}/{journal.journal_name(current)}"
+        index = _replay(state, index, journal.read_journal(disk.read(path), path).entries, current, path)
+    return state, index
+
+
+def _read_snapshot(disk: Disk, folder: str, names: list[str]) -> tuple[ClusterState, int, int]:
+    """Return the state of the last snapshot, its index and its size."""
+    indexes = [index for index in (journal.index_of(name, "snapshot") for name in names) if index is not None]
+    if not indexes:
+        return ClusterState(), 0, 0
+    path = f"{folder}/{journal.snapshot_name(max(indexes))}"
+    index, _, state = journal.read_snapshot(disk.read(path), path)
+    try:
+        return ClusterState.restore(state), index, len(state)
+    except msgspec.ValidationError as error:  # well formed, and its checksum is right
+        raise journal.newer(path, str(error)) from error
+    except msgspec.MsgspecError as error:
+        raise journal.damaged(path, str(error)) from error
+
+
+def _find_journals(folder: str, names: list[str], snapshot_index: int) -> tuple[int | None, list[int]]:
+    """Return the first index of the journal that continues the snapshot, and those of later journals."""
+    firsts = sorted(
+        first for first in (journal.index_of(name, "journal") for name in names) if first is not None
+    )
+    # After a crash in a compaction an older journal may stand beside; all it holds is in the snapshot.
+    if usable := [first for first in firsts if first <= snapshot_index + 1]:
+        return usable[-1], firsts[len(usable) :]
+    if firsts:
+        raise journal.damaged(f"{folder}/{journal.journal_name(firsts[0])}", "what comes before is missing")
+    if snapshot_index:
+        raise journal.damaged(f"{folder}/{journal.snapshot_name(snapshot_index)}", "its journal is missing")
+    return None, []
+
+
+def _check_unused(disk: Disk, path: str) -> None:
+    if journal.read_journal(disk.read(path), path).entries:
+        raise journal.damaged(path, "what comes before is missing")
+
+
+def _replay(
+    state: ClusterState, snapshot_index: int, entries: list[journal.Entry], first_index: int, path: str
+) -> int:
+    """Apply a journal's entries to the state of the snapshot, and return the last index."""
+    for expected, entry in enumerate(entries, first_index):
+        if entry.number != expected:
+            raise journal.damaged(path, f"entry {expected} is missing")
+        if entry.number > snapshot_index:
+            state.apply(_command_in(entry, path))
+    if first_index + len(entries) <= snapshot_index:
+        raise journal.damaged(path, f"entries up to {snapshot_index} are missing")
+    return first_index + len(entries) - 1
+
+
+def _command_in(entry: journal.Entry, path: str) -> Command:
+    try:
+        return commands.decode(entry.command)
+    except msgspec.ValidationError as error:  # well formed, and its checksum is right
+        raise journal.newer(path, f"entry {entry.number}: {error}") from error
+    except msgspec.MsgspecError as error:
+        raise journal.damaged(path, f"entry {entry.number} is not a command: {error}") from error

@@ -9,6 +9,7 @@ from fnmatch import fnmatchcase
 from functools import partial
 from random import Random
 
+from kbroker.bucket.restore import recovered
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
@@ -23,6 +24,7 @@ from tests.sim.world.log import SimLog
 from tests.sim.world.network import Network, SimNet
 from tests.sim.world.scheduler import Process, SimClock
 from tests.sim.world.threads import DiskQueue, SimThreads
+from tests.support.memory_bucket import MemoryBucket
 from tests.support.memory_disk import Crashed
 
 PORT = 9092
@@ -211,13 +213,27 @@ class SimBroker:
         self.lost_disks.append(self.disk)
         self.disk = self._copy_of(backup)
 
-    def recover(self, *, is_drill: bool = False) -> None:
-        """Run `kbroker recover` on the data directory."""
+    def recover(
+        self, *, is_drill: bool = False, bucket: str | None = None, force: bool = False
+    ) -> recovered.Outcome:
+        """Run `kbroker recover` without the store's faults. `bucket` is the broker's by default; "" names none."""
         assert not self.running
         self._note("kbroker recover")
-        folder = f"{DATA_DIR}/cluster"
-        found = recovery.plan(self.disk, folder, self.node_id)
+
+        def open_bucket(url: object) -> MemoryBucket:
+            return MemoryBucket(str(url), self._store.places.get(str(url), {}))
+
+        folder, url = (
+            f"{DATA_DIR}/cluster",
+            self.options.get("kbroker.bucket.url") if bucket is None else bucket,
+        )
+        found, tiers = recovered.plan(
+            self.disk, folder, self.node_id, open_bucket(url) if url else None, open_bucket
+        )
+        if tiers.is_tiered and tiers.needs_force and not force:
+            raise StartError(tiers.problem)
         recovery.carry_out(self.disk, folder, found, self._random, is_drill=is_drill)
+        return tiers
 
     def move_directory(self) -> None:
         """Replace the data directory by a copy of which nothing is synced, as a move to another volume does."""

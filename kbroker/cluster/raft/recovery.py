@@ -2,11 +2,14 @@
 
 That broker is the new log's only voter, and the others join it. It can also start alone, which turns the journal into
 the log of a single broker. The caller holds the directory's lock.
+
+A broker that ran alone needs a recovery only on an old copy of its disk, whose archives are outdated (rule T10). Its log
+gets a new snapshot.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from uuid import UUID
 
@@ -46,7 +49,7 @@ class Recovery:
 
     node_id: int
     state: ClusterState
-    origin: Origin
+    origin: Origin | None  # None: the broker ran alone
     voters: tuple[int, ...]
     endpoints: dict[int, Sequence[Endpoint]]  # of all brokers, since any may have got a vote later
     index: int  # of the last entry
@@ -60,16 +63,27 @@ def is_awaited(broker: Broker | None) -> bool:
     return broker is not None and broker.incarnation == NO_PROCESS
 
 
-def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
-    """Read the journal, and change no file. All its entries count: any of them may have been acknowledged."""
+def plan(
+    disk: Disk, folder: str, node_id: int, amend: Callable[[ClusterState], None] = lambda state: None
+) -> Recovery:
+    """Read the journal, and change no file. All its entries count: any of them may have been acknowledged.
+
+    `amend` gets the state as the journal has it, and may add what is known of the lost entries.
+    """
     replaced.check(disk, folder)
+    if not disk.exists(f"{folder}/{journal.RAFT_JOURNAL}"):
+        state, last = local.read_state(disk, folder)
+        amend(state)
+        _skip_ids(state, node_id)
+        own = {id: each.endpoints for id, each in state.brokers.items()}
+        return Recovery(node_id, state, None, (node_id,), own, last, local.TERM, [], [])
     stored, machine = _load(disk, folder)
     state = machine.state
     if _is_just_recovered(stored, state, node_id):
         raise StartError(f"{folder} was recovered already: start this broker")
-    elsewhere, behind, floors = [], [], []
+    amend(state)
+    elsewhere, behind = [], []
     for topic, index, partition in state.partitions():
-        floors.append(commands.EpochFloor(topic.id, index, partition.leader_epoch + LEADER_EPOCHS_SKIPPED))
         if node_id not in partition.replicas:
             elsewhere.append(TopicPartition(topic.name, index))
         elif node_id not in partition.isr:
@@ -77,13 +91,21 @@ def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
         _await_logs(partition, node_id)
     # Not by FenceBroker, which would take survivors out of their sets. No other broker has this state yet.
     state.parts.brokers.fence_all(NO_PROCESS, epochs_skipped=BROKER_EPOCHS_SKIPPED)
-    state.apply(commands.RaiseEpochs(floors))
-    state.apply(commands.AllocateProducerIds(node_id, PRODUCER_IDS_SKIPPED))
+    _skip_ids(state, node_id)
     voters = format.voter_set_of(stored)
     endpoints = {**voters.endpoints, **{id: each.endpoints for id, each in state.brokers.items()}}
     return Recovery(
         node_id, state, stored.origin, voters.ids, endpoints, machine.index, machine.term, elsewhere, behind
     )
+
+
+def _skip_ids(state: ClusterState, node_id: int) -> None:
+    floors = [
+        commands.EpochFloor(topic.id, index, partition.leader_epoch + LEADER_EPOCHS_SKIPPED)
+        for topic, index, partition in state.partitions()
+    ]
+    state.apply(commands.RaiseEpochs(floors))
+    state.apply(commands.AllocateProducerIds(node_id, PRODUCER_IDS_SKIPPED))
 
 
 def _await_logs(partition: PartitionState, node_id: int) -> None:
@@ -108,12 +130,15 @@ def carry_out(
     """Begin the journal of a new history (rules L1 and L2). Until its rename, a crash leaves the broker in the old one."""
     path, index = f"{folder}/{journal.RAFT_JOURNAL}", recovery.index
     former, kind = recovery.origin, lineage.DRILL if is_drill else lineage.RECOVERY
-    fork = lineage.Fork(kind, lineage.new_id(random), former.cluster_id, former.log_id, time_ms)
-    origin = replace(former, log_id=fork.id, founder=recovery.node_id)
+    ids = (recovery.state.cluster_id, 0) if former is None else (former.cluster_id, former.log_id)
+    fork = lineage.Fork(kind, lineage.new_id(random), *ids, time_ms)
     recovery.state.parts.ids.fork(fork)
     recovery.state.apply(commands.UseLevel(features.VOTER_CHANGES))
     if is_drill:
         _detach(recovery.state)
+    if former is None:
+        return _write_local_log(disk, folder, recovery.state, index + 1)
+    origin = replace(former, log_id=fork.id, founder=recovery.node_id)
     term = recovery.term + TERMS_SKIPPED
     snapshot = first_snapshot(recovery.state, index, term, VoterSet((recovery.node_id,)))
     head = Head(origin, snapshot, Write(Ballot(term), index, index + 1, []))
@@ -149,11 +174,17 @@ def go_on_alone(disk: Disk, folder: str, node_id: int) -> None:
             partition.isr, partition.condition = (node_id,), None
     remove_local_log(disk, folder)
     ended.mark(disk, folder, log_id=stored.origin.log_id, last_index=index)
-    snapshot = journal.snapshot_file(index, local.TERM, state.snapshot())
-    write_whole(disk, f"{folder}/{journal.snapshot_name(index)}", snapshot)
+    _write_local_log(disk, folder, state, index)
+    disk.remove(f"{folder}/{journal.RAFT_JOURNAL}")
+    disk.sync_dir(folder)
+
+
+def _write_local_log(disk: Disk, folder: str, state: ClusterState, index: int) -> None:
+    """Write a single broker's snapshot. Its journal comes first: a start removes one without a snapshot."""
     write_whole(disk, f"{folder}/{journal.journal_name(index + 1)}", journal.JOURNAL_HEADER)
     disk.sync_dir(folder)
-    disk.remove(f"{folder}/{journal.RAFT_JOURNAL}")
+    snapshot = journal.snapshot_file(index, local.TERM, state.snapshot())
+    write_whole(disk, f"{folder}/{journal.snapshot_name(index)}", snapshot)
     disk.sync_dir(folder)
 
 

@@ -1,0 +1,203 @@
+"""Brings the archives of a state that `kbroker recover` has found up to the newest restore point (rule T10).
+
+Replicas delete local records once a seal is committed. If the surviving log lacks that seal, only a restore point knows
+where these records are. The log may even lack the switch to tiering, or a longer retention, without which the recovered
+cluster would delete the archive. So a tiered topic takes these configs from the point too.
+
+A point that the state has begun is the recovered cluster's own, which goes on under its prefix. After any later point
+the prefix is foreign: the cluster needs a new one, and borrows from the old one (rule T11). Nothing is written here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
+
+from kbroker.bucket.archive.store import retried
+from kbroker.bucket.layout import Point
+from kbroker.bucket.points import read_point, stored_numbers
+from kbroker.bucket.restore import archives, points
+from kbroker.bucket.store import Bucket, BucketError, BucketRefused, ObjectDamaged, ObjectMissing
+from kbroker.cluster import commands as c
+from kbroker.cluster import lineage, snapshot
+from kbroker.cluster.backup import BackupProgress
+from kbroker.cluster.raft import recovery
+from kbroker.cluster.snapshot import Snapshot
+from kbroker.cluster.state import ClusterState, Topic
+from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
+from kbroker.config.options import ResourceType
+from kbroker.config.tiering import is_tiered
+from kbroker.config.topics import RETENTION_CONFIGS, RETENTION_SUSPENDED
+from kbroker.model import TopicPartition, same_cluster_id
+from kbroker.seams import Disk
+
+# The beginnings of the names of the topic configs that decide which records an archive keeps.
+_KEEPING = ("remote.", "local.retention.", RETENTION_SUSPENDED, *RETENTION_CONFIGS)
+_ALL_BROKERS = ResourceType.BROKER, ""
+
+
+@dataclass(slots=True)
+class Outcome:
+    """The findings in the bucket, for the operator."""
+
+    is_asked: bool  # the operator has named a prefix
+    is_tiered: bool = False  # the state or the point has a tiered topic
+    newest: dict[str, int] = field(default_factory=dict)  # point of each prefix that was read; 0: it has none
+    problem: str = ""  # why the newest point may be another one
+    needs_new_prefix: bool = False
+    taken: list[TopicPartition] = field(default_factory=list)  # their archives are now the point's
+    unknown: list[TopicPartition] = field(
+        default_factory=list
+    )  # have archives in the point; the state lacks them
+    deleted: list[TopicPartition] = field(
+        default_factory=list
+    )  # have archives in the state; the point lacks them
+
+    @property
+    def needs_force(self) -> bool:
+        """Whether the problem forbids a recovery. One without a sign of tiering does not depend on its bucket."""
+        return bool(self.problem) and (self.is_tiered or self.is_asked)
+
+
+class _Found(NamedTuple):
+    url: str
+    point: Point
+    state: Snapshot
+
+
+def plan(
+    disk: Disk, folder: str, node_id: int, given: Bucket | None, open_bucket: Callable[[BucketUrl], Bucket]
+) -> tuple[recovery.Recovery, Outcome]:
+    """Plan a recovery with the newest archives. `given`: the prefix that the brokers used last, if known. Blocks."""
+    outcome = Outcome(is_asked=given is not None)
+
+    def amend(state: ClusterState) -> None:
+        outcome.is_tiered = any(map(is_tiered, state.configs.values()))
+        if (found := _find(state, given, open_bucket, outcome)) is not None:
+            _take(state, found, outcome)
+
+    return recovery.plan(disk, folder, node_id, amend), outcome
+
+
+def _take(state: ClusterState, found: _Found, outcome: Outcome) -> None:
+    summary, saved = found.point.summary, state.saved()
+    is_lacking = summary.number > state.backup.newest
+    outcome.is_tiered |= is_lacking and any(is_tiered(values) for *_, values in found.state.configs)
+    if not outcome.is_tiered:
+        return
+    outcome.needs_new_prefix = is_lacking and not state.backup.is_own(summary.number, summary.token)
+    floors = _merge(state, saved, found, outcome) if is_lacking else []
+    if any(each.manifest for each in saved.archives):
+        if outcome.needs_new_prefix:
+            saved.backup = BackupProgress(newest=summary.number)
+        urls = (
+            found.url,
+            *(found.state.former_urls if is_lacking else ()),
+            state.backup.url,
+            *state.former_urls,
+        )
+        saved.former_urls = tuple(each for each in dict.fromkeys(urls) if each not in ("", saved.backup.url))
+    state.install(snapshot.encode(saved))
+    state.apply(c.RaiseEpochs(floors))
+    state.apply(c.EnableTiering())
+
+
+def _find(
+    state: ClusterState, given: Bucket | None, open_bucket: Callable[[BucketUrl], Bucket], outcome: Outcome
+) -> _Found | None:
+    """Return the newest point of the first prefix that is not behind the state."""
+    progress, given_url = state.backup, "" if given is None else given.url
+    for url in filter(None, dict.fromkeys((given_url, progress.url))):
+        try:
+            bucket = given if given is not None and url == given_url else open_bucket(parse_bucket_url(url))
+            found = _newest_in(bucket, outcome)
+            if found is not None and _follows(found, state) and found.point.summary.number >= progress.newest:
+                return found
+        except BucketError as error:
+            outcome.problem = outcome.problem or str(error)
+    if outcome.problem or not outcome.is_tiered:
+        return None
+    if not outcome.newest:
+        outcome.problem = "this log names no prefix"
+    elif progress.token and max(outcome.newest.values()) < progress.newest:
+        outcome.problem = f"point {progress.newest} and later ones are not in {' or '.join(outcome.newest)}"
+    return None
+
+
+def _newest_in(bucket: Bucket, outcome: Outcome) -> _Found | None:
+    for number in reversed(retried(partial(stored_numbers, bucket))):
+        try:
+            point = retried(partial(read_point, bucket, number))
+            outcome.newest[bucket.url] = number
+            return _Found(bucket.url, point, points.state_of(point))
+        except (ObjectDamaged, ObjectMissing) as error:
+            outcome.problem = outcome.problem or str(error)
+    outcome.newest[bucket.url] = 0
+    return None
+
+
+def _follows(found: _Found, state: ClusterState) -> bool:
+    """Tell whether a point is of the state's history or of its recoveries, and not of an earlier one. Refuse others."""
+    own, other = state.parts.ids.lineage, found.state.lineage
+    later = [fork for fork in other if fork not in own]
+    is_earlier = bool(own) and own[-1] not in other
+    if (
+        is_earlier
+        and not later
+        and any(same_cluster_id(fork.cluster_id, found.state.cluster_id) for fork in own)
+    ):
+        return False
+    is_same = same_cluster_id(found.state.cluster_id, state.cluster_id)
+    if is_same and not is_earlier and all(fork.kind == lineage.RECOVERY for fork in later):
+        return True
+    writer = (
+        "another recovery or a restore of this cluster" if is_same else f"cluster {found.state.cluster_id}"
+    )
+    raise BucketRefused(f"{found.url} holds the points of {writer}")
+
+
+def _merge(state: ClusterState, saved: Snapshot, found: _Found, outcome: Outcome) -> list[c.EpochFloor]:
+    """Put a point's archives and their configs into `saved`, and return the point's leader epochs."""
+    sealed, merged = archives.archives_of(found.point, found.state), dict(state.archives)
+    of_point = {(kind, name): values for kind, name, values in found.state.configs}
+    # The recovered cluster keeps its older defaults.
+    defaults = (
+        {} if of_point.get(_ALL_BROKERS) == state.configs.get(_ALL_BROKERS) else found.state.topic_defaults
+    )
+    configs, floors = dict(state.configs), []
+    for name, topic_id, rows in found.state.topics:
+        topic, resource = state.topics_by_id.get(topic_id), (ResourceType.TOPIC, name)
+        own, theirs = state.topic_config(name), of_point.get(resource, {})
+        unknown = range(0 if topic is None else len(topic.partitions), len(rows))
+        outcome.unknown += [TopicPartition(name, at) for at in unknown if (topic_id, at) in sealed]
+        if topic is None or not (is_tiered(own) or is_tiered(theirs)):
+            continue
+        leads = _epochs_ahead(rows, topic)
+        # The state may have entries from after a point that it has begun. Only leader epochs tell (rules T4 and T7).
+        is_later = outcome.needs_new_prefix or max(leads) > 0
+        if is_later:
+            configs[resource] = _with_keeping_configs(own, defaults | theirs)
+        for at, lead in enumerate(leads):
+            floors.append(c.EpochFloor(topic_id, at, rows[at][1]))
+            older = merged.pop((topic_id, at), None) if is_later else merged.get((topic_id, at))
+            if (archive := sealed.get((topic_id, at))) is not None and (is_later or lead == 0):
+                merged[archive.key] = archive if is_later else archive.succeeding(older)
+                if merged[archive.key] != older:
+                    outcome.taken.append(TopicPartition(name, at))
+    ids = {topic_id for _, topic_id, _ in found.state.topics}
+    outcome.deleted = [TopicPartition(state.topics_by_id[id].name, at) for id, at in merged if id not in ids]
+    saved.archives = list(merged.values())
+    saved.configs = [(*resource, values) for resource, values in configs.items() if values]
+    saved.next_producer_id = max(saved.next_producer_id, found.state.next_producer_id)
+    return floors
+
+
+def _epochs_ahead(rows: list[snapshot.Row], topic: Topic) -> list[int]:
+    return [row[1] - each.leader_epoch for row, each in zip(rows, topic.partitions, strict=False)]
+
+
+def _with_keeping_configs(own: dict[str, str], theirs: dict[str, str]) -> dict[str, str]:
+    others = {name: value for name, value in own.items() if not name.startswith(_KEEPING)}
+    return others | {name: value for name, value in theirs.items() if name.startswith(_KEEPING)}

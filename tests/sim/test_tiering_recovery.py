@@ -1,0 +1,200 @@
+"""`kbroker recover` takes the archives of the newest restore point (rule T10)."""
+
+import pytest
+
+from kbroker.bucket import layout
+from kbroker.errors import StartError
+from tests.sim.backups import RARELY, SWEEPING, ask, saved, swept, write
+from tests.sim.borrowing import SECOND, THIRD, copied, restart, restore
+from tests.sim.tiered import archive_of, numbered, offloaded, tiered
+from tests.sim.world.bucket import URL
+
+UNTIERED = {"remote.storage.enable": "false"}
+
+
+def older_copy(sim):
+    """Return a copy of the first disk, with the offsets 0 to 9."""
+    write(sim, *numbered(10))
+    ask(sim)
+    return sim[0].copy_disk()
+
+
+def recover(sim, copy, **flags):
+    for broker in sim.brokers:
+        if broker.running:
+            broker.kill()
+    sim[0].restore(copy)
+    for broker in sim.brokers[1:]:
+        broker.remove("cluster")
+    return sim[0].recover(**flags)
+
+
+def values(sim):
+    return sim.wait(sim.client.values("t"))
+
+
+def configure(sim, *pairs):
+    for name, value in pairs:
+        sim.wait(sim.client.set_config("t", name, value))
+
+
+@pytest.mark.slow
+def test_survivors_keep_the_records_that_they_deleted_by_seals_that_the_recovered_log_lacks():
+    with tiered(3) as sim:
+        copy = older_copy(sim)
+        offloaded(sim, *numbered(20, 10))
+
+        assert recover(sim, copy).needs_new_prefix
+        restart(sim, SECOND)
+
+        assert (numbered(20), numbered(18)) == (values(sim), copied(sim))
+
+
+def test_an_old_copy_of_a_single_broker_gets_all_sealed_records_after_its_manifest_was_swept():
+    with tiered(1, SWEEPING) as sim:
+        copy, old = older_copy(sim), archive_of(sim).manifest
+        offloaded(sim, *numbered(20, 10))
+        swept(sim)
+        assert old.name not in sim.store.objects
+
+        assert [("t", 0)] == recover(sim, copy, bucket="").taken
+        restart(sim, URL)
+
+        assert f"Do not empty {URL}" in ask(sim).error_message
+        write(sim, b"new")
+        restart(sim, SECOND)
+        assert ([*numbered(18), b"new"], numbered(18)) == (values(sim), copied(sim))
+
+
+def test_an_old_copy_that_starts_as_it_is_names_the_recovery():
+    with tiered() as sim:
+        copy = older_copy(sim)
+        offloaded(sim, *numbered(20, 10))
+        sim[0].kill()
+        sim[0].restore(copy)
+
+        restart(sim, URL)
+
+        assert "run `kbroker recover` first" in ask(sim).error_message
+
+
+def test_a_log_from_before_the_switch_gets_tiering_and_the_longer_retention():
+    with tiered(configs=UNTIERED | {"retention.bytes": "2000"}) as sim:
+        copy = older_copy(sim)
+        configure(sim, ("remote.storage.enable", "true"), ("retention.bytes", "-1"))
+        for first in 10, 20, 30:
+            offloaded(sim, *numbered(first + 10, first))
+
+        recover(sim, copy, bucket="")
+        restart(sim, SECOND)
+        sim.run(3)
+
+        assert numbered(39) == values(sim)
+
+
+def test_an_archive_that_was_switched_off_since_does_not_come_back():
+    with tiered() as sim:
+        copy = older_copy(sim)
+        configure(sim, ("remote.log.delete.on.disable", "true"), ("remote.storage.enable", "false"))
+        saved(sim)
+
+        recover(sim, copy)
+        restart(sim, SECOND)
+
+        assert ({}, "false") == (
+            sim[0].state.archives,
+            sim[0].state.topic_config("t")["remote.storage.enable"],
+        )
+
+
+@pytest.mark.parametrize("has_points", [True, False])
+def test_the_prefix_that_the_brokers_used_last_is_read_and_else_the_one_in_the_log(has_points):
+    with tiered() as sim:
+        copy = older_copy(sim)
+        restart(sim, SECOND if has_points else URL)
+        offloaded(sim, *numbered(20, 10))
+
+        recover(sim, copy, bucket=SECOND)
+        restart(sim, THIRD)
+
+        assert numbered(18) == copied(sim, THIRD)
+
+
+@pytest.mark.parametrize("is_outdated, end", [(False, 9), (True, 0)])
+def test_the_seals_of_a_point_that_the_log_has_begun_count_unless_it_has_a_later_leader_epoch(
+    is_outdated, end
+):
+    with tiered(1, RARELY) as sim:
+        copies = []
+        ask(sim)
+        write(sim, *numbered(10))
+        sim.store.on_stored.append(
+            lambda _, name: layout.point_number(name) and copies.append(sim[0].copy_disk())
+        )
+        ask(sim)
+        if is_outdated:
+            sim[0].kill()
+            sim[0].restore(copies[0])
+            restart(sim, "")
+            copies[0] = sim[0].copy_disk()
+
+        assert not recover(sim, copies[0]).needs_new_prefix
+        restart(sim, "")
+
+        assert end == archive_of(sim).end
+        restart(sim, URL)
+        assert (0, numbered(10)) == (ask(sim).error_code, values(sim))
+
+
+def test_topics_that_were_created_or_deleted_since_are_named():
+    with tiered() as sim:
+        copy = older_copy(sim)
+        sim.wait(sim.client.create_topic("u", replicas=[[0]], config=sim[0].state.topic_config("t")))
+        sim.wait(sim.client.delete_topic("t"))
+        offloaded(sim, *numbered(5), topic="u")
+
+        found = recover(sim, copy)
+
+        assert ([("u", 0)], [("t", 0)]) == (found.unknown, found.deleted)
+
+
+def test_a_damaged_newest_point_needs_force_which_takes_the_one_before():
+    with tiered() as sim:
+        copy = older_copy(sim)
+        offloaded(sim, *numbered(20, 10))
+        sim.store.objects[layout.point_name(ask(sim).point)] = b"damaged"
+
+        with pytest.raises(StartError, match="is damaged"):
+            recover(sim, copy)
+        recover(sim, copy, force=True)
+        restart(sim, SECOND)
+
+        assert numbered(18) == values(sim)
+
+
+def test_the_points_of_a_restored_cluster_are_not_taken_although_it_has_the_same_id():
+    with tiered(1, {"kbroker.cluster.id": "FBXMo93XQpmucueF3321WQ"}) as sim:
+        copy = older_copy(sim)
+        restore(sim)
+        saved(sim, sim.store.places[SECOND])
+
+        with pytest.raises(StartError, match="a restore of this cluster"):
+            recover(sim, copy)
+
+
+@pytest.mark.parametrize("given, option", [("", ""), ("", URL), ("", THIRD), (SECOND, "")])
+def test_a_drill_reads_tiered_records_and_writes_nothing(given, option):
+    with tiered(1, SWEEPING) as sim:
+        copy = older_copy(sim)
+        offloaded(sim, *numbered(20, 10))
+        sim.stop(sim[0])
+        sim.store.places[given or URL] = sim.store.places.pop(URL)
+        sim.store.requests.clear()
+
+        recover(sim, copy, is_drill=True, bucket=given)
+        restart(sim, option)
+        write(sim, *numbered(30, 18))
+        sim.run(8)
+
+        assert numbered(30) == values(sim)
+        assert {"get"} == {operation for _, operation, _ in sim.store.requests}
