@@ -176,7 +176,7 @@ def build_services(
         controller_counts=membership.controller_counts,
         backup=backup,
     )
-    calls.serve(IS_ABOVE_SHARE, lambda _, answer: answer((_is_above_share(services.disk_retention),)))
+    calls.serve(IS_ABOVE_SHARE, lambda _, answer: answer([_is_above_share(services.disk_retention)]))
     if services.authenticator and services.authorizer:
         services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)
     return services

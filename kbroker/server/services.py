@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from kbroker.turn import Turn
 
 # The leader of a tiered partition that is being restored or mirrored asks a replica about its disk, and names itself.
-IS_ABOVE_SHARE = Method(24, tuple[int], tuple[bool])
+IS_ABOVE_SHARE = Method(24, list[int], list[bool])
 
 
 @dataclass(frozen=True, slots=True)

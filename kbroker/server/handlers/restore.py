@@ -174,11 +174,11 @@ def _check_room(services: Services, partition: Partition) -> Steps[None]:
     if not seal_limit(partition, partition.tier.archive):
         return
     in_sync = services.cluster.state.topics[partition.tp.topic].partitions[partition.tp.partition].isr
-    responses: dict[int, Awaited[tuple[bool] | None]] = {each: Awaited() for each in in_sync}
+    responses: dict[int, Awaited[list[bool] | None]] = {each: Awaited() for each in in_sync}
     for broker, response in responses.items():
-        services.calls.call(BrokerId(broker), IS_ABOVE_SHARE, (services.node_id,), response)
+        services.calls.call(BrokerId(broker), IS_ABOVE_SHARE, [services.node_id], response)
     for broker, response in responses.items():
-        if (yield from response) == (True,):
+        if (yield from response) == [True]:
             services.backup.ask_for_seals()
             why = (
                 f"The disk of broker {broker} is nearly full, so {partition.tp} takes more records once the bucket has "

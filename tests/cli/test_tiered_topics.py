@@ -1,0 +1,116 @@
+"""`kbroker backup restore` and `kbroker apply` with tiered topics. tests/sim has faults and small disks."""
+
+import json
+import shutil
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from kbroker.bucket import layout
+from kbroker.bucket.restore.points import time_text
+from kbroker.cluster import snapshot
+from tests.support.inside import Broker
+from tests.support.mirrors import run, values
+from tests.support.tiered_brokers import TIERED, await_offloaded, with_bucket
+
+pytestmark = pytest.mark.slow
+
+VALUES = [f"{each:100}" for each in range(1, 8)]
+
+
+def newest_point(folder):
+    path = max(folder.glob("points/*.point"))
+    return path, layout.decode_point(f"points/{path.name}", path.read_bytes())
+
+
+@pytest.fixture(scope="module")
+def saved(tmp_path_factory):
+    """The bucket of a topic that starts within a batch. After `offloaded_at` it stops sealing, and gets one record."""
+    folder = tmp_path_factory.mktemp("bucket")
+    with with_bucket(folder, {"log.retention.ms": -1}) as broker:
+        broker.create_topic("t", 1, {name: value for name, value in TIERED.items() if name != "retention.ms"})
+        broker.produce("t", "deleted", VALUES[0])
+        for value in VALUES[1:]:
+            broker.produce("t", value)
+        await_offloaded(broker)
+        run(broker, "topic", "delete-records", "t", "--before", 1, "--partition", 0)
+        run(broker, "backup", "now")
+        offloaded_at = time_text(newest_point(folder)[1].summary.time_ms)
+        run(broker, "config", "set", "topic", "t", "local.retention.ms=-1", "remote.log.copy.disable=true")
+        broker.produce("t", "local")
+        run(broker, "backup", "now")
+    return SimpleNamespace(folder=folder, offloaded_at=offloaded_at)
+
+
+def restore(broker, folder, *words, code=0):
+    return run(broker, "backup", "restore", f"file://{folder}", "--topic", "t", *words, code=code)
+
+
+def overrides(broker):
+    return broker.call(lambda node: node.cluster.state.topic_config("t"))
+
+
+def test_a_topic_gets_its_archive_its_local_records_and_its_configs_despite_other_defaults(saved, tmp_path):
+    with with_bucket(tmp_path, {"log.cleanup.policy": "compact", "log.retention.ms": 1000}) as broker:
+        restore(broker, saved.folder)
+
+        assert [*VALUES, "local"] == values(broker)
+        former = {"cleanup.policy": "delete", "local.retention.ms": "-1", "remote.log.copy.disable": "true"}
+        assert TIERED | former == overrides(broker)
+
+
+def test_a_topic_without_local_records_is_restored_by_time_and_only_once(saved, tmp_path):
+    with with_bucket(tmp_path) as broker:
+        restore(broker, saved.folder, "--at", saved.offloaded_at)
+        await_offloaded(broker)
+
+        assert "nothing is changed" in restore(broker, saved.folder, "--at", saved.offloaded_at).stdout
+        assert (VALUES, 8) == (values(broker), broker.produce("t", "new")[0].offset)
+
+
+def test_a_cluster_without_a_bucket_takes_only_an_untiered_copy(saved):
+    with Broker() as broker:
+        assert "--untiered" in restore(broker, saved.folder, code=1).stderr
+        assert {} == overrides(broker)
+
+        restore(broker, saved.folder, "--untiered")
+
+        assert [*VALUES, "local"] == values(broker)
+        assert [] == [name for name in overrides(broker) if name.startswith("remote.")]
+
+
+@pytest.fixture
+def without_manifests(saved, tmp_path):
+    return shutil.copytree(saved.folder, tmp_path / "copy", ignore=shutil.ignore_patterns("*.manifest"))
+
+
+def test_a_lost_manifest_stops_a_restore_unless_it_may_be_partial(without_manifests):
+    with Broker() as broker:
+        assert "offsets 1-7 of t-0" in restore(broker, without_manifests, "--untiered", code=1).stderr
+
+        done = restore(broker, without_manifests, "--untiered", "--allow-partial", "-o", "json")
+
+        assert [(1, 7)] == [(each["first"], each["last"]) for each in json.loads(done.stdout)["missing"]]
+        assert ["local"] == values(broker)
+
+
+def test_borrowed_objects_are_read_from_the_former_prefix(saved, without_manifests):
+    path, point = newest_point(without_manifests)
+    state = replace(snapshot.decode(point.state), former_urls=(f"file://{saved.folder}",))
+    path.write_bytes(layout.encode_point(replace(point, state=snapshot.encode(state))))
+    with Broker() as broker:
+        restore(broker, without_manifests, "--untiered")
+
+        assert [*VALUES, "local"] == values(broker)
+
+
+def test_a_file_with_a_tiered_topic_needs_a_bucket_except_for_development(tmp_path):
+    file = tmp_path / "cluster.json"
+    file.write_text(json.dumps({"topics": [{"name": "t", "configs": TIERED}]}))
+    with Broker() as broker:
+        assert "Set kbroker.bucket.url" in run(broker, "apply", file, code=None).stderr
+
+        assert "the cluster has no bucket" in run(broker, "apply", file, "--dev").stderr
+
+        assert TIERED.keys() - {"remote.storage.enable"} == overrides(broker).keys()
