@@ -16,9 +16,12 @@ from kbroker.cluster.lineage import Lineage
 from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
-# By the feature level in use. All have the same fields. A kbroker that would ignore denials for networks, or archives,
-# refuses the later ones; alone it ignores `level_in_use`.
-VERSIONS = {0: 1, NETWORK_ACLS: 2, TIERING: 3}
+VERSION = 1
+# The same fields. Versions of kbroker that would ignore denials for networks, or archives, refuse these; alone they ignore
+# `level_in_use`.
+VERSION_WITH_NETWORK_ACLS = 2
+VERSION_WITH_ARCHIVES = 3
+_BY_LEVEL = {0: VERSION, NETWORK_ACLS: VERSION_WITH_NETWORK_ACLS, TIERING: VERSION_WITH_ARCHIVES}
 
 # leader, leader epoch, version, replicas; the in-sync set only where it is not all replicas
 Row = tuple[int, int, int, tuple[int, ...], tuple[int, ...] | None]
@@ -66,7 +69,7 @@ _decoder = msgspec.msgpack.Decoder(Snapshot)
 
 def empty(level_in_use: int) -> Snapshot:
     """Return a new snapshot, for the parts of a state to fill."""
-    version = max(each for level, each in VERSIONS.items() if level <= level_in_use)
+    version = max(each for level, each in _BY_LEVEL.items() if level <= level_in_use)
     return Snapshot(version, "", [], [], [], 0, 0, level_in_use=level_in_use)
 
 
@@ -78,7 +81,7 @@ def encode(saved: Snapshot) -> bytes:
 def decode(data: bytes | memoryview) -> Snapshot:
     """Return the snapshot of `encode`; msgspec.ValidationError or DecodeError on other bytes."""
     saved = _decoder.decode(data)
-    if saved.version not in VERSIONS.values():
+    if saved.version not in _BY_LEVEL.values():
         raise msgspec.ValidationError(f"a snapshot of version {saved.version}")
     return saved
 

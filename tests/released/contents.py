@@ -94,6 +94,8 @@ def batches(wire: Wire, place: Place, start: int, end: int) -> Iterator[DefaultR
             FETCH,
             11,
             max_bytes=FETCH_BYTES,
+            min_bytes=1,
+            max_wait=5000,  # tiered records are loaded first
             session_epoch=-1,
             rack_id="any",  # followers serve only clients with a rack
             topics=[{"topic": topic, "partitions": [asked]}],
