@@ -11,6 +11,7 @@ A load belongs to the broker: it goes on when its request has ended, and all rea
 - A *held* entry has a reader, and is not evicted. It is *read* when that reader releases it, and *lapsed* when the reader
   stays away. Read entries are evicted first.
 - A *failed* load is repeated after a second, if a reader has asked again. It keeps its error until it succeeds.
+  While none succeeds, only one is repeated in each tick, however many partitions wait for the bucket.
 
 Invariants
 ----------
@@ -24,6 +25,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from typing import Generic, NamedTuple, TypeVar
 
 from kbroker.bucket.store import BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
@@ -110,7 +112,7 @@ class LoadCache(Generic[K, V]):
         self._waiting, self._loading, self._failed = _Stage[K, V](), _Stage[K, V](), _Stage[K, V]()
         self._held, self._read, self._lapsed = _Stage[K, V](), _Stage[K, V](), _Stage[K, V]()
         self._credit = 2 * budget_bytes  # that optional loads may still waste
-        self._report_at = 0.0
+        self._report_at = self._succeeded_at = -inf
         self._timer: Timer | None = None
         self._is_stopped = False
 
@@ -210,7 +212,7 @@ class LoadCache(Generic[K, V]):
             self._move(entry, self._failed)
         else:
             self._move(entry, None)
-            entry.value, entry.error = value, None
+            entry.value, entry.error, self._succeeded_at = value, None, entry.ended_at
             entry.weight = max(self._source.memory_bytes(value), ENTRY_BYTES_MIN)
             self._move(entry, self._held)
             self._counters.loaded_bytes += self._source.stored_bytes(entry.key)
@@ -278,8 +280,11 @@ class LoadCache(Generic[K, V]):
         for entry in list(self._held.values()):
             if now >= min(entry.asked_at + HOLD_SECONDS, entry.ended_at + HOLD_SECONDS_MAX):
                 self._move(entry, self._lapsed)
-        for entry in list(self._failed.values()):
-            if entry.waiters and now >= entry.ended_at + RETRY_SECONDS:
+        due = [
+            each for each in self._failed.values() if each.waiters and now >= each.ended_at + RETRY_SECONDS
+        ]
+        for entry in due:
+            if entry is due[0] or entry.ended_at <= self._succeeded_at:
                 self._move(entry, self._waiting)
         since = now - IDLE_SECONDS
         idle = [e for e in self._entries.values() if e.asked_at <= since and e.stage is not self._loading]

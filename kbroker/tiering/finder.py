@@ -110,9 +110,10 @@ class BlockFinder:
             self._keep(_Excerpt(of, offset, blocks[-1].end if blocks else archive.end, blocks, weight))
         except BucketError:
             pass  # the cache keeps the error for the next lookup
-        finally:
-            if self._lookups.pop(key, None) is not None:
-                wake(None, None)
+        except Exception as error:  # noqa: BLE001 - a door: the lookup must end, or none would begin here again
+            self._queue.report(error)
+        if self._lookups.pop(key, None) is not None:
+            wake(None, None)
 
     def _manifest(self, key: tuple[Leadership, int], ref: ObjectRef) -> Steps[Manifest]:
         found = self._manifests.use(ref)

@@ -68,8 +68,7 @@ class ArchiveSearch:
                 yield from self._search_block((yield from self._load(blocks, key_of(part))))
             except scan.Damaged as error:
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{part.name}: {error.why}") from error
-            finally:
-                blocks.release(key_of(part))
+            blocks.release(key_of(part))
 
     def _add_parts(self, ref: ObjectRef) -> Steps[None]:
         manifests = self._context.reads.manifests

@@ -171,8 +171,8 @@ def test_all_that_has_no_effect_is_named():
         "log.flush.interval.ms": "1000",
         "log.flush.scheduler.interval.ms": "1000",
         "log.preallocate": "true",
-        "log.local.retention.ms": "1",
-        "log.local.retention.bytes": "1",
+        "log.remote.copy.lag.ms": "1",
+        "log.remote.copy.lag.bytes": "1",
         "flush.ms": "1",
     }
     assert sorted(flushing) == load(*(f"{name}={value}" for name, value in flushing.items())).ignored

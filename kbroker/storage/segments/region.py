@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kbroker.storage.segments.segment_file import SegmentFile
 
 if TYPE_CHECKING:
     from kbroker.cooperative import Resume
     from kbroker.seams import File
-    from kbroker.storage.derived.aborted import AbortedTxn
     from kbroker.storage.segments.index_cache import IndexCache
     from kbroker.storage.segments.segment import Segment
 
@@ -39,7 +38,8 @@ class Archived(Protocol):
 
     def sent(self, at: int, size: int) -> None: ...
 
-    def aborted_from(self, offset: int) -> list[AbortedTxn]: ...
+    def aborted_from(self, offset: int) -> list[Any]:
+        """Return an `AbortedTxn` for each aborted transaction that overlaps the region from `offset` on."""
 
 
 class Region:

@@ -1,0 +1,126 @@
+"""The budget of loads from the bucket (rules T15 and T16)."""
+
+import pytest
+
+from kbroker.bucket.store import BucketUnavailable
+from kbroker.cooperative import Awaited, Scheduler
+from kbroker.replication.tier import ReadCounters
+from kbroker.tiering.cache import LoadCache, Source
+from tests.support.storage import ManualClock, ManualThreads
+
+MIB = 1 << 20
+
+
+class Scene:
+    """A cache of 4 MiB. A key is its own value, and takes 1 MiB for each letter."""
+
+    def __init__(self):
+        self.clock, self.threads, self.counters = ManualClock(), ManualThreads(), ReadCounters()
+        self.loaded, self.is_down = "", False
+        self.cache = LoadCache(
+            Source(self._load, lambda key: len(key) * MIB, lambda value: len(value) * MIB),
+            4 * MIB,
+            counters=self.counters,
+            clock=self.clock,
+            threads=self.threads,
+            queue=Scheduler(self.clock, lambda _, error: pytest.fail(repr(error))).background,
+        )
+
+    def _load(self, key):
+        if self.is_down:
+            raise BucketUnavailable("down")
+        self.loaded += key
+        return key
+
+    def ask(self, keys, seconds=0.1, **options):
+        """Ask for the keys again and again, while time passes and the threads work."""
+        for _ in range(round(seconds * 10)):
+            for key in keys:
+                self.cache.get(key, Awaited().resume, **options)
+            self.clock.advance(101)
+            while self.threads.step():
+                pass
+
+
+@pytest.fixture
+def scene():
+    return Scene()
+
+
+def test_loads_beyond_the_budget_wait_in_order_until_a_value_is_read_or_two_seconds_old(scene):
+    scene.ask("abcdef")
+    assert "abcd" == scene.loaded
+
+    scene.cache.release("c")
+    scene.ask("", 1.8)
+    assert "abcde" == scene.loaded
+
+    scene.ask("", 0.4)
+    assert ("abcdef", 4 * MIB) == (scene.loaded, scene.counters.cached_bytes)
+
+
+def test_a_reader_that_never_finishes_keeps_another_waiting_for_six_seconds_at_most(scene):
+    scene.ask("abcde", 5)
+    assert "abcd" == scene.loaded
+
+    scene.ask("abcde", 1.2)
+    assert scene.loaded.startswith("abcde")
+
+
+def test_a_value_larger_than_the_budget_is_loaded_alone_and_no_optional_load_overtakes_it(scene):
+    scene.ask(["a", "large"])
+    scene.ask("b", optional=True)
+    scene.cache.release("a")
+    scene.ask("")
+
+    assert ("alarge", 5 * MIB) == (scene.loaded, scene.counters.cached_bytes)
+
+
+def test_optional_loads_take_half_of_the_budget_at_most(scene):
+    scene.ask("abcd", optional=True)
+    scene.ask("xy")
+
+    assert "abxy" == scene.loaded
+
+
+def test_optional_loads_that_nobody_reads_cease_until_others_are_read(scene):
+    for key in "abcdefghijklmnopqrst":
+        scene.ask(key, optional=True)
+        scene.ask("", 2.2)
+    assert "abcdefghijkl" == scene.loaded
+
+    for key in map(chr, range(200, 230)):
+        scene.ask(key)
+        scene.cache.release(key)
+    assert scene.cache.has_spare_room(MIB)
+
+
+def test_a_bucket_that_is_down_gets_ten_retries_a_second_and_all_loads_once_it_is_back(scene):
+    keys, scene.is_down = list(map(chr, range(200, 300))), True
+    scene.ask(keys, 3)
+    assert 100 + 20 == scene.counters.errors
+
+    scene.is_down = False
+    scene.ask(keys)
+    for _ in range(30):
+        scene.ask("")
+        for key in scene.loaded:
+            scene.cache.release(key)
+    assert keys == sorted(scene.loaded)
+
+
+def test_an_idle_cache_keeps_no_memory_and_no_timer(scene):
+    scene.ask("abc")
+    scene.ask("", 61)
+
+    assert (0, []) == (scene.counters.cached_bytes, scene.clock.timers)
+
+
+def test_a_load_behind_hanging_ones_is_given_up_after_a_minute(scene):
+    scene.cache.load("full", Awaited().resume)
+    scene.cache.load("a", (waited := Awaited()).resume)
+
+    scene.clock.advance(61_000)
+
+    assert isinstance(waited.error, BucketUnavailable)
+    assert 1 == scene.counters.loads
