@@ -6,7 +6,7 @@ Pure: they get the settings and the configs that are set already, and return the
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from kbroker.config import tiering
@@ -140,8 +140,39 @@ def _check_tiering(settings: Settings, before: Mapping[str, str], after: Mapping
             )
         if not settings.kbroker_bucket_url:
             raise _invalid(tiering.refusal_without_bucket(settings.node_id))
-    if why := tiering.refusal_of_switch(before, after) or tiering.new_contradiction(settings, before, after):
+    if why := tiering.refusal_of_switch(before, after) or _new_contradiction(settings, before, after):
         raise _invalid(why)
+
+
+def _new_contradiction(settings: Settings, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:
+    """Return the first contradiction that a change brings. One that a later default has brought blocks no change."""
+    known = set(_contradictions(settings, before))
+    return next((each for each in _contradictions(settings, after) if each not in known), None)
+
+
+def _contradictions(settings: Settings, overrides: Mapping[str, str]) -> Iterator[str]:
+    if not tiering.is_tiered(overrides):
+        return
+    # The config of a tiered topic would hide `compact`.
+    config = settings.topic_config({**overrides, tiering.REMOTE_STORAGE_ENABLE: "false"})
+    if config.compacted:
+        yield tiering.NOT_COMPACTED
+    limits = (
+        ("retention.bytes", config.retention_bytes, config.local_retention_bytes),
+        ("retention.ms", config.retention_ms, config.local_retention_ms),
+    )
+    for name, total, local in limits:
+        invalid = f"Invalid value {local} for configuration local.{name}: Value must not be"
+        if total >= 0 and local == -1:
+            yield f"{invalid} -1 as {name} value is set as {total}."
+        elif 0 <= total < local:
+            yield f"{invalid} more than {name} property value: {total}"
+    for name, total, local in limits:
+        if config.remote_log_copy_disable and local not in (tiering.AS_TOTAL, total):
+            yield (
+                f"When `{tiering.COPY_DISABLE}` is set to true, the `local.{name}` and `{name}` must be set to "
+                "the identical value because there will be no more logs copied to the remote storage."
+            )
 
 
 def _check_alter_broker(

@@ -1,6 +1,5 @@
 """A restore tries a bucket again, for a limited time, and reads only a little ahead."""
 
-import asyncio
 import gc
 import weakref
 from contextlib import aclosing
@@ -9,31 +8,9 @@ import pytest
 
 from kbroker.bucket.restore import reads, source
 from kbroker.bucket.store import BucketRefused, BucketUnavailable
+from tests.support.at_once import AtOnce
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.points import HandMade, batch_at
-
-
-class AtOnce:
-    """Threads that work in the caller's, and a clock that jumps to each timer."""
-
-    now = 0.0
-
-    def pool(self, name, threads_max):
-        return self
-
-    def run(self, work, done):
-        try:
-            outcome = work(), None
-        except Exception as error:
-            outcome = None, error
-        done(*outcome)
-
-    def monotonic(self):
-        return self.now
-
-    def call_at(self, when, call):
-        self.now = when
-        asyncio.get_running_loop().call_soon(call)
 
 
 def failing_until(world, seconds, kind=BucketUnavailable):

@@ -14,12 +14,12 @@ from kbroker.config.topic_state import RESTORE_SOURCE
 from kbroker.protocol.markers import ABORT, COMMIT
 from kbroker.protocol.messages.own import RestoreRecordsRequest
 from kbroker.protocol.records import build_batch, record
-from tests.bucket.test_source import AtOnce
 from tests.sim.checks.points import Saved, point_numbers
 from tests.sim.client import EARLIEST
 from tests.sim.cluster import SimCluster
 from tests.sim.transactional import read_committed
 from tests.sim.world.bucket import URL
+from tests.support.at_once import AtOnce
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.points import NEVER_DELETED, HandMade, batch_at, in_transaction, marker_at
 

@@ -20,9 +20,10 @@ from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.markers import COMMIT
 from kbroker.protocol.messages.own import RestoreRecordsRequest
-from tests.bucket.test_source import AtOnce
 from tests.sim.backups import SWEEPING, saved, swept
+from tests.sim.borrowing import restore
 from tests.sim.tiered import archive_of, archived, numbered, offloaded, partition_of, tiered
+from tests.support.at_once import AtOnce
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.points import HandMade, batch_at, in_transaction, marker_at
 
@@ -139,6 +140,32 @@ def test_a_transaction_in_doubt_holds_back_no_seal_and_is_reported_after_it_is_o
         ]
 
 
+def test_a_restored_cluster_lacks_a_half_restored_topic():
+    with tiered(configs=RESTORING) as sim:
+        send(sim, batch_at(0), end_offset=2)
+        sim.until(lambda: archive_of(sim).end)
+
+        restore(sim)
+
+        assert ({}, {}) == (sim.newest.state.topics, sim.newest.state.archives)
+
+
+@pytest.mark.slow
+def test_a_topic_of_twice_a_followers_disk_is_restored_without_filling_it():
+    backup = HandMade(bucket=MemoryBucket())
+    entry = backup.entry(*(batch_at(each, padding=200_000) for each in range(200)))
+    configs = {RESTORE_SOURCE: "1/here", "local.retention.bytes": "-2", "internal.segment.bytes": "1000000"}
+    with tiered(3, {"kbroker.bucket.interval.ms": "60000"}, configs) as sim:
+        sim[0].disk.capacity = sim[0].disk.used() + 20_000_000
+
+        sim.wait(copied(Target(sim), backup.bucket, [entry]))
+
+        opened(sim)
+        assert [] == sim[0].lines("log directory full")
+        assert list(range(200)) == [int(each) for each in sim.wait(sim.client.values("t"))]
+
+
+@pytest.mark.slow
 def test_batches_wait_for_a_seal_while_a_followers_disk_is_full_but_not_for_an_open_transaction():
     with tiered(3, {"kbroker.bucket.interval.ms": "3600000"}, {RESTORE_SOURCE: "1/here"}) as sim:
         survey = sim[0].node.services.disk_retention.survey
@@ -157,6 +184,7 @@ def test_batches_wait_for_a_seal_while_a_followers_disk_is_full_but_not_for_an_o
         assert 6 == send(sim, batch_at(5), end_offset=6).end_offset
 
 
+@pytest.mark.slow
 def test_a_copys_start_follows_its_source_within_the_archive_and_beyond_it():
     with tiered(3, configs=FOLLOWING | {"retention.ms": "1"}) as sim:
         send(sim, batch_at(0, 3), end_offset=3)
