@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -52,13 +51,13 @@ def _round(bench: Bench, name: str, server_pid: int) -> None:
     url = f"s3://{BUCKET}/bench"
     with running(bench.new_peer(name, fsync=True)) as peer:
         size = _load(bench, peer, "no_bucket")
-        cpu_s, peak = machine.cpu_s(peer.pid), _peak_bytes(peer)
+        cpu_s, peak = machine.cpu_s(peer.pid), machine.peak_memory(peer.pid)
     config = {"kbroker.bucket.url": url, "kbroker.bucket.interval.ms": str(int(bench.seconds * 1000))}
     with running(bench.new_peer(name, fsync=True, config=config)) as peer:
         _load(bench, peer, "bucket")
         until(lambda: _backed_up_bytes(url) >= size, pause_s=0.2)
         bench.put(name, "bucket_cpu", (machine.cpu_s(peer.pid) - cpu_s) / (size / GB))
-        bench.put(name, "bucket_memory", (_peak_bytes(peer) - peak) / MB)
+        bench.put(name, "bucket_memory", (machine.peak_memory(peer.pid) - peak) / MB)
         ends = client.ends(peer.plain, TOPIC, PARTITIONS)
     os.sync()
     with bench.page_cache():
@@ -76,7 +75,7 @@ def _round(bench: Bench, name: str, server_pid: int) -> None:
         stop.start()
         _load(bench, peer, "silent_bucket")
         stop.join()
-        bench.put(name, "silent_bucket_memory", (_peak_bytes(peer) - peak) / MB)
+        bench.put(name, "silent_bucket_memory", (machine.peak_memory(peer.pid) - peak) / MB)
         os.kill(server_pid, signal.SIGCONT)
 
 
@@ -124,8 +123,3 @@ def _backed_up_bytes(url: str) -> int:
         return points.choose(open_bucket(parse_bucket_url(url)), None).summary.data_bytes
     except BucketRefused:  # no point yet
         return 0
-
-
-def _peak_bytes(peer: Peer) -> int:
-    [kib] = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{peer.pid}/status").read_text())
-    return int(kib) * 1024

@@ -23,6 +23,7 @@ from bench import (
     scrape,
     shares,
     streams_groups,
+    tiering,
     transactions,
     wide,
 )
@@ -43,6 +44,8 @@ KBROKER_ONLY = frozenset(
         "silence",
         "balance",
         "bucket",
+        "tiering",
+        "tiering-replace",
         "churn",
         "wide",
         "stalls",
@@ -51,7 +54,9 @@ KBROKER_ONLY = frozenset(
 )
 
 # They run only if --only names them.
-ON_REQUEST = frozenset({"disk", "bucket", "churn", "stalls", "profiles", *bursts.CASES})
+ON_REQUEST = frozenset(
+    {"disk", "bucket", "tiering", "tiering-replace", "churn", "stalls", "profiles", *bursts.CASES}
+)
 
 
 # These start their own brokers, and can do so for each round: two builds take turns.
@@ -87,6 +92,8 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "silence": replicated.silence,
     "balance": balance.balance,
     "bucket": bucket.bucket,
+    "tiering": tiering.reads,
+    "tiering-replace": tiering.replacement,
     "stalls": stalls,
     **bursts.CASES,
 }

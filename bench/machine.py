@@ -125,6 +125,11 @@ def memory(pid: int) -> Memory:
     return Memory(sizes["Rss"], sizes["Pss"])
 
 
+def peak_memory(pid: int) -> int:
+    """The most resident bytes that a process has had."""
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
+
+
 def free_memory() -> int:
     """Bytes that could be allocated now, as the system and the control group see it."""
     free = 0

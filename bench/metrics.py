@@ -242,6 +242,31 @@ def _costs(setup: Setup, row: Row) -> Iterator[Metric]:
     yield _to_before(memory, margin=MEMORY_GROWTH_MB_MAX)
 
 
+def _tiering() -> Iterator[Metric]:
+    loaded = "the same: bytes loaded for each byte served"
+    yield _less("tier_first_cold", "first tiered record after a start, 30 ms for each GET", "ms")
+    yield _less("tier_first", "the same with the index cached", "ms", limit=150.0)
+    yield _less("tier_first_gets", "the same: requests one after another", "GET", limit=1.0)
+    yield _more("tier_bucket", "the bucket's own rate with eight readers", "MB/s")
+    yield _more("tier_local", "replay of 1 local partition", "MB/s")
+    for key, what in (("tier_1", "1 tiered partition"), ("tier_100", "100 tiered partitions")):
+        yield _more(key, f"replay of {what}", "MB/s", 0.4, against="tier_bucket")
+        yield _less(f"{key}_cpu", "the same: server CPU", "s/GB", digits=1)
+        yield _less(f"{key}_loaded", loaded, "B", limit=1.2, digits=2)
+    yield _less(
+        "tier_memory", "50 readers: peak memory above an idle broker without a bucket", "MB", limit=100.0
+    )
+    yield _less("tier_readers_loaded", loaded, "B", limit=1.2, digits=2)
+    control = "tier_beside_local_p99"
+    yield _less(control, "a producer's 99th percentile beside a local replay of 50 MB/s", "ms", digits=1)
+    yield _less("tier_beside_p99", "the same beside a tiered replay", "ms", 2.5, digits=1, against=control)
+    yield _more("tier_beside_rate", "the same: the replay's real rate", "MB/s", limit=45.0)
+    yield _less("replace_plain_bytes", "replacing a broker without tiering: copied", "MB")
+    yield _less("replace_plain_time", "the same: from its start until it is in sync", "s", digits=1)
+    yield _less("replace_tiered_bytes", "with 95 % tiered: copied", "MB", 0.1, against="replace_plain_bytes")
+    yield _less("replace_tiered_time", "the same: time", "s", digits=1, against="replace_plain_time")
+
+
 def _bare(key: str) -> Iterator[Metric]:
     """Yield the lines of another writer's delays during a row with fsync."""
     yield _less(f"{key}_bare_p50", "meanwhile a bare append with fdatasync: median", "ms", digits=1)
@@ -384,6 +409,7 @@ METRICS = (
     _less("silent_bucket_p99", "the same: 99th percentile", "ms", 1.2, digits=1, against="no_bucket_p99"),
     _less("silent_bucket_memory", "the same: further memory at the peak", "MB", limit=60.0),
     *_bare("silent_bucket"),
+    *_tiering(),
     *_burst("compaction", "compaction"),
     *_burst("deletion", "the deletion of a large segment"),
     *_burst("catch_up", "a replica that catches up"),
