@@ -117,6 +117,7 @@ def partition_views(stage: Stage) -> None:
             topics=[cluster.DescribableLogDirTopic(topic=name, partitions=indexes)]
         ),
         own.DescribeSegmentsRequest(topic=name),
+        own.DescribeTiersRequest(topics=None),
         cluster.AlterReplicaLogDirsRequest(
             dirs=[cluster.AlterReplicaLogDir(path=str(stage.broker.data), topics=[moved])]
         ),

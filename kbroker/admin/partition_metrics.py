@@ -79,4 +79,4 @@ class PartitionMetrics:
             self._partitions.add((label, index), 0, 0, 0, 0)
         else:
             log = partition.log
-            self._partitions.add((label, index), log.size, log.start, log.end, partition.high_watermark)
+            self._partitions.add((label, index), log.size, partition.start, log.end, partition.high_watermark)

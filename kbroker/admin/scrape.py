@@ -64,6 +64,7 @@ def broker_metrics(sources: Sources) -> Parts:
     yield from _authorization(sources)
     yield from _storage(sources)
     yield from _backup(sources)
+    yield from _tiering(sources)
     yield from cluster_metrics(sources.services)
     partitions, groups = PartitionMetrics(sources.services), GroupMetrics(sources.services)
     yield from partitions.render()
@@ -158,6 +159,16 @@ def _backup(sources: Sources) -> Parts:
     status = backup.status
     yield render(m.BACKUP_UNSAVED, status.unsaved_seconds) + render(m.BACKUP_INTERVAL, interval_ms / 1000)
     yield render(m.BACKUP_SWEEP_FAILED, bool(status.sweep_problem))
+
+
+def _tiering(sources: Sources) -> Parts:
+    services = sources.services
+    if services.partitions.tiering is None and not services.cluster.state.archives:
+        yield b"".join(render_labelled(each, {}) for each in m.TIERING.metrics)
+        return
+    from kbroker.admin.tier_metrics import tier_metrics
+
+    yield from tier_metrics(services)
 
 
 def _is_writable(health: DirectoryHealth) -> bool:

@@ -76,7 +76,10 @@ class Reader:
         open_places = {place for place in starts if ends is None or starts[place] < ends[place]}
         self.written = dict(starts)
         consumer = Consumer(
-            self.cluster, {place: starts[place] for place in open_places}, isolation=self._isolation
+            self.cluster,
+            {place: starts[place] for place in open_places},
+            isolation=self._isolation,
+            on_stall=lambda words: click.echo(words, err=True),
         )
         if not open_places:
             return

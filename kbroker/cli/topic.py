@@ -19,6 +19,7 @@ from kbroker.cli.config import CONFIG_VALUE, change, config_pairs, must_be_known
 from kbroker.cli.output import (
     NUMBER,
     PIPE,
+    SIZE,
     TERMINAL,
     Column,
     Table,
@@ -49,6 +50,11 @@ TOPIC_PARTITIONS = Table(
     Column("earliest", "earliest", "The log start offset.", NUMBER),
     Column("latest", "latest", "The high watermark: the offset after the last readable record.", NUMBER),
     Column("configs", "configs", "The topic's configs as NAME=VALUE, separated by spaces.", forms=(PIPE,)),
+    Column(
+        "local_start", "local from", "Only for a tiered topic: the first offset on the leader's disk.", NUMBER
+    ),
+    Column("local_bytes", "local", "Likewise: bytes on the leader's disk.", SIZE),
+    Column("remote_bytes", "remote", "Likewise: tiered bytes in the bucket. Some may be local too.", SIZE),
     under="partitions",
 )
 TOPIC_CONFIGS = Table(
@@ -213,12 +219,15 @@ async def list_(session: Session, internal: bool) -> None:
 async def describe(session: Session, topic: str, all_configs: bool) -> None:
     """Show a topic's partitions, replicas, offsets and configs.
 
+    A tiered topic also shows its local and remote bytes.
+
     \b
     Examples:
       kbroker topic describe orders
     """
     from kbroker.client import admin
-    from kbroker.client.topics import id_of, mirroring_of, partitions_of
+    from kbroker.client.topics import TIER_FIELDS, has_tiers, id_of, mirroring_of, partitions_of
+    from kbroker.config.tiering import is_tiered
     from kbroker.errors import ErrorCode, KafkaError
 
     async with session.cluster() as cluster:
@@ -239,7 +248,9 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
     if session.is_for_people:
         heading(f"{topic}  id {id_of(there)}")
     session.show(
-        TOPIC_PARTITIONS,
+        TOPIC_PARTITIONS
+        if has_tiers(partitions) or is_tiered(values)
+        else TOPIC_PARTITIONS.without(*TIER_FIELDS),
         [part | {"configs": words or None} for part in partitions],
         beside={"topic": topic, "id": id_of(there), "internal": there.is_internal, "configs": values},
     )

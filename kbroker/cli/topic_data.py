@@ -61,7 +61,7 @@ async def size(session: Session, topics: tuple[str, ...], internal: bool, by_par
     """Show the disk usage of topics.
 
     "size" is one copy of the data: the largest replica of each partition. "on disks" counts all replicas on the
-    brokers that respond.
+    brokers that respond. Neither counts a tiered topic's remote bytes, which `kbroker topic describe` shows.
 
     \b
     Examples:

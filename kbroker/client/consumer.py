@@ -7,15 +7,19 @@ markers, and the batches that a chunk names as aborted.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Mapping, Set
+from collections.abc import AsyncGenerator, Callable, Mapping, Set
+from math import inf
 from typing import NamedTuple
 
 from kbroker.client.admin import EARLIEST, Place, offsets_at
 from kbroker.client.cluster import PAUSE_SECONDS_MAX, Cluster
+from kbroker.client.connection import Connection
 from kbroker.client.errors import ClientError, Disconnected, Unreachable, error_about, raise_error
 from kbroker.client.isolation import READ_UNCOMMITTED, aborted_batches, aborted_in
 from kbroker.client.tasks import until_one_ends
+from kbroker.client.tiers import may_be_remote
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from kbroker.protocol.records import RecordBatch, split_batches
@@ -26,6 +30,8 @@ ANSWER_BYTES = 16 << 20
 PARTITION_BYTES = 4 << 20
 # Answers of one leader that are not looked at yet; beyond it that leader is not asked.
 ANSWERS_MAX = 2
+# Tiered records that have not arrived after this time are reported. Reading goes on.
+STALL_SECONDS = 10.0
 
 _RETRY = frozenset(
     {ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.UNKNOWN_LEADER_EPOCH}
@@ -61,15 +67,27 @@ class _Answer:
 
 
 class Consumer:
-    """Reads partitions from offsets on, until somebody stops asking."""
+    """Reads partitions from offsets on, until somebody stops asking.
+
+    `on_stall` gets a sentence, once for each offset, about tiered records that do not arrive.
+    """
 
     def __init__(
-        self, cluster: Cluster, positions: Mapping[Place, int], *, isolation: int = READ_UNCOMMITTED
+        self,
+        cluster: Cluster,
+        positions: Mapping[Place, int],
+        *,
+        isolation: int = READ_UNCOMMITTED,
+        on_stall: Callable[[str], None] | None = None,
     ) -> None:
         self.positions = dict(positions)  # the next offset to be given out
         self._cluster = cluster
         self._isolation = isolation
         self._asked = dict(positions)  # the next offset to be asked for
+        self._on_stall = on_stall
+        self._empty_since: dict[
+            Place, float
+        ] = {}  # although it has records; infinite once that is looked into
         self._ready: asyncio.Queue[tuple[Chunk | Gap | Exception, _Answer | None]] = asyncio.Queue()
 
     async def read(self) -> AsyncGenerator[Chunk | Gap, None]:
@@ -137,15 +155,44 @@ class Consumer:
             answer = await connection.ask(request, newest=TOPIC_NAMES)
             raise_error(answer)
             taken = _Answer(room)
-            for topic in answer.responses:
-                for part in topic.partitions:
-                    place = (topic.topic, part.partition_index)
-                    if part.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-                        await self._skip_gap(place)
-                    else:
-                        self._queue_batches(place, part, taken)
+            parts = [
+                ((each.topic, part.partition_index), part)
+                for each in answer.responses
+                for part in each.partitions
+            ]
+            is_empty = not any(part.records for _, part in parts)  # else the others may have filled it
+            for place, part in parts:
+                if self._is_overdue(place, part) and (is_empty or part.error_code):
+                    await self._report_stall(connection, place, part)
+            # Errors come last: a partition with a lost object must not hold up the others.
+            for place, part in sorted(
+                parts, key=lambda each: each[1].error_code == ErrorCode.KAFKA_STORAGE_ERROR
+            ):
+                if part.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                    await self._skip_gap(place)
+                else:
+                    self._queue_batches(place, part, taken)
             if not taken.chunks:
                 room.release()
+
+    def _is_overdue(self, place: Place, part: PartitionData) -> bool:
+        if part.records or not (
+            part.error_code == ErrorCode.KAFKA_STORAGE_ERROR or self._asked[place] < part.high_watermark
+        ):
+            self._empty_since.pop(place, None)
+            return False
+        now = time.monotonic()
+        return now - self._empty_since.setdefault(place, now) >= STALL_SECONDS
+
+    async def _report_stall(self, leader: Connection, place: Place, part: PartitionData) -> None:
+        self._empty_since[place], offset = inf, self._asked[place]
+        if self._on_stall is not None and await may_be_remote(leader, place, offset):
+            why = (
+                "its object in the bucket is missing or damaged; see kbroker backup verify"
+                if part.error_code
+                else "the bucket is slow or does not respond; see the leader's log"
+            )
+            self._on_stall(f"waiting for offset {offset} of {name_of(place)}: {why}")
 
     def _request(self, places: list[Place]) -> FetchRequest:
         topics: dict[str, list[FetchPartition]] = defaultdict(list)

@@ -163,9 +163,9 @@ class Health:
         )
         if found is None:
             return None
-        problem = found.problem or (
-            found.sweep_problem and f"old objects are not deleted: {found.sweep_problem}"
-        )
+        has_lost = found.lost_objects and not found.former_urls  # by the sweep, and not by a copy
+        effect = "tiered records are lost" if has_lost else "old objects are not deleted"
+        problem = found.problem or (found.sweep_problem and f"{effect}: {found.sweep_problem}")
         if not found.is_controller:
             problem = (
                 "no controller makes restore points: it is missing or starting, or has no kbroker.bucket.url"

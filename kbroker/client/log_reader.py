@@ -1,20 +1,24 @@
 """`LogReader`: random access to a topic's batches, forwards and backwards, one Fetch at a time. Joins no group.
 
 `Consumer` follows partitions at full speed. This reader holds one response at a time, and stops at given offsets.
+An empty response ends a range, as after compaction. But a tiered partition also responds so while its records load from
+the bucket: these are waited for, and never skipped.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
 from kbroker.client.admin import EARLIEST, LATEST, known_offsets
 from kbroker.client.cluster import PAUSE_SECONDS, Cluster
-from kbroker.client.consumer import TOPIC_NAMES
+from kbroker.client.consumer import TOPIC_NAMES, WAIT_MS
 from kbroker.client.errors import ClientError, error_about, raise_error
 from kbroker.client.isolation import READ_COMMITTED, READ_UNCOMMITTED, aborted_batches, aborted_in
+from kbroker.client.tiers import may_be_remote
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from kbroker.protocol.records import RecordBatch, split_batches
@@ -23,6 +27,8 @@ from kbroker.protocol.records import RecordBatch, split_batches
 FETCH_BYTES = 512 << 10
 # Reading backwards aims at this share of a response. The rest is room for larger records.
 FILLED_PERCENT = 96
+# A read fails if tiered records do not arrive within this time.
+REMOTE_SECONDS_MAX = 15.0
 
 
 class Bounds(NamedTuple):
@@ -148,18 +154,29 @@ class LogReader:
             isolation_level=isolation,
             topics=[FetchTopic(topic=self.topic, partitions=[asked])],
         )
+        deadline = time.monotonic() + REMOTE_SECONDS_MAX
         while True:
-            answer = await (await self._cluster.leader(self.topic, partition)).ask(
-                request, newest=TOPIC_NAMES
-            )
+            leader = await self._cluster.leader(self.topic, partition)
+            answer = await leader.ask(request, newest=TOPIC_NAMES)
             raise_error(answer)
             parts: list[PartitionData] = [part for topic in answer.responses for part in topic.partitions]
             if parts and parts[0].error_code not in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
                 raise error_about(f"{self.topic}-{partition} cannot be read", parts[0].error_code)
-            if parts and (parts[0].records or not answer.throttle_time_ms):
+            if parts and (parts[0].records or parts[0].error_code):
                 return parts[0]
-            # A client above its quota gets an empty response (KIP-219), which says nothing about the log.
-            await asyncio.sleep(max(answer.throttle_time_ms / 1000, PAUSE_SECONDS))
+            if answer.throttle_time_ms or not parts:
+                # A client above its quota gets an empty response (KIP-219), which says nothing about the log.
+                await asyncio.sleep(max(answer.throttle_time_ms / 1000, PAUSE_SECONDS))
+                deadline = time.monotonic() + REMOTE_SECONDS_MAX
+            elif not await may_be_remote(leader, (self.topic, partition), offset):
+                return parts[0]
+            elif time.monotonic() < deadline:
+                request.max_wait_ms, request.min_bytes = WAIT_MS, 1
+            else:
+                raise ClientError(
+                    f"offset {offset} of {self.topic}-{partition} is tiered, and has not arrived from the bucket "
+                    f"within {REMOTE_SECONDS_MAX:g} s: try again, or see the leader's log"
+                )
 
 
 def _kind(batch: RecordBatch, aborted: set[int], is_stable: bool) -> Kind:

@@ -9,6 +9,8 @@ module works it out with ordinary requests, which Apache Kafka answers too:
    to `cleanup.policy` lowers the age limit from none to `retention.ms`.
 3. Count the records beyond the new limits: by ListOffsets for an age, and in proportion to the log's size for bytes.
 
+The size of a tiered partition includes its remote part. Switching tiering off deletes the records below the local start.
+
 The counts are estimates. Brokers delete whole segments, so some records stay longer, and compaction and transaction
 markers leave offsets without a record. Compaction's share is unknown without reading every key: it gets an upper bound.
 
@@ -31,8 +33,10 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.config_sources import OF_ALL_BROKERS, OF_THE_BROKER, OF_THE_TOPIC
 from kbroker.client.errors import ClientError, Unreachable, raise_error
 from kbroker.client.log_dirs import disk_use
+from kbroker.client.tiers import tiers_of
 from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.options import BadValue
+from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, is_tiered
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
 from kbroker.config.units import amount_text
 from kbroker.errors import KafkaError
@@ -113,14 +117,17 @@ async def losses_of(cluster: Cluster, kind: int, changes: Mapping[str, Values]) 
 
 async def find_losses(cluster: Cluster, kind: int, changes: Mapping[str, Values]) -> Losses:
     """Return the sentences of `losses_of`, and the changed topics that they are about."""
-    keys = {admin.TOPIC: _TOPIC_KEYS, admin.BROKER: _BROKER_KEYS}.get(kind, ())
+    keys = {admin.TOPIC: (*_TOPIC_KEYS, REMOTE_STORAGE_ENABLE), admin.BROKER: _BROKER_KEYS}.get(kind, ())
     changes = {name: values for name, values in changes.items() if values.keys() & keys}
     if not changes:
         return Losses([], set())
     try:
         if kind == admin.TOPIC:
             found = await _with_records(cluster, await _cuts_by_topics(cluster, changes))
-            return Losses(_in_words(found), {cut.topic for cut, _ in found})
+            untiered = await _by_untiering(cluster, changes)
+            return Losses(
+                [*_in_words(found), *untiered.values()], {cut.topic for cut, _ in found} | set(untiered)
+            )
         lines = [
             line for name, values in changes.items() for line in await _by_brokers(cluster, name, values)
         ]
@@ -150,6 +157,26 @@ async def _cuts_by_topics(cluster: Cluster, changes: Mapping[str, Values]) -> li
         places = [(topic.name or "", part.partition_index) for part in topic.partitions]
         cuts += [cut for after in afters if (cut := _cut(places, before, after))][:1]
     return cuts
+
+
+async def _by_untiering(cluster: Cluster, changes: Mapping[str, Values]) -> dict[str, str]:
+    """Return a sentence for each tiered topic that ceases to be so, and may have records in the bucket alone."""
+    names = [name for name, new in changes.items() if REMOTE_STORAGE_ENABLE in new and not is_tiered(new)]
+    sentences = {}
+    for name in names:
+        configs = await admin.describe_configs(cluster, admin.TOPIC, name, [REMOTE_STORAGE_ENABLE])
+        if not is_tiered({each.name: each.value for each in configs}):
+            continue
+        tiers = await tiers_of(cluster, [name], cluster.brokers)
+        starts = await admin.known_offsets(cluster, tiers, admin.EARLIEST)
+        deleted = sum(max(tiers[place].local_start - start, 0) for place, start in starts.items())
+        is_counted = len(starts) == len((await cluster.topic(name)).partitions)
+        if deleted or not is_counted:
+            records = f"about {counted(deleted, 'record')}" if is_counted else "all records"
+            sentences[name] = (
+                f"topic {name}: tiering ends; {records} that only the bucket has will be deleted"
+            )
+    return sentences
 
 
 async def _by_brokers(cluster: Cluster, name: str, values: Values) -> list[str]:
@@ -390,13 +417,17 @@ async def _beyond_size(
     """Return the number of records that exceed retention.bytes, in the partitions whose size is known or needless."""
     limited = {cut.topic: [index for _, index in cut.places] for cut in cuts if cut.limits.size_bytes < inf}
     disks = await disk_use(cluster, or_nothing=True, topics=limited) if limited else {}
+    tiers = await tiers_of(cluster, list(limited), cluster.brokers) if limited else {}
+    totals = {at: each.remote_bytes + each.local_bytes - each.evictable_bytes for at, each in tiers.items()}
     counts = {}
     for cut in cuts:
         for place in ends.keys() & cut.places:
             records = ends[place] - starts[place]
             if cut.topic not in limited or not records:
                 counts[place] = 0
-            elif size := max((disk.sizes.get(place, 0) for disk in disks.values()), default=0):
+            elif size := totals.get(place) or max(
+                (disk.sizes.get(place, 0) for disk in disks.values()), default=0
+            ):
                 counts[place] = round(records * max(1 - cut.limits.size_bytes / size, 0))
     return counts
 

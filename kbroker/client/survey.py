@@ -15,6 +15,7 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.errors import Silent
 from kbroker.client.log_dirs import DiskUse, disk_use
+from kbroker.client.tiers import tiers_of
 from kbroker.errors import ErrorCode
 from kbroker.model import CLUSTER_METADATA_TOPIC
 from kbroker.protocol.messages.cluster import (
@@ -37,6 +38,7 @@ from kbroker.protocol.messages.own import (
     DescribeMovesResponse,
     DescribeRefusalsRequest,
     DescribeRefusalsResponse,
+    PartitionTiers,
     Refusal,
     TopicLoss,
 )
@@ -90,10 +92,11 @@ class Survey:
     backups: Sequence[DescribeBackupResponse] = ()  # of the brokers that have a bucket
     histories: Mapping[int, DescribeHistoryResponse] = field(default_factory=dict)  # by broker
     losses: Sequence[TopicLoss] = ()
+    tiers: Mapping[Place, PartitionTiers] = field(default_factory=dict)
 
 
 async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
-    """Ask all brokers. `with_plan`: also for backup, history and losses, and the controller for its next moves."""
+    """Ask all brokers. `with_plan`: also for backup, tiers, history and losses, and the controller for its moves."""
     await cluster.metadata([])
     # at the same time, so that a silent broker and a missing controller cost one wait
     quorum, disks = await asyncio.gather(_quorum(cluster), disk_use(cluster, or_nothing=True))
@@ -104,6 +107,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
     refusals = await cluster.ask_each(members, lambda node: _refusals(cluster, node))
     backups = await cluster.ask_each(refusals if with_plan else (), lambda node: _backup(cluster, node))
     histories = await cluster.ask_each(backups, lambda node: _history(cluster, node))
+    tiers = await tiers_of(cluster, None, backups if any(each.has_tiers for each in backups.values()) else ())
     can_catch_up = quorum.has_majority and quorum.leader not in cluster.silent
     moves = await _moves(cluster) if can_catch_up else None
     plan = await _plan(cluster, quorum.leader) if with_plan and moves is not None else None
@@ -123,6 +127,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         backups=[each for each in backups.values() if each.url],
         histories=histories,
         losses=await _losses(cluster) if with_plan else (),
+        tiers=tiers,
     )
 
 

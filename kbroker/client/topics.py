@@ -7,18 +7,22 @@ from uuid import UUID
 
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
+from kbroker.client.tiers import tiers_of
 from kbroker.config.topic_state import MIRROR_SOURCE, TopicState, mirror_mark
 from kbroker.errors import KafkaError
 from kbroker.model import uuid_text
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 
+TIER_FIELDS = ("local_start", "local_bytes", "remote_bytes")
+
 
 async def partitions_of(cluster: Cluster, topic: MetadataResponseTopic) -> list[dict[str, Any]]:
-    """Return each partition's replicas and offsets. An offset is None where the leader does not tell it."""
+    """Return each partition's replicas, offsets and tiers. A figure is None where the leader does not tell it."""
     name = topic.name or ""
     places = [(name, part.partition_index) for part in topic.partitions]
     first = await admin.known_offsets(cluster, places, admin.EARLIEST)
     last = await admin.known_offsets(cluster, first, admin.LATEST)
+    tiers = await tiers_of(cluster, [name], {part.leader_id for part in topic.partitions})
     return [
         {
             "partition": part.partition_index,
@@ -27,9 +31,15 @@ async def partitions_of(cluster: Cluster, topic: MetadataResponseTopic) -> list[
             "in_sync": part.isr_nodes,
             "earliest": first.get((name, part.partition_index)),
             "latest": last.get((name, part.partition_index)),
+            **{key: getattr(tiers.get((name, part.partition_index)), key, None) for key in TIER_FIELDS},
         }
         for part in sorted(topic.partitions, key=lambda part: part.partition_index)
     ]
+
+
+def has_tiers(partitions: list[dict[str, Any]]) -> bool:
+    """Tell whether some leader among `partitions_of` has reported the topic as tiered."""
+    return any(each["remote_bytes"] is not None for each in partitions)
 
 
 def id_of(topic: MetadataResponseTopic) -> str:

@@ -69,11 +69,11 @@ TOPIC_BYTES_OUT = _topics.add(
 )
 PARTITION_SIZE = _topics.add(
     Gauge, "kbroker_partition_size_bytes", "topic", "partition",
-    help="Size of the log's segments, without indexes.",
+    help="Size of the log's segments on this disk, without indexes.",
 )
 PARTITION_START = _topics.add(
     Gauge, "kbroker_partition_log_start_offset", "topic", "partition",
-    help="First offset that can be read.",
+    help="First offset that can be read. That of a tiered partition may lie in the bucket.",
 )
 PARTITION_END = _topics.add(
     Gauge, "kbroker_partition_log_end_offset", "topic", "partition",
@@ -305,6 +305,40 @@ BACKUP_SWEEP_FAILED = _backup.add(
     help="1 at the controller if its last attempt to delete expired backups failed. Only with a bucket.",
 )
 
+TIERING = Section("Tiered storage")
+TIERED_ARCHIVED = TIERING.add(
+    Gauge, "kbroker_tiered_archived_bytes", "topic",
+    help="Remote bytes of the partitions that this broker leads. Like all of this section, only with a tiered topic.",
+)
+TIERED_UNSEALED = TIERING.add(
+    Gauge, "kbroker_tiered_unsealed_bytes", "topic",
+    help="Bytes of their closed segments that are not tiered yet, and so cannot leave the disk.",
+)
+TIERED_UNSEALED_AGE = TIERING.add(
+    Gauge, "kbroker_tiered_unsealed_seconds", "topic",
+    help="Time since the oldest of those segments was closed; 0 if there is none. Normally up to a backup interval.",
+)
+TIERED_EVICTABLE = TIERING.add(
+    Gauge, "kbroker_tiered_evictable_bytes",
+    help="Bytes of this broker's segments that are tiered too. They leave the disk when it needs room.",
+)
+TIERED_BORROWED = TIERING.add(
+    Gauge, "kbroker_tiered_borrowed_bytes",
+    help="At the controller, the tiered bytes that are left to copy from a former prefix, as after a restore.",
+)
+TIERED_LOST = TIERING.add(
+    Gauge, "kbroker_tiered_lost_objects",
+    help="At the controller, the objects of tiered records that its last sweep, or that copy, found missing.",
+)
+TIERED_READ_BYTES = TIERING.add(
+    Counter, "kbroker_tiered_read_bytes_total",
+    help="Bytes that were loaded from the bucket for consumers.",
+)
+TIERED_READ_ERRORS = TIERING.add(
+    Counter, "kbroker_tiered_read_errors_total",
+    help="Such loads that failed: the bucket refused or did not respond, or an object is missing or damaged.",
+)
+
 _groups = Section("Consumer groups")
 GROUPS = _groups.add(
     Gauge, "kbroker_groups", "state",
@@ -460,4 +494,15 @@ TRUNCATED = _process.add(
 )
 # fmt: on
 
-SECTIONS = (_requests, _topics, _cluster, _storage, _backup, _groups, _transactions, _clients, _process)
+SECTIONS = (
+    _requests,
+    _topics,
+    _cluster,
+    _storage,
+    _backup,
+    TIERING,
+    _groups,
+    _transactions,
+    _clients,
+    _process,
+)

@@ -274,6 +274,7 @@ OWN_APIS: dict[int, Api] = {
     27520: _read("handlers.lost_partitions.handle_describe_lost_partitions", 0, 0, on_cluster(Op.DESCRIBE)),
     27521: _api("handlers.lost_partitions.handle_accept_loss", 0, 0, on_cluster(Op.ALTER, audited=True)),
     27530: _read("handlers.segments.handle_describe_segments", 0, 0, on_cluster(Op.DESCRIBE)),
+    27531: _read("handlers.tiers.handle_describe_tiers", 0, 0, on_each(Op.DESCRIBE, Resource.TOPIC)),
 }
 
 

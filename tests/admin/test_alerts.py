@@ -34,6 +34,7 @@ from tests.support.prometheus import RULES, scraping
 from tests.support.raw_client import RawClient, produce_request
 from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
 from tests.support.routing import coordinator_of
+from tests.support.tiered_broker import TIERED, block_points, lose, offload, tiering_options
 from tests.support.waiting import eventually
 
 pytestmark = [
@@ -471,11 +472,31 @@ def test_a_backup_that_can_neither_write_nor_sweep_raises_alerts(watched, tmp_pa
     for alert in ("KbrokerBackupBehind", "KbrokerBackupNotSwept"):
         assert eventually(lambda alert=alert: prometheus.is_quiet(alert), f"{alert} is quiet")
 
-    (folder / "points" / "999999999999.point").write_bytes(b"of somebody else")
+    block_points(folder)
     produce(client, "orders")
 
     assert "would lose the changes of the last" in prometheus.fired("KbrokerBackupBehind")
     assert "The bucket grows" in prometheus.fired("KbrokerBackupNotSwept")
+
+
+def test_a_bucket_that_loses_tiered_records_and_then_takes_no_more_raises_alerts(watched, tmp_path):
+    broker, client, prometheus = watched(
+        tiering_options(tmp_path) | {"kbroker.bucket.sweep.interval.ms": 1000}
+    )
+    broker.create_topic("events", config=TIERED)
+    offload(broker, "events", b"only in the bucket")
+    prometheus.wait_for("kbroker_tiered_archived_bytes > 0 and kbroker_tiered_unsealed_bytes == 0")
+    for alert in ("KbrokerTieringStalled", "KbrokerTieredReadsFail", "KbrokerTieredObjectsLost"):
+        assert prometheus.is_quiet(alert)
+
+    lose(tmp_path, b"only in the bucket")
+    eventually(lambda: fetch(client, "events") == ErrorCode.KAFKA_STORAGE_ERROR, "a failed read")
+    assert "fails to load old records" in prometheus.fired("KbrokerTieredReadsFail")
+    assert "lacks 1 of the objects" in prometheus.fired("KbrokerTieredObjectsLost")
+    block_points(tmp_path)
+    broker.produce("events", b"only on the disk")
+    assert "Segments of events cannot leave" in prometheus.fired("KbrokerTieringStalled")
+    assert prometheus.query('kbroker_partition_log_start_offset{topic="events"} == 0')
 
 
 def test_half_a_million_producer_ids_raise_an_alert(watched):

@@ -16,6 +16,7 @@ from tests.support.inside import Broker
 from tests.support.peers import Endpoint
 from tests.support.prometheus import FILES, scraping
 from tests.support.raw_share import Queue
+from tests.support.tiered_broker import tiering_options
 
 pytestmark = pytest.mark.slow
 
@@ -37,13 +38,14 @@ def queries():
 @pytest.mark.skipif(sys.platform != "linux", reason="the metrics of the process come from /proc")
 def test_each_query_returns_data_with_the_labels_of_its_legend(tmp_path):
     options = OPTIONS | tls_options(tmp_path, datetime(2099, 1, 1, tzinfo=UTC))
+    options |= tiering_options(tmp_path / "bucket")
     with (
         scraping(1, tmp_path) as [prometheus],
         Broker(options | {"kbroker.admin.port": prometheus.admin_port}) as broker,
         connect(broker) as client,
         Queue(Endpoint(broker.bootstrap_servers), "jobs") as queue,
     ):
-        client.create("orders")
+        client.create("orders", remote_storage_enable="true")
         produce(client, "orders")
         raw_groups.commit(client, "billing", {("orders", 0): 1}, raw_groups.join(client, "billing"))
         queue.produce(1)

@@ -74,10 +74,18 @@ groups:
           description: >-
             {{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk free.
           runbook: >-
-            Enlarge the volume, or lower `retention.ms` or `retention.bytes` of the largest topics. See docs/bad-disk.md.
+            Enlarge the volume, or lower `retention.ms` or `retention.bytes` of the largest topics. Tiered topics keep a disk
+            near 80 %, unless `kbroker cluster status` shows a stall. See docs/bad-disk.md.
 
       - alert: KbrokerDiskFillingUp
-        expr: kbroker_log_dir_free_bytes / (-deriv(kbroker_log_dir_free_bytes[30m]) > 0) < 6 * 3600
+        # Segments that are tiered count as free, since they leave the disk before it is full.
+        expr: |-
+          (kbroker_log_dir_free_bytes + kbroker_tiered_evictable_bytes or kbroker_log_dir_free_bytes) / (
+            -(
+              deriv(kbroker_log_dir_free_bytes[30m]) + deriv(kbroker_tiered_evictable_bytes[30m])
+              or deriv(kbroker_log_dir_free_bytes[30m])
+            ) > 0
+          ) < 6 * 3600
         for: 15m
         labels:
           severity: warning
@@ -282,8 +290,8 @@ groups:
           description: >-
             {{ $labels.instance }} ends {{ $labels.api }} requests with {{ $labels.error }}.
           runbook: >-
-            For KAFKA_STORAGE_ERROR see to the disk. UNKNOWN_SERVER_ERROR is a bug, so report it with the traceback from
-            the log.
+            For KAFKA_STORAGE_ERROR see to the disk, or to the bucket of a tiered topic. UNKNOWN_SERVER_ERROR is a bug, so
+            report it with the traceback from the log.
 
       - alert: KbrokerFsyncSlow
         expr: histogram_quantile(0.99, rate(kbroker_fsync_duration_seconds_bucket[5m])) > 0.5
@@ -465,6 +473,48 @@ groups:
           runbook: >-
             `kbroker cluster status` says why expired backups remain. Brokers need permission to list and delete objects, and
             `kbroker.bucket.keep.ms` must exceed any period for which the bucket forbids deletion.
+
+      - alert: KbrokerTieringStalled
+        # The second part is for a broker that has lost its bucket's URL, and so has no interval.
+        expr: |-
+          kbroker_tiered_unsealed_seconds > ignoring (topic) group_left () 3 * kbroker_backup_interval_seconds
+          or (kbroker_tiered_unsealed_seconds > 0 unless ignoring (topic) kbroker_backup_interval_seconds)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Closed segments have not been tiered for three backup intervals
+          description: >-
+            Segments of {{ $labels.topic }} cannot leave the disk of {{ $labels.instance }}, which refuses writes once it is full.
+          runbook: >-
+            `kbroker cluster status` names the cause, such as the bucket or an open transaction. Enlarge the volume if the
+            fix takes long. The backlog of a large topic that has just become tiered also fires this.
+
+      - alert: KbrokerTieredReadsFail
+        expr: rate(kbroker_tiered_read_errors_total[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Tiered records cannot be read from the bucket
+          description: >-
+            {{ $labels.instance }} fails to load old records, and their consumers wait.
+          runbook: >-
+            The broker's log has the bucket's error. Repair the credentials or the network, and consumers go on by
+            themselves. For a missing or damaged object, run `kbroker backup verify`.
+
+      - alert: KbrokerTieredObjectsLost
+        expr: kbroker_tiered_lost_objects > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The bucket has lost tiered records
+          description: >-
+            The bucket lacks {{ $value }} of the objects of tiered records, which may have no other copy.
+          runbook: >-
+            Remove any lifecycle rule that deletes live objects. `kbroker backup verify` lists the objects and their offsets.
+            Put them back before their soft delete expires, or delete the records up to their end. The next sweep ends the alert.
 
       - alert: KbrokerManyProducerIds
         expr: kbroker_producer_ids > 500000

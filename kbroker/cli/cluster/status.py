@@ -35,8 +35,8 @@ async def status(session: Session) -> None:
     """Show the health of the cluster.
 
     The output covers brokers and their disks, unhealthy and lost partitions, rack awareness, reassignments, the
-    backup, and brokers with a diverged metadata log. The exit status is 1 if a partition refuses reads or writes,
-    or if there is no controller.
+    backup, tiered storage, and brokers with a diverged metadata log. The exit status is 1 if a partition refuses
+    reads or writes, or if there is no controller.
 
     \b
     Examples:
@@ -45,11 +45,13 @@ async def status(session: Session) -> None:
     """
     from kbroker.client.health import Health, moves_under_way
     from kbroker.client.survey import survey
+    from kbroker.client.tier_health import borrowing, stalls, tier_health
 
     async with session.cluster() as cluster:
         found = await survey(cluster, with_plan=True)
     name_silent_brokers(cluster)
     health, quorum = Health(found), found.quorum
+    tiering, borrowed = tier_health(found), borrowing(found)
     document = {
         "ok": health.ok,
         "cluster_id": cluster.cluster_id,
@@ -69,6 +71,9 @@ async def status(session: Session) -> None:
         "lost_partitions": list(map(_loss_document, found.losses)),
         "demoted_brokers": [{"broker": id, "reason": reason} for id, reason in health.demotions],
         "above_share": [{"broker": id, "reason": reason} for id, reason in sorted(found.above_share.items())],
+        "tiering": None if tiering is None else tiering._asdict(),
+        "tiering_stalls": [each._asdict() for each in stalls(found)],
+        "borrowing": None if borrowed is None else borrowed._asdict(),
     }
     if session.json:
         session.document(document)
@@ -107,6 +112,9 @@ def _show(document: dict[str, Any]) -> None:
     _section(tables.PLAN, [plan] if is_planned else [])
     _section(tables.OBSTACLES, plan["obstacles"])
     _section(tables.BACKUP, [backup] if backup else [])
+    _section(tables.TIERING, [document["tiering"]] if document["tiering"] else [])
+    _section(tables.TIERING_STALLS, document["tiering_stalls"], rows_max=ROWS_MAX)
+    _section(tables.BORROWING, [document["borrowing"]] if document["borrowing"] else [])
     _section(tables.LINEAGE, document["lineage"])
     _section(tables.OTHER_HISTORIES, document["other_histories"])
     _show_losses(document["lost_partitions"])

@@ -140,6 +140,36 @@ BACKUP = Table(
     under="backup",
     label="backup",
 )
+_UNSEALED = Column("unsealed_bytes", "waiting", "Bytes of closed segments that are not tiered yet.", SIZE)
+TIERING = Table(
+    "One row, if the cluster has tiered records. The exit status ignores lost objects and stalls.",
+    Column("partition_count", "tiered partitions", "The number of those whose leaders respond.", NUMBER),
+    Column("local_bytes", "local", "Their bytes on the leaders' disks.", SIZE),
+    Column("remote_bytes", "remote", "Their tiered bytes in the bucket.", SIZE),
+    _UNSEALED,
+    Column("lost_objects", "lost objects", "The objects that the last sweep, or a copy, missed.", NUMBER),
+    Column("problem", "reason", "The next step, if objects are lost.", PROSE),
+    under="tiering",
+    label="tiering",
+)
+TIERING_STALLS = Table(
+    "One row for each partition with a closed segment that is not tiered after three backup intervals.",
+    Column("topic", "stalled topic", "The topic's name."),
+    _PARTITION,
+    _UNSEALED,
+    Column("unsealed_seconds", "for", "The seconds since the oldest of them was closed.", SECONDS),
+    Column("reason", "reason", "The cause of the stall.", PROSE),
+    under="tiering_stalls",
+    label="tiering-stall",
+)
+BORROWING = Table(
+    "One row while tiered records are copied from a former prefix, as after a restore.",
+    Column("urls", "still reads from", "The former prefixes. They must not be deleted yet."),
+    Column("bytes_left", "left", "Bytes left to copy.", SIZE),
+    Column("reason", "reason", "A warning, with the cause if the copy fails.", PROSE),
+    under="borrowing",
+    label="borrowing",
+)
 LINEAGE = Table(
     "One row for each recovery, drill and restore in the cluster's history; see docs/recovery.md.",
     Column("kind", "continued by", "The kind of event."),
@@ -182,6 +212,9 @@ ALL = (
     PLAN,
     OBSTACLES,
     BACKUP,
+    TIERING,
+    TIERING_STALLS,
+    BORROWING,
     LINEAGE,
     OTHER_HISTORIES,
     LOSSES,

@@ -10,6 +10,7 @@ from starlette.responses import Response
 from kbroker.client.admin import LATEST, known_offsets
 from kbroker.client.health import Health, moves_under_way, some
 from kbroker.client.survey import survey
+from kbroker.client.tier_health import borrowing, stalls, tier_health
 from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order
 
@@ -47,5 +48,8 @@ async def show(page: Page) -> Response:
         fragile=some(health.fragile_topics),
         moves=page.rows(moves_under_way(found), "moves"),
         plan=found.plan,
+        tiering=tier_health(found),
+        stalls=stalls(found),
+        borrowing=borrowing(found),
         chart=page.visitor.rate.chart(),
     )

@@ -14,7 +14,8 @@ from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
 from kbroker.client.errors import ClientError, Unreachable, raise_error
 from kbroker.client.rates import Rate, take_samples
 from kbroker.client.retention import losses_of
-from kbroker.client.topics import id_of, mirroring_of, partitions_of
+from kbroker.client.tiers import tiers_of
+from kbroker.client.topics import has_tiers, id_of, mirroring_of, partitions_of
 from kbroker.config.hints import with_cure
 from kbroker.config.units import with_amount, without_units
 from kbroker.console.display import address
@@ -40,6 +41,7 @@ class TopicRow(NamedTuple):
     rate: Rate
     without_leader: int
     under_replicated: int
+    remote_bytes: int | None  # of a tiered topic
 
 
 TOPIC_KEYS: Keys = {
@@ -59,6 +61,9 @@ PARTITION_KEYS: Keys = {
     "in-sync": lambda each: len(each["in_sync"]),
     "first": itemgetter("earliest"),
     "end": itemgetter("latest"),
+    "local-start": itemgetter("local_start"),
+    "local": itemgetter("local_bytes"),
+    "remote": itemgetter("remote_bytes"),
     "records": lambda each: (
         None if None in (each["earliest"], each["latest"]) else each["latest"] - each["earliest"]
     ),
@@ -94,6 +99,7 @@ async def _measured(page: Page, topics: Sequence[MetadataResponseTopic]) -> list
         if log.end is not None
     }
     starts = await admin.known_offsets(page.cluster, ends, admin.EARLIEST)
+    tiers = await tiers_of(page.cluster, list(samples), page.cluster.brokers)
 
     def row_of(topic: MetadataResponseTopic) -> TopicRow:
         name, parts = topic.name or "", topic.partitions
@@ -110,6 +116,9 @@ async def _measured(page: Page, topics: Sequence[MetadataResponseTopic]) -> list
             rates[name],
             sum(part.leader_id < 0 for part in parts),
             sum(len(part.isr_nodes) < len(part.replica_nodes) for part in parts),
+            sum(tiers[place].remote_bytes for place in own)
+            if own and all(place in tiers for place in own)
+            else None,
         )
 
     return [row_of(topic) for topic in topics]
@@ -160,10 +169,17 @@ async def partitions(page: Page) -> Response:
     """Show a topic's partitions."""
     topic = await page.cluster.topic(page.name)
     order = Order.of(page, PARTITION_KEYS)
-    rows = page.rows(order.sorted(await partitions_of(page.cluster, topic)))
+    found = await partitions_of(page.cluster, topic)
+    rows = page.rows(order.sorted(found))
     mirroring = await mirroring_of(page.cluster, page.name)
     return page.render(
-        "partitions.html", mirroring=mirroring, topic=topic, rows=rows, order=order, topic_id=id_of(topic)
+        "partitions.html",
+        mirroring=mirroring,
+        topic=topic,
+        rows=rows,
+        order=order,
+        topic_id=id_of(topic),
+        is_tiered=has_tiers(found),
     )
 
 

@@ -96,6 +96,7 @@ APIS: dict[int, tuple[str, str]] = {
     27520: ("own", "DescribeLostPartitions"),
     27521: ("own", "AcceptLoss"),
     27530: ("own", "DescribeSegments"),
+    27531: ("own", "DescribeTiers"),
 }
 
 

@@ -127,6 +127,11 @@ class DescribeBackupResponse(Message, key=27503, valid="0", flexible=0):
     unsaved_ms: int = int64()
     problem: str = string()
     sweep_problem: str = string()
+    has_tiers: bool = boolean(tag=0)  # DescribeTiers may have something to tell
+    lost_objects: int = int64(tag=1)  # of tiered partitions
+    former_urls: list[str] = array(STRING, tag=2)  # that still hold objects of tiered partitions
+    borrowed_bytes: int = int64(tag=3)  # that are left to copy from there
+    borrow_problem: str = string(tag=4)
 
 
 class DescribeHistoryRequest(Message, key=27504, valid="0", flexible=0):
@@ -338,3 +343,34 @@ class DescribeSegmentsResponse(Message, key=27530, valid="0", flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()
     partitions: list[PartitionSegments] = array(PartitionSegments)
+
+
+class DescribeTiersRequest(Message, key=27531, valid="0", flexible=0):
+    """The topics whose tiered storage is asked for. None stands for all."""
+
+    topics: list[str] | None = array(STRING, nullable="0+")
+
+
+class PartitionTiers(Struct):
+    partition: int = int32()
+    local_start: int = int64()
+    local_bytes: int = int64()
+    remote_bytes: int = int64()
+    evictable_bytes: int = int64()  # both local and remote
+    unsealed_bytes: int = int64()  # of closed segments
+    unsealed_ms: int = int64()  # the longest wait among those
+    is_stalled: bool = boolean()
+    reason: str = string()  # for the stall, if the leader knows it
+
+
+class TopicTiers(Struct):
+    name: str = string()
+    partitions: list[PartitionTiers] = array(PartitionTiers)
+
+
+class DescribeTiersResponse(Message, key=27531, valid="0", flexible=0):
+    """The tiered ones among the topics, each with the partitions that this broker leads."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    topics: list[TopicTiers] = array(TopicTiers)

@@ -22,8 +22,9 @@ def handle_describe_backup(
 
     Answers from memory, without a request to the bucket.
     """
+    has_tiers = services.partitions.tiering is not None
     if services.backup is None:
-        return DescribeBackupResponse()
+        return DescribeBackupResponse(has_tiers=has_tiers)
     status = services.backup.status
     return DescribeBackupResponse(
         url=services.backup.url,
@@ -33,6 +34,11 @@ def handle_describe_backup(
         unsaved_ms=int(status.unsaved_seconds * 1000),
         problem=status.problem,
         sweep_problem=status.sweep_problem,
+        has_tiers=has_tiers,
+        lost_objects=status.lost_objects,
+        former_urls=list(services.cluster.state.former_urls),
+        borrowed_bytes=status.borrowed_bytes,
+        borrow_problem=status.borrow_problem,
     )
 
 

@@ -1,0 +1,73 @@
+"""DescribeTiers: the local and remote parts of the tiered partitions that this broker leads."""
+
+from __future__ import annotations
+
+from kbroker.cluster.archive import Archive
+from kbroker.cluster.state import Topic
+from kbroker.config.tiering import is_tiered
+from kbroker.cooperative import Work
+from kbroker.protocol.messages.own import (
+    DescribeTiersRequest,
+    DescribeTiersResponse,
+    PartitionTiers,
+    TopicTiers,
+)
+from kbroker.replication.partition import Partition
+from kbroker.replication.tier_status import TierStatus, tier_status
+from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
+from kbroker.server.call import Call
+from kbroker.server.services import Services
+
+# A segment is stalled once it has waited for so many backup intervals, as in the alert KbrokerTieringStalled.
+STALL_INTERVALS = 3
+PARTITION_ITEMS = 10
+
+
+def handle_describe_tiers(
+    services: Services, call: Call, request: DescribeTiersRequest
+) -> Work[DescribeTiersResponse]:
+    """DescribeTiers: v0.
+
+    Leaves out topics that are unknown or not tiered, and those that the client may not describe. Opens no partition,
+    and sends no request to the bucket. The reason of a stall may name the bucket, so it needs DESCRIBE on the cluster.
+    """
+    response, state = DescribeTiersResponse(), services.cluster.state
+    unopened = services.partitions.failed_to_open
+    for name in dict.fromkeys(state.topics if request.topics is None else request.topics):
+        topic = state.topics.get(name)
+        if topic is not None and is_tiered(state.topic_config(name)) and call.shows(Resource.TOPIC, name):
+            found = TopicTiers(name=name)
+            response.topics.append(found)
+            for index, view in enumerate(topic.partitions):
+                if view.leader == services.node_id and (name, index) not in unopened:
+                    found.partitions.append(_tiers_of(services, call, topic, index))
+                yield PARTITION_ITEMS
+        yield 1
+    return response
+
+
+def _tiers_of(services: Services, call: Call, topic: Topic, index: int) -> PartitionTiers:
+    archive = services.cluster.state.archives.get((topic.id, index)) or Archive(topic.id, index)
+    tiers = PartitionTiers(partition=index, local_start=archive.end, remote_bytes=archive.size)
+    if (partition := services.partitions.if_open(topic.name, index)) is not None:
+        status = tier_status(partition, archive, services.clock.wall_ms())
+        tiers.local_start, tiers.local_bytes = max(partition.start, partition.log.start), partition.log.size
+        tiers.evictable_bytes = status.evictable_bytes
+        tiers.unsealed_bytes, tiers.unsealed_ms = status.unsealed_bytes, status.unsealed_ms
+        tiers.is_stalled = status.unsealed_ms > STALL_INTERVALS * services.settings.kbroker_bucket_interval_ms
+        if tiers.is_stalled and call.holds(Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME):
+            tiers.reason = _reason(services, partition, status)
+    return tiers
+
+
+def _reason(services: Services, partition: Partition, status: TierStatus) -> str:
+    """Return the cause of a stall, if the leader knows it. The controller knows why backups fail."""
+    if services.backup is None:
+        return f"broker {services.node_id} has no bucket: set kbroker.bucket.url"
+    if partition.high_watermark < status.unsealed_end:
+        return "the records are not committed: bring the partition's replicas back in sync"
+    if partition.last_stable_offset < status.unsealed_end:
+        return (
+            f"a transaction is open since offset {partition.last_stable_offset}: see kbroker transaction list"
+        )
+    return "" if partition.tier is None else partition.tier.sealing_problem

@@ -1,0 +1,151 @@
+"""Tiered topics in the commands and the console."""
+
+import asyncio
+import threading
+from contextlib import aclosing
+
+import click
+import pytest
+
+from kbroker.bucket.folder import FolderBucket
+from kbroker.client import consumer, log_reader
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Address
+from kbroker.client.errors import ClientError
+from tests.support.console import Visitor, console
+from tests.support.inside import Broker
+from tests.support.raw_client import address_of
+from tests.support.tiered_broker import TIERED, block_points, lose, offload, tiering_options
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow
+
+BATCH_BYTES = 93  # of the two records below
+
+
+@pytest.fixture
+def broker(tmp_path):
+    with Broker(tiering_options(tmp_path / "first") | {"kbroker.bucket.sweep.interval.ms": 1000}) as running:
+        running.create_topic("events", config=TIERED)
+        offload(running, "events", b"old-first", b"old-other")
+        yield running
+
+
+@pytest.fixture
+def bucket_responds(broker, monkeypatch):
+    """Hold all reads of the bucket until this event is set."""
+    responds, get = threading.Event(), FolderBucket.get
+    monkeypatch.setattr(FolderBucket, "get", lambda *asked: (responds.wait(60), get(*asked))[1])
+    yield responds
+    responds.set()
+
+
+def status_of(cli):
+    return cli("cluster", "status", "-o", "json").json
+
+
+def test_only_a_tiered_topic_is_described_with_its_local_start_and_both_sizes(broker, cli):
+    broker.create_topic("plain")
+
+    [row], [plain] = (cli("topic", "describe", name).rows for name in ("events", "plain"))
+
+    assert (["0", "2"], ["2", "0", str(BATCH_BYTES)], []) == (row[4:6], row[7:], plain[7:])
+    assert ["tiering", "1", "0", str(BATCH_BYTES), "0", "0", "-"] in cli("cluster", "status").rows
+
+
+def test_the_status_names_a_lost_object_and_then_a_stall_with_the_controllers_problem(broker, cli, tmp_path):
+    lose(tmp_path / "first", b"old-first")
+    assert 1 == eventually(lambda: status_of(cli)["tiering"]["lost_objects"], "a loss")
+    assert "events-0 lacks offsets 0-1" in status_of(cli)["backup"]["problem"]
+
+    block_points(tmp_path / "first")
+    broker.produce("events", b"new")
+
+    eventually(lambda: "999999999999" in str(status_of(cli)["tiering_stalls"]), "a stall with its cause")
+    assert ["tiering-stall", "events", "0", "71"] in [row[:4] for row in cli("cluster", "status").rows]
+
+
+def test_the_status_names_a_former_prefix_until_its_records_are_copied(cli, tmp_path, monkeypatch):
+    old, away = tmp_path / "old", tmp_path / "away"
+    with Broker(tiering_options(old), data_dir=tmp_path / "data") as before:
+        before.create_topic("events", config=TIERED)
+        offload(before, "events", b"borrowed")
+    old.rename(away)
+
+    with Broker(tiering_options(tmp_path / "new"), data_dir=tmp_path / "data") as after:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", after.bootstrap_servers)
+        eventually(lambda: "The copy fails" in str(status_of(cli)["borrowing"]), "a failed copy")
+        assert ["borrowing", f"file://{old}"] in [row[:2] for row in cli("cluster", "status").rows]
+        away.rename(old)
+        eventually(lambda: status_of(cli)["borrowing"] is None, "the end of the copy")
+
+
+@pytest.mark.parametrize(
+    ("configs", "warning"),
+    [
+        (["retention.bytes=1"], "about 2 of 2 records will be deleted"),
+        (
+            ["remote.storage.enable=false", "remote.log.delete.on.disable=true"],
+            "about 2 records that only the bucket has will be deleted",
+        ),
+    ],
+)
+def test_the_warning_before_a_change_counts_remote_records(cli, configs, warning):
+    assert warning in cli("config", "set", "topic", "events", *configs).err
+
+
+def test_consume_says_what_it_waits_for_and_skips_nothing(cli, bucket_responds, monkeypatch):
+    echo = click.echo
+    monkeypatch.setattr(consumer, "STALL_SECONDS", 0)
+    monkeypatch.setattr(click, "echo", lambda *words, **how: (echo(*words, **how), bucket_responds.set()))
+
+    done = cli("consume", "events", "--from", "0", "-n", "2")
+
+    assert "old-first\nold-other\n" == done.out
+    assert 1 == done.err.count("waiting for offset 0 of events-0: the bucket is slow")
+
+
+def test_consume_reads_other_partitions_beside_one_with_a_lost_object(broker, tmp_path, monkeypatch):
+    monkeypatch.setattr(consumer, "STALL_SECONDS", 0)
+    broker.create_topic("pair", 2, TIERED)
+    offload(broker, "pair", b"gone for good")
+    lose(tmp_path / "first", b"gone for good")
+    said = []
+
+    async def read():
+        async with asyncio.timeout(60), Cluster([Address(*address_of(broker.bootstrap_servers))]) as cluster:
+            reading = consumer.Consumer(cluster, {("pair", 1): 0, ("pair", 0): 0}, on_stall=tell)
+            async with aclosing(reading.read()) as chunks:
+                return (await anext(chunks)).place
+
+    def tell(words):
+        said.append(words.partition(":")[0])
+        broker.produce("pair", b"later", partition=1)
+
+    assert ("pair", 1) == asyncio.run(read())
+    assert "waiting for offset 0 of pair-0" == said[0]
+
+
+@pytest.mark.usefixtures("bucket_responds")
+def test_browsing_fails_rather_than_skip_records_that_do_not_arrive(broker, monkeypatch):
+    monkeypatch.setattr(log_reader, "REMOTE_SECONDS_MAX", 0.1)
+
+    async def browse():
+        async with Cluster([Address(*address_of(broker.bootstrap_servers))]) as cluster:
+            reader = await log_reader.LogReader.open(cluster, "events", [0])
+            return [each async for each in reader.forwards(0, range(2))]
+
+    with pytest.raises(ClientError, match="offset 0 of events-0 is tiered, and has not arrived"):
+        asyncio.run(browse())
+
+
+def test_the_console_shows_remote_records_their_size_and_a_stall(broker, tmp_path):
+    with console(broker.bootstrap_servers) as running:
+        visitor = Visitor.with_link(running.link)
+
+        assert f"{BATCH_BYTES} B remote" in visitor.get("/topics").text
+        assert f" 2 0 B {BATCH_BYTES} B " in visitor.get("/topics/events/partitions", sort="-remote").text
+        block_points(tmp_path / "first")
+        broker.produce("events", b"new")
+        eventually(lambda: "Tiering is stalled in 1 partition" in visitor.get("/").text, "a stall")
+        assert "old-first" in visitor.get("/topics/events").text

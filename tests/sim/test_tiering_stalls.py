@@ -1,0 +1,89 @@
+"""Rule T24: a closed segment that is not sealed shows as a stall, whatever the cause."""
+
+from kbroker.admin.tier_metrics import tier_metrics
+from kbroker.protocol.messages.own import DescribeTiersRequest
+from tests.sim.backups import write
+from tests.sim.tiered import archive_of, numbered, offloaded, partition_of, tiered
+from tests.sim.transactional import SimProducer
+
+
+def tiers(sim):
+    response = sim.wait(sim.client.ask(sim.leader_of("t", 0), DescribeTiersRequest(topics=None)))
+    return response.topics[0].partitions[0]
+
+
+def metric(broker, name):
+    page = b"".join(each for each in tier_metrics(broker.node.services) if isinstance(each, bytes)).decode()
+    return sum(
+        float(line.split()[1]) for line in page.splitlines() if line.startswith(f"kbroker_tiered_{name}")
+    )
+
+
+def test_an_idle_active_segment_is_no_stall():
+    with tiered() as sim:
+        offloaded(sim, *numbered(4))
+        sim.run(10)
+
+        found = tiers(sim)
+
+        assert (3, 170, 510) == (found.local_start, found.local_bytes, found.remote_bytes)
+        assert (0, 0, False) == (found.unsealed_bytes, found.unsealed_ms, found.is_stalled)
+
+
+def test_the_wait_for_a_bucket_counts_from_the_roll_and_outlasts_a_restart():
+    with tiered() as sim:
+        write(sim, *numbered(3))
+        sim.run(10)
+        sim.store.faults["down"] = 1
+        write(sim, *numbered(4))
+        assert (1020, False) == (tiers(sim).unsealed_bytes, tiers(sim).is_stalled)
+        sim.run(5)
+        assert (5, True) == (metric(sim[0], "unsealed_seconds"), tiers(sim).is_stalled)
+
+        sim[0].kill()
+        sim.start()
+        sim.client.disconnect()
+        assert tiers(sim).is_stalled
+
+        sim.store.faults.clear()
+        sim.until(lambda: not metric(sim[0], "unsealed_bytes"))
+
+
+def test_an_open_transaction_is_named_as_the_cause():
+    with tiered() as sim:
+        producer = sim.wait(SimProducer(sim.client, "open").init())
+        sim.wait(producer.send("t", 0, b"undecided"))
+        write(sim, *numbered(4))
+        sim.run(5)
+
+        assert "a transaction is open since offset 0" in tiers(sim).reason
+
+
+def test_the_wait_grows_without_a_controller():
+    with tiered(3) as sim:
+        sim.store.faults["down"] = 1
+        write(sim, *numbered(4))
+        sim[0].kill()
+        sim[1].kill()
+        sim.store.faults.clear()
+        sim.run(10)
+
+        assert 10 == metric(sim[2], "unsealed_seconds")
+
+
+def test_an_archive_counts_at_its_leader_and_its_local_copy_at_each_replica():
+    with tiered(3, configs={"local.retention.bytes": "-2"}) as sim:
+        write(sim, *numbered(4))
+        sim.until(lambda: archive_of(sim).end == 3)
+        sim.run(1)
+
+        assert [0, 0, 510] == [metric(each, "archived_bytes") for each in sim.brokers]
+        assert [510] * 3 == [metric(each, "evictable_bytes") for each in sim.brokers]
+
+
+def test_a_topic_whose_copying_is_disabled_does_not_stall():
+    with tiered(configs={"local.retention.bytes": "-2", "remote.log.copy.disable": "true"}) as sim:
+        write(sim, *numbered(4))
+        sim.run(5)
+
+        assert (2, 0) == (len(partition_of(sim).log.segments), tiers(sim).unsealed_ms)
