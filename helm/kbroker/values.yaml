@@ -35,10 +35,13 @@ overrideConfiguration: {}
 
 # The continuous backup of docs/backup.md. With gs://, s3:// or az:// the brokers run the image `full`: the image's tag with
 # -full behind it, or image.digest, which must then name that one. For an identity of the cloud see serviceAccount.annotations.
+# It also serves tiered storage (a preview): a topic with remote.storage.enable=true keeps its old records only in the bucket.
+# Turn on soft delete or versioning first, and let no lifecycle rule delete live objects.
 bucket:
   url: ""  # such as gs://BUCKET/PREFIX; a prefix that no other cluster has used
   # A new release on empty volumes begins with the backup at this URL. It may stay set: if all volumes are lost again and
   # `url` holds points, the pods restore nothing, and their log names the values that restore from there.
+  # Tiered records are read from here until they are copied to `url`: keep this prefix until `helm test` passes.
   restoreFrom: ""
   restoreAt: ""  # the newest whole point up to this time, such as "2027-01-15T08:00:00Z"; default: the newest
   existingSecret: ""  # its keys become variables of the brokers: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION...
@@ -147,6 +150,7 @@ provisioning:
   enabled: true
   useHelmHooks: true  # false: an ordinary job, for a release whose other pods wait for their topics
   # - {name: orders, partitions: 6, config: {retention.ms: 86400000}}
+  # - {name: events, config: {remote.storage.enable: "true", retention.ms: -1}}
   topics: []
   # - {principal: "User:shop", operations: [Read, Write], topic: orders}
   # The resource is one of topic, group, transactionalId and `cluster: true`. Optional: prefixed, deny, host.

@@ -110,6 +110,9 @@ def backup() -> Finding:
             "backup", "ok", "new whole point {point} in {url}".format_map(json.loads(outcome.stdout))
         )
     problem = " ".join(outcome.stderr.split()).removeprefix("Error: ")
+    if borrowing := cluster_status().get("borrowing"):
+        cure = f"keep {', '.join(borrowing['urls'])}, and test again once `kbroker cluster status` no longer names it"
+        return Finding("backup", "failed", problem, cure)
     if "No such command" in problem and not (
         problem := (cluster_status().get("backup") or {}).get("problem")
     ):
