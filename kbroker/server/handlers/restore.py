@@ -176,7 +176,7 @@ def _check_room(services: Services, partition: Partition) -> Steps[None]:
     in_sync = services.cluster.state.topics[partition.tp.topic].partitions[partition.tp.partition].isr
     responses: dict[int, Awaited[list[bool] | None]] = {each: Awaited() for each in in_sync}
     for broker, response in responses.items():
-        services.calls.call(BrokerId(broker), IS_ABOVE_SHARE, [services.node_id], response)
+        services.calls.call(BrokerId(broker), IS_ABOVE_SHARE, [int(services.node_id)], response)
     for broker, response in responses.items():
         if (yield from response) == [True]:
             services.backup.ask_for_seals()
