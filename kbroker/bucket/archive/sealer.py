@@ -124,6 +124,9 @@ class Sealer:
         start = base if archive.manifest is None else archive.start
         epochs = _epochs_of(old, due.partition.log.epochs, start, base, end)
         blocks = manifest.beyond(old.blocks, start) + (yield from self._completed(found, due))
+        # After a trim the log has forgotten aborted transactions, which a restore of this point would need.
+        if due.partition.log.start > base:
+            return None
         indexes = manifest.beyond(old.indexes, start)
         newest = max((each.max_timestamp for parts in (indexes, blocks) for each in parts), default=-1)
         while count := manifest.count_for_index(blocks):

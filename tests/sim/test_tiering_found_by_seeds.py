@@ -1,0 +1,30 @@
+"""Failures that the random runs with tiered topics have found, each as an aimed test."""
+
+from kbroker.bucket.sender import REQUESTS_MAX
+from kbroker.protocol.messages.own import CreateRestorePointRequest
+from tests.sim.backups import RARELY, ask, write
+from tests.sim.checks.archives import sealed_in
+from tests.sim.checks.points import point_in
+from tests.sim.tiered import archived, numbered, tiered
+from tests.sim.transactional import Scene
+
+
+def test_a_deletion_during_a_seal_does_not_make_aborted_records_committed_in_that_point():
+    with tiered(1, RARELY) as sim:
+        ask(sim)
+        producer = Scene(sim).producer()
+        sim.wait(producer.send("t", 0, b"aborted"))
+        sim.wait(producer.end(commit=False))
+        write(sim, *numbered(12, 2))
+        backup = sim.spawn(sim.new_client("operator").ask(sim[0], CreateRestorePointRequest(timeout_ms=8000)))
+        requests, pool = sim.store.requests, sim[0].threads.pool("bucket-send", REQUESTS_MAX)
+        pool.delay = lambda: 0.2
+        sim.until(lambda: requests[-1][1] == "get" and requests[-1][2].endswith(".chunk"))
+
+        sim.wait(sim.client.delete_records("t", 0, 7))
+        point = point_in(sim.store.objects, sim.wait(backup).point)
+
+        flags = [each for seal in point.seals for each in sealed_in(sim.store.objects, seal.archive).items()]
+        assert b"aborted" not in [record.value for record, is_aborted in flags if not is_aborted]
+        ask(sim)
+        assert numbered(10, 7) == archived(sim)
