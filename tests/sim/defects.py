@@ -15,7 +15,9 @@ from unittest.mock import Mock, patch
 
 from msgspec.structs import replace
 
-from kbroker.bucket import pieces, planner
+from kbroker.bucket import participant, pieces, planner
+from kbroker.bucket.archive import inventory
+from kbroker.bucket.archive.sealer import Sealer
 from kbroker.bucket.methods import Released
 from kbroker.bucket.participant import BackupParticipant
 from kbroker.bucket.pins import PinnedLogs
@@ -24,6 +26,7 @@ from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.commands import RegisterBroker
 from kbroker.cluster.leadership import Leadership
 from kbroker.cluster.lineage import History
+from kbroker.cluster.parts.archives import Archives
 from kbroker.cluster.raft import messages
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
@@ -54,6 +57,7 @@ from kbroker.storage.log import PartitionLog
 from kbroker.storage.recovery import last_run
 from kbroker.storage.segments.region import Region
 from kbroker.storage.segments.segment_file import SegmentFile
+from kbroker.tiering import log_restart
 from kbroker.transactions.hosted import HostedId
 from kbroker.transactions.machine import Status
 from kbroker.transactions.marker_sender import Delivery
@@ -357,6 +361,22 @@ async def _restore_what_the_flags_name(*_):
     return None
 
 
+@_wraps("T1", Sealer, "_seal")
+def _offload_before_the_commit(seal, sealer, due):
+    if (archive := (yield from seal(sealer, due))) is not None:
+        due.partition.log.delete_before(archive.end, lambda error: None)
+    return archive
+
+
+@_wraps("T3", participant, "seal_limit")
+def _seal_open_transactions(seal_limit, partition, archive):
+    with patch.object(Partition, "last_stable_offset", partition.high_watermark):
+        return seal_limit(partition, archive)
+
+
+_returns("T4", Archives, "_is_current", True)
+_returns("T5", log_restart, "continues", True)
+_returns("T8", inventory, "archives_in", [])
 _returns("L1", History, "replaces", False)
 _returns("L4", replaced, "mark", None)
 _returns("B2a", Partition, "hold", None)

@@ -59,7 +59,7 @@ def stored_in(data: bytes) -> list[Stored]:
         records = list(decode_records(batch))
         producer = batch.producer_id if batch.is_transactional else None
         aborts = marker_in(batch.view).kind == ABORT if batch.is_control else None
-        size = len(batch.view) / len(records)
+        size = len(batch.view) / max(1, len(records))
         found += [
             Stored(each.offset, batch.epoch, each.value, each.timestamp, size, producer, aborts)
             for each in records
@@ -113,6 +113,7 @@ class Ledger:
         self.is_aborted: dict[Stored, bool] = {}  # for the records of decided transactions
         self.in_doubt: set[Stored] = set()  # an unclean election has come between them and their marker
         self.ever: set[Stored] = set()  # of all forks
+        self.gaps: set[int] = set()  # an only replica that is lost goes on behind its last checkpoint
         self.may_fork = False  # the next leader is elected uncleanly
         self._open: dict[int, list[Stored]] = {}
 
@@ -125,7 +126,12 @@ class Ledger:
         other.commit(records)
         other.end, other.deleted, other.deletable, other.sealed = end, deleted, self.deletable, self.sealed
         other.in_doubt, other.uncommitted_max = set(self.in_doubt), self.uncommitted_max
+        other.gaps = set(self.gaps)
         return other
+
+    def owed(self, start: int, end: int) -> list[int]:
+        """Return the offsets in this range that must have a record."""
+        return [each for each in range(max(start, self.deletable), end) if each not in self.gaps]
 
     def commit(self, records: Iterable[Stored]) -> None:
         for each in records:
@@ -165,8 +171,12 @@ class Ledger:
         self.require(offsets == sorted(set(offsets)), "kept", f"{reader} has the offsets {offsets}")
         for each in records:
             if (known := self.records.get(each.offset)) != each:
-                self.require(known is None and each.offset < self.deletable, "kept", f"{reader} has {each}, not {known}")
-        lacking = set(range(max(start, self.deletable), end)).difference(offsets)
+                self.require(
+                    known is None and each.offset < self.deletable,
+                    "kept",
+                    f"{reader} has {each}, not {known}",
+                )
+        lacking = set(self.owed(start, end)).difference(offsets)
         self.require(not lacking, "kept", f"{reader} lacks the offsets {sorted(lacking)}")
 
     def check_aborted(self, reader: object, flags: Mapping[Stored, bool], promise: str = "isolated") -> None:
@@ -223,9 +233,13 @@ class ArchiveCheck:
             now = partition.leader_epoch, partition.high_watermark, log.start, log.end, archive
             if now != (before := self._seen.get(partition)):
                 self._seen[partition] = _Seen(*now)
-                self._check_leader(broker, partition, ledger, before if before and before.epoch == now[0] else None)
+                self._check_leader(
+                    broker, partition, ledger, before if before and before.epoch == now[0] else None
+                )
 
-    def _check_leader(self, broker: SimBroker, partition: Partition, ledger: Ledger, before: _Seen | None) -> None:
+    def _check_leader(
+        self, broker: SimBroker, partition: Partition, ledger: Ledger, before: _Seen | None
+    ) -> None:
         now, config = self._seen[partition], partition.config
         archive = now.archive or Archive(partition.topic_id, 0)
         is_latest = now.epoch >= self.leaders.get(ledger.topic, (-1,))[0]
@@ -241,10 +255,18 @@ class ArchiveCheck:
             ledger.expire(self._sim.client.now_ms, config.retention_ms, config.retention_bytes)
         if not is_latest:
             return
-        ledger.require(partition.start <= ledger.deletable, "kept", f"{broker} starts at {partition.start}, above {ledger.deletable}")
-        ledger.require(partition.start >= ledger.deleted, "deleted", f"{broker} starts at {partition.start}, below {ledger.deleted}")
         ledger.require(
-            now.start <= max(archive.end, ledger.deletable),
+            not ledger.owed(0, partition.start),
+            "kept",
+            f"{broker} starts at {partition.start}, above {ledger.deletable}",
+        )
+        ledger.require(
+            partition.start >= ledger.deleted,
+            "deleted",
+            f"{broker} starts at {partition.start}, below {ledger.deleted}",
+        )
+        ledger.require(
+            not ledger.owed(archive.end, now.start),
             "kept",
             f"the archive ends at {archive.end}, and the log of {broker} starts at {now.start}",
         )
@@ -255,12 +277,17 @@ class ArchiveCheck:
             ledger.check_read("the archive", list(sealed), archive.start, archive.end)
             ledger.check_aborted("the archive", sealed)
 
-    def _check_new_leader(self, broker: SimBroker, partition: Partition, ledger: Ledger, archive: Archive) -> None:
+    def _check_new_leader(
+        self, broker: SimBroker, partition: Partition, ledger: Ledger, archive: Archive
+    ) -> None:
         end = partition.log.end
         if ledger.may_fork:
             local = local_records(broker, partition, 0, end)
             common = next((each.offset for each in local if each != ledger.records.get(each.offset)), end)
-            ledger.fork(max(common, archive.end, ledger.sealed))
+            sealed = max(archive.end, ledger.sealed)
+            gap = range(sealed, partition.log.start if len(self._sim.brokers) == 1 else 0)
+            ledger.fork(sealed if gap else max(common, sealed))
+            ledger.gaps.update(gap)
         ledger.require(end >= ledger.end, "kept", f"{broker} leads with the end {end}, below {ledger.end}")
 
     # -- the bucket
@@ -286,10 +313,12 @@ class ArchiveCheck:
     def _restored(self, ledger: Ledger, archive: Archive, entry: PartitionEntry, name: str) -> Ledger:
         sealed, objects = sealed_in(self.objects, archive), ChainMap(self.objects, self._sim.store.lost)
         extents = layout.extents_of(entry, objects.__getitem__)
-        local = (each for part in extents for each in stored_in(objects[part.name][part.at : part.at + part.size]))
+        local = (
+            each for part in extents for each in stored_in(objects[part.name][part.at : part.at + part.size])
+        )
         records = [*sealed, *(each for each in local if each.offset >= max(entry.start, archive.start))]
         restored = ledger.successor(records, max(entry.end, archive.end), archive.start)
-        lacking = set(range(ledger.deletable, restored.end)) - restored.records.keys()
+        lacking = set(ledger.owed(0, restored.end)) - restored.records.keys()
         ledger.require(not lacking, "restorable", f"{name} lacks the offsets {sorted(lacking)}")
         strange = [each for each in records if each not in ledger.ever and each.offset >= ledger.deletable]
         ledger.require(not strange, "restorable", f"{name} has the uncommitted {strange}")
@@ -298,7 +327,9 @@ class ArchiveCheck:
 
     def _progress(self) -> BackupProgress:
         known = [self._latest, *(each.state.backup for each in self._sim.brokers if each.opened)]
-        self._latest = max(known, key=lambda each: (each.url == self.url, each.newest, each.floor, each.spared))
+        self._latest = max(
+            known, key=lambda each: (each.url == self.url, each.newest, each.floor, each.spared)
+        )
         return self._latest
 
     def _ending_the_run(self, check: Callable[..., None], *arguments: str) -> None:
@@ -315,7 +346,10 @@ class ArchiveCheck:
             self._counts["manifests swept"] += name.endswith(".manifest")
             for number, names in self._needs.items():
                 if name in names and layout.point_name(number) in self.own_objects:
-                    require(not progress.may_have(self.url, number), f"restorable: {broker} sweeps {name} of point {number}")
+                    require(
+                        not progress.may_have(self.url, number),
+                        f"restorable: {broker} sweeps {name} of point {number}",
+                    )
 
     def _stored(self, broker: str, name: str) -> None:
         number = layout.point_number(name)
@@ -323,8 +357,13 @@ class ArchiveCheck:
             return  # a delayed write may take the number of a swept point
         point = point_in(self.own_objects, number)
         ends = [each.archive.end for each in point.seals]
-        self._sim.log.note("bucket", f"point {number} of {broker}, seals to {ends}: {point.summary.flaw or 'whole'}")
-        archives = [*ClusterState.restore(point.state).archives.values(), *(each.archive for each in point.seals)]
+        self._sim.log.note(
+            "bucket", f"point {number} of {broker}, seals to {ends}: {point.summary.flaw or 'whole'}"
+        )
+        archives = [
+            *ClusterState.restore(point.state).archives.values(),
+            *(each.archive for each in point.seals),
+        ]
         self._needs[number] = {part.name for each in archives for part in parts_of(self.objects, each)}
         if point.summary.is_whole:
             self.restored(number)

@@ -16,6 +16,7 @@ from unittest.mock import patch
 from kbroker.errors import KafkaError
 from kbroker.peers.links import Links
 from tests.sim.broker import SimBroker
+from tests.sim.client import records_in
 from tests.sim.cluster import SimCluster
 from tests.sim.world.scheduler import Violation, require
 
@@ -122,7 +123,24 @@ class MeetingCheck:
         stored = {}
         for index, view in enumerate(next(iter(by_id.values())).state.topics[TOPIC].partitions):
             logs = [by_id[id].records(TOPIC, index) for id in view.replicas]
+            if sealed := self._sealed(by_id[view.leader], index):
+                logs = [sealed | each for each in logs]
+                require(
+                    sealed.items() <= logs[0].items(), f"the archive differs: {TOPIC}-{index} has {sealed}"
+                )
             require(all(each == logs[0] for each in logs), f"replicas differ: {TOPIC}-{index} has {logs}")
             stored[index] = logs[0]
         for ack in (*kept, *self.acks_of(log_id)):
             require(stored[ack.partition].get(ack.offset) == ack.value, f"record lost: {ack}")
+
+    def _sealed(self, leader: SimBroker, index: int) -> dict[int, bytes | None]:
+        """Return the values that a client reads below the end of a partition's archive, by offset."""
+        archive = leader.state.archives.get((leader.state.topics[TOPIC].id, index))
+        found, offset = {}, 0
+        while archive and offset < archive.end:
+            fetched = self.sim.wait(self.sim.client.fetch(TOPIC, index, offset, wait_ms=2000, at=leader))
+            records = records_in(fetched.records, offset)
+            require(records, f"record lost: {leader} serves nothing of {TOPIC}-{index} from {offset}")
+            found |= {each.offset: each.value for each in records if each.offset < archive.end}
+            offset = records[-1].offset + 1
+        return found

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from functools import partial
 
 from kbroker.bucket import layout
-from kbroker.errors import KafkaError
-from kbroker.protocol.messages.cluster import ElectLeadersRequest, TopicPartitions
+from kbroker.cluster.commands import ElectUncleanly
 from tests.sim.broker import SimBroker
 from tests.sim.checks.points import point_in
 from tests.sim.faults import kinds
@@ -53,7 +52,14 @@ async def wipe(strike: Strike) -> bool:
 
 
 _KNOWN = kinds.KINDS | kinds.BUCKET
-_OF_PROCESSES = ("kill", "clean stop", "pause", "power cut", "power cut of all", "power cut with a torn write")
+_OF_PROCESSES = (
+    "kill",
+    "clean stop",
+    "pause",
+    "power cut",
+    "power cut of all",
+    "power cut with a torn write",
+)
 _OF_THE_BUCKET = (
     "bucket down",
     "bucket full",
@@ -75,7 +81,9 @@ async def overlapping_faults(stage: TieredStage, seconds: float) -> None:
     """Strike for `seconds`, and wait until all faults are undone."""
     sim, random = stage.sim, stage.sim.random
     names = list(KINDS if len(sim.brokers) > 1 else ALONE)
-    weights = [random.choice((0.1, 1, 3)) * (3 if each in ("lost object", "wiped disk") else 1) for each in names]
+    weights = [
+        random.choice((0.1, 1, 3)) * (3 if each in ("lost object", "wiped disk") else 1) for each in names
+    ]
     end, faults = sim.now + seconds, []
     while sim.now < end:
         stage.stir(0.01)
@@ -135,12 +143,11 @@ async def _elect(stage: TieredStage, emptied: SimBroker, lagging: list[SimBroker
     ledger.may_fork = True
     for broker in (emptied, *lagging):
         broker.start()
-    request = ElectLeadersRequest(election_type=1, topic_partitions=[TopicPartitions(topic=KEPT, partitions=[0])])
     while ledger.may_fork:
-        await asyncio.sleep(0.3)
         if all(each.serving for each in (emptied, *lagging)):
-            with suppress(KafkaError):
-                await sim.client.ask(emptied, request)
+            election = ElectUncleanly([(emptied.state.topics[KEPT].id, 0)], False)
+            emptied.process.inside(partial(emptied.node.cluster.propose, election, lambda *_: None))
+        await asyncio.sleep(0.5)
     stage.counts["unclean elections"] += 1
 
 

@@ -1,6 +1,7 @@
 """A random run in which a cluster is recovered or restored, and the old disks return: in any order, and under partitions.
 
 The rules are in `spec/lineage.py`. A machine keeps its address, so a broker that takes a lost id runs on a further machine.
+With an even seed the topic is tiered, and a recovery must keep all that was sealed (rules T10 and T11).
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from random import Random
 from kbroker.cluster.commands import ElectUncleanly
 from kbroker.cluster.condition import SOUND
 from kbroker.cluster.raft import format
+from kbroker.protocol.messages.own import CreateRestorePointRequest
 from tests.sim.broker import PORT, SimBroker
 from tests.sim.checks.meetings import TOPIC, Ack, MeetingCheck, log_id_of
 from tests.sim.checks.points import point_in, point_numbers
@@ -26,6 +28,8 @@ from tests.sim.world.scheduler import Violation, require
 
 OPTIONS = {"broker.session.timeout.ms": "2000", "kbroker.bucket.interval.ms": "500"}
 PARTITIONS = 3
+# Two records fill a segment.
+TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "1", "internal.segment.bytes": "150"}
 SETTLE_SECONDS_MAX = 90.0
 # On a whole network, a broker has called all that it knows within this time.
 MEETING_SECONDS = 4.0
@@ -39,6 +43,9 @@ WORK = [
     "records acknowledged before the sides met",
     "brokers stopped by a recovery",
     "old disks that joined again",
+    "sealed records that were recovered",
+    "recoveries of a state that lacks seals",
+    "former prefixes deleted",
 ]
 
 
@@ -48,12 +55,13 @@ def run_seed(seed: int, *, show_log: bool = False) -> Outcome:
     size, voters = (
         random.choice([(3, 3), (3, 3), (4, 3), (5, 3), (5, 5)]) if story is _Run.recoveries else (3, 3)
     )
-    options = dict(OPTIONS)
+    is_tiered = seed % 2 == 0
+    options = OPTIONS | ({"kbroker.bucket.url": URL} if is_tiered else {})
     if story is _Run.restores:
         options |= {"kbroker.bucket.url": URL} | random.choice(({}, {"kbroker.cluster.id": "configured"}))
     failure = details = None
     with SimCluster(size, seed=seed, voters=voters, options=options) as sim:
-        run = _Run(sim)
+        run = _Run(sim, is_tiered=is_tiered)
         try:
             with run.check.watching_handshakes():
                 run.begin()
@@ -73,6 +81,7 @@ class _Side:
     def __init__(self, log_id: int, machines: Sequence[SimBroker]) -> None:
         self.log_id = log_id
         self.machines = list(machines)
+        self.inherited: list[Ack] = []  # the sealed records of the histories that it was recovered from
 
     @property
     def is_settled(self) -> bool:
@@ -98,8 +107,8 @@ class _Side:
 
 
 class _Run:
-    def __init__(self, sim: SimCluster) -> None:
-        self.sim, self.random = sim, sim.random
+    def __init__(self, sim: SimCluster, *, is_tiered: bool) -> None:
+        self.sim, self.random, self.is_tiered = sim, sim.random, is_tiered
         self.check = MeetingCheck(sim)
         self.counts: Counter[str] = Counter()
         self.sides: list[_Side] = []
@@ -112,12 +121,15 @@ class _Run:
         sim.network.latency = (0.0001, self.random.choice((0.0005, 0.02)))
         sim.start()
         replicas = [[*self.random.sample(others, 2), self.anchor.id] for _ in range(PARTITIONS)]
-        sim.wait(sim.client.create_topic(TOPIC, replicas=[self.random.sample(each, 3) for each in replicas]))
+        replicas = [self.random.sample(each, 3) for each in replicas]
+        sim.wait(sim.client.create_topic(TOPIC, replicas=replicas, config=TIERED if self.is_tiered else None))
         self.sides = [_Side(log_id_of(sim[0]), sim.brokers)]
         for machine in sim.brokers:
             self.check.write_to(machine)
         self._settle()
         sim.run(self.random.uniform(0.3, 1))
+        if self.is_tiered:
+            self._until(lambda: self.anchor.state.archives, "a seal")
 
     # -- the stories
 
@@ -187,13 +199,16 @@ class _Run:
 
     def _give_up(self, lost: Sequence[SimBroker], survivors: Sequence[SimBroker]) -> None:
         """Stop the survivors. The lost machines are off, or run on out of reach."""
+        if self.is_tiered and self.random.random() < 0.5:  # the others may seal what these never learn of
+            self.sim.stop(*survivors[: len(lost)])
+            self.sim.run(1.5)
         if self.random.random() < 0.3:
             self.sim.isolate(*lost)
             self.counts["brokers that ran on during a recovery"] += len(lost)
         else:
             for machine in lost:
                 self.random.choice((machine.kill, machine.power_cut))()
-        for machine in survivors:
+        for machine in (each for each in survivors if each.running):
             self.random.choice((machine.kill, machine.stop))()
         self.sim.until(lambda: not any(each.running for each in survivors), what="the stop of the survivors")
         self.old += lost
@@ -207,7 +222,26 @@ class _Run:
                 machine.remove("cluster")
         seed = {"kbroker.cluster.voters": "", "kbroker.cluster.seed": f"{chosen.ip}:{PORT}"}
         empty = [self._new_machine(each.node_id, seed) for each in former.machines if each not in survivors]
-        return _Side(log_id, [*survivors, *empty])
+        side = _Side(log_id, [*survivors, *empty])
+        if self.is_tiered:
+            sealed = self._sealed_acks(former, former.machines)
+            side.inherited = former.inherited + sealed
+            self.counts["sealed records that were recovered"] += len(sealed)
+            self.counts["recoveries of a state that lacks seals"] += sealed != self._sealed_acks(
+                former, [chosen]
+            )
+            for machine in side.machines:
+                machine.options["kbroker.bucket.url"] = f"{URL}-{log_id}"
+        return side
+
+    def _sealed_acks(self, side: _Side, machines: Sequence[SimBroker]) -> list[Ack]:
+        """Return the records of a history that one of these machines has known as sealed."""
+        archives = [each for machine in machines for each in machine.state.archives.values()]
+        return [
+            ack
+            for ack in self.check.acks_of(side.log_id)
+            if any(each.partition == ack.partition and ack.offset < each.end for each in archives)
+        ]
 
     def _new_machine(self, node_id: int, options: dict[str, str]) -> SimBroker:
         machine = self.sim.add_broker({"node.id": str(node_id)} | options)
@@ -281,6 +315,8 @@ class _Run:
         self.sim.stop(present)
         old.remove("cluster")
         old.options |= {"kbroker.cluster.voters": "", "kbroker.cluster.seed": f"{self.anchor.ip}:{PORT}"}
+        if self.is_tiered:
+            old.options["kbroker.bucket.url"] = present.options["kbroker.bucket.url"]
         side.machines[side.machines.index(present)] = old
         self.sim.start(old)
         self._settle()
@@ -387,5 +423,23 @@ class _Run:
         self.sim.run(2)
         self._settle()
         self.check.check_late_acks()
+        if self.is_tiered:
+            self._delete_former_prefixes()
         for side in self.sides:
-            self.check.check_records(side.log_id, side.machines, kept)
+            self.check.check_records(side.log_id, side.machines, [*kept, *side.inherited])
+
+    def _delete_former_prefixes(self) -> None:
+        """Wait until `kbroker backup now` succeeds in each history, and delete all other prefixes."""
+        sim, request = self.sim, CreateRestorePointRequest(timeout_ms=5000)
+
+        def is_backed_up(side: _Side) -> bool:
+            controllers = [each for each in side.machines if each.node.cluster.leader == each.node_id]
+            return any(not sim.wait(sim.client.ask(each, request)).error_code for each in controllers)
+
+        sim.client.disconnect()
+        self._until(lambda: all(map(is_backed_up, self.sides)), "a point that borrows nothing")
+        for url in sim.store.places.keys() - {
+            side.machines[0].options["kbroker.bucket.url"] for side in self.sides
+        }:
+            sim.store.places[url].clear()
+            self.counts["former prefixes deleted"] += 1

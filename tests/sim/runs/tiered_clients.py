@@ -20,9 +20,13 @@ from tests.sim.world.scheduler import require
 
 # Each run has the first topic, which meets the unclean elections, and one of the others.
 KEPT, EXPIRING, SWITCHED = "kept", "expiring", "switched"
-WAIT_SECONDS_MAX = 90.0
+WAIT_SECONDS_MAX = 40.0
 # A producer gets these once an unclean election has taken its last batches or markers.
-AFTER_A_FORK = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.UNKNOWN_PRODUCER_ID, ErrorCode.INVALID_TXN_STATE)
+AFTER_A_FORK = (
+    ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    ErrorCode.UNKNOWN_PRODUCER_ID,
+    ErrorCode.INVALID_TXN_STATE,
+)
 
 
 class TieredStage(BareStage):
@@ -65,7 +69,9 @@ class _OnTopic(Workload):
     def check_acknowledged(self, offset: int, *values: bytes) -> None:
         for at, value in enumerate(values, offset):
             found = self.ledger.records.get(at)
-            self.ledger.require(found and found.value == value, "kept", f"{value} was acknowledged at {at}, which has {found}")
+            self.ledger.require(
+                found and found.value == value, "kept", f"{value} was acknowledged at {at}, which has {found}"
+            )
 
 
 class Writer(_OnTopic):
@@ -94,7 +100,9 @@ class Transactor(_OnTopic):
                 await self.stage.rest(0 if self.stage.over else 0.8)
             await producer.end(commit=self.random.random() < 0.5)
         except KafkaError as error:
-            require(error.code in FENCED + AFTER_A_FORK * self.stage.has_forked, f"transaction failed: {error}")
+            require(
+                error.code in FENCED + AFTER_A_FORK * self.stage.has_forked, f"transaction failed: {error}"
+            )
             await producer.init()
 
 
@@ -156,7 +164,11 @@ class OldReader(_OnTopic):
     async def read_from(self, offset: int, isolation: int) -> None:
         deadline = self.stage.sim.now + WAIT_SECONDS_MAX / 2
         while offset < self.ledger.end:
-            self.ledger.require(self.stage.sim.now < deadline, "kept", f"a reader of isolation level {isolation} stays at {offset}")
+            self.ledger.require(
+                self.stage.sim.now < deadline,
+                "kept",
+                f"a reader of isolation level {isolation} stays at {offset}",
+            )
             before = offset
             with suppress(KafkaError):
                 offset = await self._read(await self.client.leader(self.topic, 0), offset, isolation)
@@ -169,24 +181,35 @@ class OldReader(_OnTopic):
         ledger, reader = self.ledger, f"a Fetch from {offset} at {broker}"
         is_leader = broker in self.stage.check.leaders.get(self.topic, ())
         hosted = broker.opened and broker.node.partitions.if_open(self.topic, 0)
-        is_remote, is_deleted = bool(hosted) and offset < hosted.log.start, is_leader and offset < ledger.deleted
+        is_remote, is_deleted = (
+            bool(hosted) and offset < hosted.log.start,
+            is_leader and offset < ledger.deleted,
+        )
         is_reached = bool(hosted) and offset <= hosted.high_watermark
-        wanted = fetch.FetchPartition(fetch_offset=offset, partition_max_bytes=self.random.choice((200, 1 << 20, 1 << 20)))
+        wanted = fetch.FetchPartition(
+            fetch_offset=offset, partition_max_bytes=self.random.choice((200, 1 << 20, 1 << 20))
+        )
         topics = [fetch.FetchTopic(topic=self.topic, partitions=[wanted])]
         request = fetch.FetchRequest(max_wait_ms=500, min_bytes=1, isolation_level=isolation, topics=topics)
         data = checked(await self.client.ask(broker, request)).responses[0].partitions[0]
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            ledger.require(not (is_reached and ledger.deletable <= offset < ledger.end), "kept", f"{reader} is out of range")
+            ledger.require(
+                not (is_reached and offset in ledger.owed(offset, ledger.end)),
+                "kept",
+                f"{reader} is out of range",
+            )
             return offset + 1
         served = bytes(checked(data).records or b"")
-        if not (records := [each for each in stored_in(served) if each.offset >= offset]):
+        if not (batches := split_batches(memoryview(served), cut_tail=True)):
             return offset
+        records = [each for each in stored_in(served) if each.offset >= offset]
         ledger.require(not is_deleted, "deleted", f"{reader} is served")
-        ledger.check_read(reader, records, offset, records[-1].offset + 1)
+        ledger.check_read(reader, records, offset, batches[-1].next_offset)
         self.stage.counts["reads of archives"] += is_remote
         if isolation:
-            batches = split_batches(memoryview(served), cut_tail=True)
             shown = {each.offset for each in _not_aborted(batches, data.aborted_transactions or [])}
             ledger.check_aborted(reader, {each: each.offset not in shown for each in records})
-            self.stage.counts["reads of archives with aborted records"] += is_remote and bool(data.aborted_transactions)
-        return records[-1].offset + 1
+            self.stage.counts["reads of archives with aborted records"] += is_remote and bool(
+                data.aborted_transactions
+            )
+        return batches[-1].next_offset

@@ -10,7 +10,7 @@ import asyncio
 import traceback
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from random import Random
 from unittest.mock import patch
 
@@ -24,7 +24,15 @@ from tests.sim.cluster import SimCluster
 from tests.sim.faults import tiering as faults
 from tests.sim.runs import backup
 from tests.sim.runs.run import Outcome
-from tests.sim.runs.tiered_clients import EXPIRING, KEPT, SWITCHED, WAIT_SECONDS_MAX, OldReader, TieredStage, Writer
+from tests.sim.runs.tiered_clients import (
+    EXPIRING,
+    KEPT,
+    SWITCHED,
+    WAIT_SECONDS_MAX,
+    OldReader,
+    TieredStage,
+    Writer,
+)
 from tests.sim.world.bucket import URL
 from tests.sim.world.scheduler import require
 
@@ -115,11 +123,20 @@ class _Run:
 
     def _topics(self) -> dict[str, dict[str, str]]:
         choose = self.random.choice
-        local = choose(({"local.retention.bytes": "1"}, {"local.retention.bytes": "900"}, {"local.retention.ms": "800"}))
-        tiered = {"remote.storage.enable": "true", "retention.ms": "-1", "internal.segment.bytes": "500"} | local
+        local = choose(
+            ({"local.retention.bytes": "1"}, {"local.retention.bytes": "900"}, {"local.retention.ms": "800"})
+        )
+        tiered = {
+            "remote.storage.enable": "true",
+            "retention.ms": "-1",
+            "internal.segment.bytes": "500",
+        } | local
         others = {
             EXPIRING: choose(({"retention.ms": "4000"}, {"retention.bytes": "2500"})),
-            SWITCHED: {"remote.storage.enable": choose(("true", "false")), "remote.log.delete.on.disable": "true"},
+            SWITCHED: {
+                "remote.storage.enable": choose(("true", "false")),
+                "remote.log.delete.on.disable": "true",
+            },
         }
         other = choose(list(others))
         return {KEPT: tiered, other: tiered | others[other]}
@@ -131,7 +148,11 @@ class _Run:
             sim.log_failures, sim.store.late_seconds = False, 3.0
             sim.network.latency = (0.0001, self.random.choice((0.0005, 0.01)))
             for first in self.sims[:1]:
-                sim.store.places, sim.store.lost, sim.scheduler.now = first.store.places, first.store.lost, first.now
+                sim.store.places, sim.store.lost, sim.scheduler.now = (
+                    first.store.places,
+                    first.store.lost,
+                    first.now,
+                )
             self.sims.append(sim)
             yield TieredStage(sim, url, ledgers, self.counts)
 
@@ -140,7 +161,13 @@ class _Run:
     def _restore(self, source: TieredStage) -> None:
         """Restore any kept point, and delete the old prefix."""
         objects = source.check.own_objects
-        number = self.random.choice([each for each in source.check.kept_points() if source.check.restored(each).keys() == source.ledgers.keys()])
+        number = self.random.choice(
+            [
+                each
+                for each in source.check.kept_points()
+                if source.check.restored(each).keys() == source.ledgers.keys()
+            ]
+        )
         for later in point_numbers(objects):
             if later > number:
                 del objects[layout.point_name(later)]
@@ -181,12 +208,11 @@ class _Run:
 
     def _copy(self, first: TieredStage) -> None:
         """Let a copy of all disks take the prefix while the cluster stalls in a seal. Its unsealed records must stay."""
-        sim, requests, ledger = first.sim, first.sim.store.requests, first.ledgers[KEPT]
-        first.over, known = False, len(requests)
+        sim, ledger, stored = first.sim, first.ledgers[KEPT], []
+        first.over = False
         first.spawn(Writer(first, KEPT).run())
-        sim.until(lambda: len(requests) > known and requests[-1][1] == "put" and requests[-1][2].endswith(".manifest"), what="a seal")
-        sealing = "get", requests[-1][2]
-        sim.until(lambda: any(each[1:] == sealing for each in requests[known:]), what="a read-back")
+        sim.store.on_stored.append(lambda broker, name: stored.append(name))
+        sim.until(lambda: stored and stored[-1].endswith(".manifest"), what="a seal")
         ledgers = {
             topic: each.successor(sorted(each.records.values()), each.end, each.deleted)
             for topic, each in first.ledgers.items()
@@ -204,6 +230,8 @@ class _Run:
         self.counts["copies of all disks"] += 1
 
     def _go_on(self, stage: TieredStage) -> None:
+        # A slow store lets the faults meet a cluster that still borrows.
+        stage.sim.store.request_seconds = self.random.choice((0.02, 0.2))
         stage.sim.start()
         with _working(stage):
             _strike(stage, self.fault_seconds / 3)
@@ -250,7 +278,7 @@ def _verify(stage: TieredStage) -> None:
 
     def is_sealed() -> bool:
         leader = check.leaders[KEPT][1].node.partitions.hosted(KEPT, 0)
-        return leader.log.segments[-1].base <= leader.tier.archive.end
+        return leader.log.segments[-1].base <= max(leader.log.start, leader.tier.archive.end)
 
     sim.wait(_back_up_now(stage), 2 * WAIT_SECONDS_MAX)
     for topic, ledger in stage.ledgers.items():

@@ -24,7 +24,7 @@ LONG = {
     "transactions": Budget(writes=1, transactions=1, rounds=2, restores=1),
     "elections": Budget(writes=2, rounds=2, lag=1, unclean=2),
     "deletions": Budget(writes=2, rounds=2, trims=1, lag=1, unclean=1),
-    "swept trims": Budget(writes=3, rounds=3, trims=1),
+    "swept trims": Budget(writes=2, rounds=3, trims=1),
     "trims and a recovery": Budget(writes=2, rounds=2, trims=1, recoveries=1),
     "switches": Budget(writes=2, rounds=2, trims=1, switches=2),
     "recoveries": Budget(writes=2, rounds=2, recoveries=1, moves=1),

@@ -6,15 +6,27 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from math import inf
 
+from kbroker.bucket import borrower, sweep
 from kbroker.bucket.sender import REQUESTS_MAX
 from kbroker.bucket.store import BucketUnavailable, ObjectProtected
 from kbroker.config.bucket_url import BucketUrl
+from kbroker.tiering import cache, tiering
 from tests.sim.world.scheduler import Scheduler
 from tests.sim.world.threads import SimThreads
 from tests.support.memory_bucket import MemoryBucket
 
 URL = "s3://simulated/backup"
 REQUEST_SECONDS = 0.02
+# The pools of threads that wait for the store, with their sizes.
+POOLS = {
+    "bucket-send": REQUESTS_MAX,
+    "bucket-points": 2,
+    "archive-copy": borrower.COPIES_AT_ONCE,
+    "archive-sweep": sweep.ARCHIVES_AT_ONCE,
+    "archive-expiry": tiering.RETENTION_THREADS,
+    "archive-blocks": cache.THREADS,
+    "archive-manifests": cache.THREADS,
+}
 WRITES = ("put", "create")
 
 
@@ -45,7 +57,7 @@ class SimStore:
 
     def open(self, url: BucketUrl, *, broker: str, threads: SimThreads) -> SimBucket:
         """Return a broker's view of a bucket, and let its threads for the bucket take the store's time."""
-        for name, size in (("bucket-send", REQUESTS_MAX), ("bucket-points", 2)):
+        for name, size in POOLS.items():
             threads.pool(name, size).delay = lambda: self.scheduler.random.random() * self.request_seconds / 2
         return SimBucket(self, str(url), broker)
 
