@@ -85,13 +85,15 @@ aimed-others:
 
 more-seeds:
 	@$(MAKE) seeds SEEDS=40
+	@$(MAKE) seeds SEEDS=16 SEED_OPTIONS=--tiering
 
 many-power-cuts:
-	@$(MAKE) power-cuts CUTS=100
+	@KBROKER_TIERED_POWER_CUTS=30 $(MAKE) power-cuts CUTS=100
 
 many-seeds:
 	@$(MAKE) seeds SEEDS=2000 SIM_LIMIT=7200
 	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--backup SIM_LIMIT=7200
+	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--tiering SIM_LIMIT=7200
 	@$(MAKE) seeds SEEDS=1000 SEED_OPTIONS=--histories SIM_LIMIT=7200
 	@$(MAKE) seeds SEEDS=100 SEED_OPTIONS=--overload SIM_LIMIT=7200
 	@$(MAKE) seeds SEEDS=150 SEED_OPTIONS=--retention SIM_LIMIT=7200

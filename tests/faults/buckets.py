@@ -9,7 +9,8 @@ from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.restore import points
 from kbroker.bucket.store import BucketRefused
 from kbroker.config.bucket_url import parse_bucket_url
-from tests.faults.clusters import WAIT_SECONDS, eventually
+from kbroker.protocol.messages.own import CreateRestorePointRequest
+from tests.faults.clusters import WAIT_SECONDS, ask, eventually
 
 
 def bucket_of(url):
@@ -23,6 +24,17 @@ def kbroker(*words, code=0, **variables):
     )
     assert code == done.returncode, done.stdout + done.stderr
     return done.stdout + done.stderr
+
+
+def back_up_now(cluster, limit_s=WAIT_SECONDS):
+    """Repeat the request of `kbroker backup now` until it succeeds."""
+    eventually(
+        lambda: ask(cluster[cluster.controller()], CreateRestorePointRequest(timeout_ms=5000), 0),
+        "a whole point that borrows nothing",
+        such_that=lambda response: not response.error_code,
+        limit_s=limit_s,
+        pause_s=1,
+    )
 
 
 def wait_for_point(url):

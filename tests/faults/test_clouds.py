@@ -11,7 +11,7 @@ import pytest
 
 from kbroker.bucket import cloud
 from kbroker.bucket.store import Listed
-from tests.faults.buckets import bucket_of, kbroker
+from tests.faults.buckets import back_up_now, bucket_of, kbroker
 from tests.faults.clusters import eventually, send, values
 from tests.support.bucket_contract import check_contract
 from tests.support.cloud_emulators import BUCKET, PAGE_OBJECTS, azurite, fake_gcs_server, seaweedfs
@@ -122,3 +122,28 @@ def test_a_lost_cluster_comes_back_from_a_store_that_throttles_and_loses_respons
 
     assert [written, written[::2], written[1::2]] == [values(cluster, "t", each) for each in range(3)]
     eventually(lambda: any(bucket_of(f"{url}-next").list("points")), "the new cluster has a backup")
+
+
+def test_tiered_records_are_read_from_the_store_and_outlast_their_first_prefix(
+    scheme, proxy, url, new_cluster
+):
+    sound = [proxy.store] * 5
+    proxy.faults += [*sound, THROTTLED[scheme], *sound, proxy.lose_response] * 10_000
+    lost = new_cluster(1, kbroker_bucket_url=url, kbroker_bucket_interval_ms=500).start()
+    lost.create_topic(
+        "t", 1, {"remote.storage.enable": "true", "local.retention.bytes": 1, "segment.bytes": 2 << 20}
+    )
+    written = [os.urandom(900_000) for _ in range(7)]  # a chunk has several blocks
+    for value in written:
+        send(lost, "t", value)
+    eventually(lambda: [int(each.stem) for each in lost[0].data_dir.glob("t-0/*.log")], equals=[6])
+    assert written == values(lost, "t")
+    back_up_now(lost)
+    lost.kill()
+
+    cluster = new_cluster(1, kbroker_restore_url=url, kbroker_bucket_url=f"{url}-next").start()
+    back_up_now(cluster)
+    bucket_of(url).delete([each.name for each in bucket_of(url).list()])
+
+    assert written == values(cluster, "t")
+    assert "is whole and matches its checksums" in kbroker("backup", "verify", f"{url}-next")

@@ -9,10 +9,13 @@ import pytest
 from tests.faults.power_cuts import tails
 
 SET_UPS, ENDINGS, WITH_TAILS, ACKNOWLEDGED = Counter(), Counter(), Counter(), Counter()
+TIERED_CUTS = []  # of each history
 
 
 def pytest_runtest_logreport(report):
     told = dict(report.user_properties)
+    if report.when == "call" and "tiered cuts" in told:
+        TIERED_CUTS.append(told["tiered cuts"])
     if report.when == "call" and "cuts" in told:
         SET_UPS[told["set-up"]] += sum(told["cuts"].values())
         WITH_TAILS[told["set-up"]] += told["with tails"]
@@ -28,6 +31,8 @@ def pytest_sessionfinish(session):
 
 def pytest_terminal_summary(terminalreporter):
     """Print the cuts by set-up and by the ending before them, and what the brokers have acknowledged."""
+    if TIERED_CUTS:
+        terminalreporter.section(f"{sum(TIERED_CUTS)} power cuts with tiered topics")
     if not SET_UPS:
         return
     terminalreporter.section(f"{ENDINGS.total()} power cuts, {WITH_TAILS.total()} with unwritten tails")

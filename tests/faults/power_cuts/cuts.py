@@ -3,6 +3,7 @@
 `make power-cuts` runs this file. Its name does not begin with `test_`, so that other targets do not collect it.
 KBROKER_POWER_CUTS says how many cuts (8), KBROKER_FAULT_SEED at which moments and with which options.
 A quarter as many again come in the middle of a paced retirement.
+KBROKER_TIERED_POWER_CUTS says how many further cuts meet tiered topics (an eighth as many). The bucket keeps its power.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from tests.faults.power_cuts.sequences import (
     FULL,
     KILL,
     KILL_IN_FOLDERS,
+    OFFLOADING,
     PACED,
     RESTORE,
     STOP,
@@ -27,6 +29,7 @@ from tests.faults.power_cuts.sequences import (
 )
 
 CUTS = int(os.environ.get("KBROKER_POWER_CUTS", "8"))
+TIERED_CUTS = int(os.environ.get("KBROKER_TIERED_POWER_CUTS", max(1, CUTS // 8)))
 SEED = int(os.environ.get("KBROKER_FAULT_SEED", "1"))
 # Every second ending is a kill.
 ENDINGS = [KILL_IN_FOLDERS, RESTORE, KILL, FSYNC_OFF, KILL_IN_FOLDERS, CUT, KILL, STOP]
@@ -58,6 +61,10 @@ def record(record_property, history, file_system, brokers):
     record_property("acknowledged", history.load.acknowledged())
 
 
+def tracebacks_of(history):
+    return [log[log.index("Traceback") :][:3000] for log in history.machines.logs() if "Traceback" in log]
+
+
 def summary_of(found):
     return f"{dict(Counter(line.partition(':')[0] for line in found))}: {found[:10]}"
 
@@ -77,9 +84,7 @@ def test_power_cuts_lose_nothing_that_was_acknowledged(
             assert not found, summary_of(found)
         finally:
             record(record_property, history, file_system, brokers)
-        assert [] == [
-            log[log.index("Traceback") :][:3000] for log in history.machines.logs() if "Traceback" in log
-        ]
+        assert [] == tracebacks_of(history)
 
 
 @pytest.mark.parametrize(("file_system", "brokers", "cuts", "seed"), list(histories(max(1, CUTS // 4))))
@@ -92,6 +97,24 @@ def test_power_cuts_in_paced_retirements_lose_nothing(
         for _ in cuts:
             found = history.play_in_retirement()
             assert not found, summary_of(found)
+
+
+@pytest.mark.parametrize(("file_system", "brokers", "endings", "seed"), list(histories(TIERED_CUTS)))
+def test_power_cuts_lose_nothing_of_tiered_topics(
+    tmp_path, record_property, file_system, brokers, endings, seed
+):
+    (bucket := tmp_path / "bucket").mkdir()
+    config = OFFLOADING | {"kbroker.bucket.url": bucket.as_uri()}
+    with ExitStack() as stack:
+        history = Sequences(stack, tmp_path, file_system, brokers, seed, config)
+        stack.callback(lambda: record_property("tiered cuts", history.cuts.total()))
+        for ending in endings:
+            found = history.play_while_offloading(ending)
+            assert not found, f"the cut after {ending}: {summary_of(found)}"
+        history.load.flush()
+        found = history.load.violations()
+        assert not found, summary_of(found)
+        assert [] == tracebacks_of(history)
 
 
 @pytest.mark.parametrize("file_system", ["ext4", "xfs"])

@@ -34,6 +34,8 @@ SMALL_BYTES = 100
 MIDDLE_BYTES = 10_000
 # Transactions and offsets are numbered. Each process of `coordinated_clients` gets so many numbers.
 NUMBERS_PER_PROCESS = 1_000_000
+# The config of all topics if the brokers have a bucket. Segments are rolled, sealed and offloaded all the time.
+TIERED = {"remote.storage.enable": "true", "local.retention.ms": 100, "segment.ms": 300}
 # The clients come back as soon as the brokers do.
 OPTIONS = {
     "log_level": 0,
@@ -72,7 +74,9 @@ class Load:
 
     def create_topic(self, name: str | None = None, partitions: int = 2) -> str:
         name = name or f"new{len(self._partitions)}"
-        self._machines.cluster.create_topic(name, partitions, {"segment.bytes": 1 << 20})
+        cluster = self._machines.cluster
+        tiered = TIERED if "kbroker.bucket.url" in cluster.config else {}
+        cluster.create_topic(name, partitions, {"segment.bytes": 1 << 20} | tiered)
         self._partitions[name] = partitions
         return name
 

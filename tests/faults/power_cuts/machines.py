@@ -107,6 +107,11 @@ class Machines:
             path.stat().st_size for disk in self.disks for path in disk.path.glob(f"data/{topic}-*/*.log")
         ]
 
+    def local_start(self, topic: str) -> int:
+        """Return the highest offset at which the segments of partition 0 begin on a disk."""
+        folders = [disk.path / "data" / f"{topic}-0" for disk in self.disks]
+        return max(min((int(path.stem) for path in each.glob("*.log")), default=0) for each in folders)
+
     def admin(self) -> ExternalBroker:
         return ExternalBroker(self.cluster.bootstrap_servers)
 

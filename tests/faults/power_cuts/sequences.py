@@ -8,7 +8,7 @@ from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.faults.power_cuts.load import KEYED, MIDDLE_BYTES, Load
+from tests.faults.power_cuts.load import KEYED, LARGE, MIDDLE_BYTES, TRANSACTIONS, Load
 from tests.faults.power_cuts.machines import Machines
 
 KILL = "a kill"
@@ -34,6 +34,16 @@ PACED = {"kbroker.journal.bytes": 16 << 20, "log.flush.offset.checkpoint.interva
 WRITES_IN_RETIREMENT = 2
 RETIREMENT_SECONDS_MAX = 120
 
+# With these options and a bucket, seals, local deletions and sweeps are under way at each cut.
+OFFLOADING = {
+    "kbroker.bucket.interval.ms": 200,
+    "kbroker.bucket.keep.ms": 0,
+    "kbroker.bucket.sweep.interval.ms": 1000,
+    "log.initial.task.delay.ms": 100,
+    "log.retention.check.interval.ms": 200,
+}
+OFFLOAD_SECONDS_MAX = 90
+
 NEW_PARTITIONS = 16
 # The brokers run in steps of this length until a folder is half made. If that is missed, a further topic is tried.
 STEP_SECONDS = 0.0003
@@ -51,7 +61,7 @@ class Sequences:
         file_system: str,
         brokers: int,
         seed: int,
-        config: dict[str, int] | None = None,
+        config: dict[str, int | str] | None = None,
     ) -> None:
         self._chance = random.Random(seed)
         self.cuts: Counter[str] = Counter()  # by the ending before them
@@ -79,6 +89,28 @@ class Sequences:
         self.cuts[ending] += 1
         self.start()
         return self.load.violations()
+
+    def play_while_offloading(self, ending: str) -> list[str]:
+        """Play one sequence whose cut comes soon after tiered records have left a disk. Return the broken promises."""
+        self.load.write()
+        ending = self._end(ending)
+        self.start()
+        self.load.write()
+        self._write_until_offloaded()
+        self.machines.cut_power()
+        self.cuts[ending] += 1
+        self.start()
+        return self.load.violations()
+
+    def _write_until_offloaded(self) -> None:
+        start_of, deadline = self.machines.local_start, time.monotonic() + OFFLOAD_SECONDS_MAX
+        starts = {topic: start_of(topic) for topic in (LARGE, TRANSACTIONS)}
+        while waiting := [topic for topic, start in starts.items() if start_of(topic) <= start]:
+            assert time.monotonic() < deadline, f"nothing of {waiting} was offloaded"
+            self.load.flush()
+            time.sleep(0.1)
+            self.load.send_burst()
+        time.sleep(self._chance.uniform(0, self._chance.choice((0.01, 0.3))))
 
     def play_in_retirement(self) -> list[str]:
         """Cut the power in the middle of a paced retirement, after a whole one. Return the broken promises."""
