@@ -6,11 +6,14 @@ from msgspec.structs import replace
 from kbroker.bucket import layout
 from kbroker.bucket.archive import inventory, manifest
 from kbroker.bucket.store import BucketRefused
+from kbroker.cluster import snapshot
+from kbroker.config.topic_state import RESTORE_SOURCE
 from kbroker.errors import ErrorCode, StartError
 from kbroker.sizes import size_text
 from tests.sim.backups import RARELY, SWEEPING, ask, swept, write
 from tests.sim.borrowing import SECOND, THIRD, copied, hold_copies, restart, restore, values_of
 from tests.sim.tiered import archive_of, numbered, offloaded, partition_of, store_of, tiered
+from tests.sim.transactional import SimProducer, read_committed
 from tests.sim.world.bucket import URL
 
 PARTIAL = {"kbroker.restore.partial.enable": "true"}
@@ -261,3 +264,37 @@ def test_restored_archives_keep_the_former_default_of_retention(sim):
     sim.run(3)
 
     assert numbered(18) == copied(sim)
+
+
+def test_a_restore_takes_neither_the_archive_nor_the_seals_of_a_half_restored_topic(sim):
+    write(sim, *numbered(25, 20))
+    name = layout.point_name(ask(sim).point)
+    point = layout.decode_point(name, sim.store.objects[name])
+    state = snapshot.decode(point.state)
+    state.configs[0][2][RESTORE_SOURCE] = "1/here"
+    sim.store.objects[name] = layout.encode_point(replace(point, state=snapshot.encode(state)))
+    assert point.seals
+
+    restore(sim)
+
+    assert ({}, {}, ()) == (sim[0].state.topics, sim[0].state.archives, sim[0].state.former_urls)
+
+
+def test_a_restored_cluster_hides_borrowed_aborted_records_and_an_open_transaction():
+    with tiered() as sim:
+        producer = sim.wait(SimProducer(sim.client, "id").init())
+        for first, commit in (0, False), (5, True), (10, None):
+            for value in numbered(first + 5, first):
+                sim.wait(producer.send("t", 0, value))
+            if commit is not None:
+                sim.wait(producer.end(commit=commit))
+        sim.run(4)
+        hold_copies(sim)
+
+        restore(sim)
+        assert partition_of(sim).log.start > 5
+        offloaded(sim, *numbered(20, 15))
+
+        sim.wait(sim.client.read("t"))  # loads the blocks, for which `read_committed` does not wait
+        found = sim.wait(read_committed(sim.client, "t", 0))
+        assert numbered(10, 5) + numbered(20, 15) == [each.value for each in found]

@@ -3,6 +3,9 @@
 import pytest
 
 from kbroker.bucket import layout
+from kbroker.cluster import commands as c
+from kbroker.config.alter import SET, ConfigOp
+from kbroker.config.options import ResourceType
 from kbroker.errors import StartError
 from tests.sim.backups import RARELY, SWEEPING, ask, saved, swept, write
 from tests.sim.borrowing import SECOND, THIRD, copied, restart, restore
@@ -198,3 +201,22 @@ def test_a_drill_reads_tiered_records_and_writes_nothing(given, option):
 
         assert numbered(30) == values(sim)
         assert {"get"} == {operation for _, operation, _ in sim.store.requests}
+
+
+def test_a_longer_default_of_retention_that_the_log_lacks_still_protects_the_archive():
+    def set_default(value):
+        change = c.ConfigChange(ResourceType.BROKER, "", [ConfigOp("log.retention.bytes", SET, value)])
+        sim.propose(sim[0], c.AlterConfigs([change]))
+
+    with tiered() as sim:
+        set_default("2000")
+        copy = older_copy(sim)
+        set_default("-1")
+        for first in 10, 20, 30:
+            offloaded(sim, *numbered(first + 10, first))
+
+        recover(sim, copy)
+        restart(sim, SECOND)
+        sim.run(3)
+
+        assert numbered(39) == values(sim)

@@ -28,7 +28,7 @@ from kbroker.cluster.snapshot import Snapshot
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
 from kbroker.config.options import ResourceType
-from kbroker.config.tiering import is_tiered
+from kbroker.config.tiering import defaults_for, is_tiered
 from kbroker.config.topics import RETENTION_CONFIGS, RETENTION_SUSPENDED
 from kbroker.model import TopicPartition, same_cluster_id
 from kbroker.seams import Disk
@@ -162,7 +162,7 @@ def _merge(state: ClusterState, saved: Snapshot, found: _Found, outcome: Outcome
     """Put a point's archives and their configs into `saved`, and return the point's leader epochs."""
     sealed, merged = archives.archives_of(found.point, found.state), dict(state.archives)
     of_point = {(kind, name): values for kind, name, values in found.state.configs}
-    # The recovered cluster keeps its older defaults.
+    # The recovered cluster has its older defaults, so tiered topics get the later ones as their own.
     defaults = (
         {} if of_point.get(_ALL_BROKERS) == state.configs.get(_ALL_BROKERS) else found.state.topic_defaults
     )
@@ -178,7 +178,7 @@ def _merge(state: ClusterState, saved: Snapshot, found: _Found, outcome: Outcome
         # The state may have entries from after a point that it has begun. Only leader epochs tell (rules T4 and T7).
         is_later = outcome.needs_new_prefix or max(leads) > 0
         if is_later:
-            configs[resource] = _with_keeping_configs(own, defaults | theirs)
+            configs[resource] = _with_keeping_configs(own, defaults_for(theirs, defaults) | theirs)
         for at, lead in enumerate(leads):
             floors.append(c.EpochFloor(topic_id, at, rows[at][1]))
             older = merged.pop((topic_id, at), None) if is_later else merged.get((topic_id, at))
