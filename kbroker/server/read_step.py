@@ -86,6 +86,10 @@ class ReadStep(Settler):
             self._over_at = clock.monotonic() + self._wait_ms * 0.001
             self._timer = clock.call_at(self._over_at, self.time_over)
 
+    def wait_at_least(self, wait_ms: int) -> None:
+        """Lengthen the request's time, before the first `wait_for_records`."""
+        self._wait_ms, self.is_over = max(self._wait_ms, wait_ms), self._is_hurried
+
     def wait_at_most(self, wait_ms: int) -> None:
         """Note that a whole read has found too little, and let the time be over after `wait_ms` at the latest."""
         clock = self._services.clock

@@ -147,7 +147,17 @@ def test_a_seek_loads_one_block_and_a_reader_in_sequence_gets_those_of_the_next_
     fetch(sim, third.base)
     sim.run(0.5)
 
-    assert fetch(sim, fourth.base, max_wait_ms=0).records
+    with hanging(sim):
+        assert fetch(sim, fourth.base).records
+
+
+def test_a_fetch_without_a_wait_still_waits_half_a_second_for_its_block(sim):
+    assert (E.NONE, [5]) == outcome(fetch(sim, 5, max_wait_ms=0, min_bytes=0))
+
+    began = sim.now
+    with hanging(sim):
+        assert (E.NONE, []) == outcome(fetch(sim, 15, max_wait_ms=0, min_bytes=0))
+    assert 0.5 == pytest.approx(sim.now - began, abs=0.1)
 
 
 def test_a_fetch_keeps_to_its_size_limit_and_does_not_wait_for_more_than_a_block(sim):

@@ -20,7 +20,8 @@ Three cases differ:
   because it cannot pause while it reads. The client's next request can pause, and reads them.
 
 A partition that waits for a block of its archive has no records, and moves when the block arrives. A lost block is an error
-only once the time is over, because clients ask again at once.
+only once the time is over, because clients ask again at once. A request that has no other records waits for such a block
+for half a second at least.
 
 A client beyond its quota is answered at the same moment, but without records. It finds them with its next request.
 
@@ -86,6 +87,9 @@ WAITING_PARTITIONS_MAX: Final = 100
 # Partitions that are read between two looks at the clock: each may have to be opened first.
 READ_AT_ONCE: Final = 50
 READ_COMMITTED: Final = 1
+# The least wait for a block of an archive, like Kafka's remote.fetch.max.wait.ms. A client that asks without a wait
+# may take an empty response for the end.
+LOAD_WAIT_MS: Final = 500
 
 # The waits that `_Fetch.serve` yields in place of a count of items. Resumed too early, it yields the same wait again.
 _FOR_RECORDS: Final = -1
@@ -213,6 +217,8 @@ class _Fetch(WaitingRequest, Reader):
         self._session.set_waiting(self)
         if found is None:
             found = yield from self._read_in_steps(step)
+        if found.is_loading and not found.size:
+            step.wait_at_least(LOAD_WAIT_MS)
         while not (step.is_over or self.is_enough(found)):
             found = None  # it may hold copies of records
             step.wait_for_records()
@@ -229,6 +235,8 @@ class _Fetch(WaitingRequest, Reader):
 
     def is_enough(self, found: ReadResult) -> bool:
         """Tell whether the request is answered with this read, although its timer has not fired."""
+        if found.is_loading and not found.size:
+            return found.failed
         return found.size >= self._min_bytes or found.is_full or found.failed or self._wait_ms <= 0
 
     # -- following
