@@ -39,11 +39,17 @@ unpack_part: Final = PART.unpack_from
 pack_progress: Final = PROGRESS.pack
 unpack_progress: Final = PROGRESS.unpack_from
 
-# Kinds of a PART. The last two end the fetch.
+# Kinds of a PART. The last three end the fetch.
 RECORDS: Final = 0  # batches below `offset`, or none. All have `epoch`, unless that is -1
 THROTTLED_RECORDS: Final = 1  # the same, and they count against follower.replication.throttled.rate
 DIVERGED: Final = 2  # `epoch` ends at `offset` in the leader's log
 RESTART: Final = 3  # drop the log and begin at `offset`
+PRODUCERS: Final = (
+    4  # in place of batches, the state of the producers below `offset`; only for WANTS_PRODUCERS
+)
+
+# The last epoch in the FETCH of an empty log: -1, or this if the partition is tiered and the log knows no producer.
+WANTS_PRODUCERS: Final = -2
 
 # Answers with records that a follower has not confirmed. While it works on one, the next is on its way; what is written
 # meanwhile goes into one answer.

@@ -259,7 +259,7 @@ class PartitionLog(WrittenLog):
         self.lost = bool(verdict.losses)
         self.saved_to = found.trusted
         if found.checked:
-            snapshots = yield from self.derived.recover(found)
+            snapshots = yield from self.derived.recover(found, min(found.trusted, self._lasting_end()))
             self.unsynced.add_files([*found.written, *snapshots])
             self.unsynced.add_names()
         yield from self.derived.load_transactions(found, start=self.start, gaps=self.may_have_gaps)
@@ -467,7 +467,17 @@ class PartitionLog(WrittenLog):
         self.unsynced.files_went()  # older snapshots, or indexes without room
         self.unsynced.add_files(old.save_if_room(closing=True) if to_delete else old.save(closing=True))
         self._save_transactions()
-        self.unsynced.add_files(self.derived.save_producers(end, flushed=self.flushed))
+        self.unsynced.add_files(self.derived.save_producers(end, flushed=self._lasting_end()))
+
+    def _lasting_end(self) -> int:
+        """Return the offset below which one snapshot of the producers must stay, with all later ones.
+
+        A truncation removes the snapshots beyond it, and a tiered log could not read the producers of offloaded
+        segments again. So a replica of one keeps the snapshot of each local segment, as Kafka does (rule T22).
+        """
+        if self.config.remote_storage_enable and not self.context.alone:
+            return min(self.flushed, self.start + 1)
+        return self.flushed
 
     # -- the outcome of writes and flushes
 
@@ -650,6 +660,18 @@ class PartitionLog(WrittenLog):
             raise self.write_failed(error) from error
         self._empty_at(offset)
         self._save_start()
+
+    def adopt_producers(self, states: ProducerStates) -> None:
+        """Give an empty log the producers of earlier records. `is_syncing_truncation` holds until they are durable."""
+        assert not self.size, f"{self.tp} has records"
+        self._refuse()
+        self.unsynced.files_went()
+        try:
+            self.unsynced.add_files([self.derived.adopt_producers(states, self.end)])
+        except OSError as error:
+            raise self.write_failed(error) from error
+        self.unsynced.add_names()
+        self.flush_cut()
 
     def _remove_all(self, next_base: int) -> None:
         """Remove all snapshots and segments. After an OSError the log has its records and producers, as in `_cut`."""
@@ -872,7 +894,7 @@ class PartitionLog(WrittenLog):
         files = unsynced.take()
         if self._active is not None:
             files += self._active.save()
-        files += self.derived.save_producers(self.end, flushed=self.flushed, closing=True)
+        files += self.derived.save_producers(self.end, flushed=self._lasting_end(), closing=True)
         # older snapshots may be gone again
         files = [file for file in files if context.disk.exists(file.path)]
         epochs = self.derived.save_epochs()

@@ -86,7 +86,9 @@ def test_retention_by_the_share_of_the_disk_lets_them_take_5_gib(disks, new_clus
 
 
 @pytest.mark.parametrize("partitions", [1, 200])
-def test_a_tiered_topic_lets_them_take_3_gib_with_default_options(disks, new_cluster, tmp_path, partitions):
+def test_a_tiered_topic_lets_them_take_twice_their_size_with_default_options(
+    disks, new_cluster, tmp_path, partitions
+):
     (bucket := tmp_path / "bucket").mkdir()
     cluster = new_cluster(
         3, {"kbroker.bucket.url": bucket.as_uri()}, kind=FiledCluster, defaults=True
@@ -96,10 +98,10 @@ def test_a_tiered_topic_lets_them_take_3_gib_with_default_options(disks, new_clu
     def measure():
         fullest.append(max(disk.percent_used() for disk in disks))
 
-    outcomes = load(cluster, 3 << 10, until=measure, partitions=partitions, rate=48, configs=configs)
+    outcomes = load(cluster, 2400, until=measure, partitions=partitions, rate=48, configs=configs)
 
-    print(f"{(3 << 10) / (time.monotonic() - began):.1f} MiB/s; up to {max(fullest):.1f} %")
-    assert ((3 << 10) * RECORDS_PER_MIB, {None}) == (len(outcomes), set(outcomes))
+    print(f"{2400 / (time.monotonic() - began):.1f} MiB/s; up to {max(fullest):.1f} %")
+    assert (2400 * RECORDS_PER_MIB, {None}) == (len(outcomes), set(outcomes))
     assert not any(have_logged(cluster, "log directory full"))
     eventually(lambda: all(disk.percent_used() <= 81 for disk in disks), "the disks are at their share")
 

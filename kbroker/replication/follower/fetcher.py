@@ -23,6 +23,7 @@ from kbroker.replication.frames import (
     FORGET,
     INVITATION,
     PART_BYTES,
+    PRODUCERS,
     REQUEST,
     RESTART,
     THROTTLED_RECORDS,
@@ -188,7 +189,8 @@ class Fetcher(Fetching, LinkUser, Settler):
             at += PART_BYTES + size
             if size < 0 or at > end:
                 raise ProtocolError("a leader's answer ends within its records")
-            total += size
+            if kind != PRODUCERS:  # the leader awaits no confirmation of those
+                total += size
             if kind == THROTTLED_RECORDS:
                 throttled += size
             following = self._fetching.get(number)
@@ -198,6 +200,8 @@ class Fetcher(Fetching, LinkUser, Settler):
                 following.on_diverged(epoch, offset)
             elif kind == RESTART:
                 following.on_restart(offset)
+            elif kind == PRODUCERS:
+                following.on_producers(frame[at - size : at], offset)
             else:
                 following.on_records(
                     frame[at - size : at] if size else _NO_RECORDS, epoch, offset, watermark, start

@@ -19,10 +19,15 @@ unclean election, are copied into a `-stray` folder before they go. Apart from t
 front of its log, up to the leader's log start. Recovery after a crash and the repair of damage also remove records, but
 not here.
 
+The log of a tiered partition may begin behind the last batch of a producer that can still repeat it. So an empty log that
+knows no producer asks for their state. If the leader has any, it ends the fetch with PRODUCERS. The follower fetches
+again once that state is on its disk, and so cannot join the in-sync set without it (rule T22).
+
 States
 ------
     QUEUED, BACKING_OFF   the fetcher takes the fetch     -> STREAMING, or first SYNCING or SAVING_START
     STREAMING             DIVERGED or RESTART             -> TRUNCATING, or first SALVAGING
+    STREAMING             PRODUCERS                       -> QUEUED, and from there SYNCING
     STREAMING             the connection ends             -> QUEUED
     STREAMING             batches for another log end     -> QUEUED
     SALVAGING             the copy is durable             -> TRUNCATING
@@ -52,7 +57,7 @@ from kbroker.errors import KafkaError, ProtocolError
 from kbroker.observe import logs
 from kbroker.protocol.records import split_batches
 from kbroker.replication.context import ReplicationContext
-from kbroker.replication.frames import FETCH, pack_progress
+from kbroker.replication.frames import FETCH, WANTS_PRODUCERS, pack_progress
 from kbroker.replication.roles import FollowerRole
 from kbroker.storage.checks.spot_checks import check_epochs
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
@@ -70,7 +75,7 @@ BACKING_OFF: Final = "backing off"  # as QUEUED, but seconds later; the leader d
 STREAMING: Final = "streaming"  # the leader has the fetch, and sends batches as they come
 SALVAGING: Final = "salvaging"  # a thread copies committed records that the truncation will remove
 TRUNCATING: Final = "truncating"  # the `Truncation` runs; the log is unchanged until its last step
-SYNCING: Final = "syncing"  # the log is truncated, and its next flush makes that durable
+SYNCING: Final = "syncing"  # the log is truncated or has got producers, and its next flush makes that durable
 SAVING_START: Final = "saving the start"  # the log was dropped, and its new start is being written
 STOPPED: Final = "stopped"  # the epoch has ended, or has no leader; no other state follows
 
@@ -256,6 +261,12 @@ class Following(FollowerRole):
             clock.call_at(clock.monotonic(), self._save_new_start)
             return None
         last_epoch = log.epochs.epoch_at(log.end - 1) if log.end > log.start else -1
+        try:
+            if partition.tier is not None and log.end and not log.size and not log.producers.producers:
+                last_epoch = WANTS_PRODUCERS
+        except OSError as error:
+            self._back_off(error)
+            return None
         self._become(STREAMING)
         self.number, self._fetch_end, self._reported_flushed = number, log.end, log.flushed
         return FETCH.pack(
@@ -298,6 +309,18 @@ class Following(FollowerRole):
                 self._append(records, epoch, below)
             except (KafkaError, ProtocolError) as error:
                 self._back_off(error)
+
+    def on_producers(self, data: memoryview, offset: int) -> None:
+        """Take over the leader's state of the producers below `offset`, where this log is empty, and fetch again."""
+        from kbroker.storage.derived.earlier_producers import decode
+
+        log = self.partition.log
+        try:
+            if log.end == offset and not log.size:
+                log.adopt_producers(decode(data))
+        except (KafkaError, ProtocolError) as error:
+            return self._back_off(error)
+        self._become(QUEUED)
 
     def _can_be_paced(self, below: int, watermark: int) -> bool:
         """Tell whether this replica catches up much faster than its leader's log grows, beside producers that wait."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kbroker.replication.frames import DIVERGED, RESTART
+from kbroker.replication.frames import DIVERGED, RESTART, WANTS_PRODUCERS
 from kbroker.replication.partition import Partition
 from kbroker.storage.checks.spot_checks import check_epochs
 
@@ -17,7 +17,7 @@ class Fetch(NamedTuple):
     partition: int
     leader_epoch: int
     end: int
-    last_epoch: int  # -1: the log is empty
+    last_epoch: int  # negative: the log is empty
     flushed: int
     start: int
 
@@ -49,6 +49,18 @@ def correction(partition: Partition, fetch: Fetch, *, in_sync: bool) -> tuple[in
     if fetch.end > log.start and 0 <= epoch < fetch.last_epoch:  # the follower's last epoch is damaged
         return DIVERGED, epoch, fetch.end
     return None
+
+
+def missing_producers(partition: Partition, fetch: Fetch) -> bytes:
+    """Return the state of producers that a follower needs before its first record; mostly nothing. KafkaError."""
+    if fetch.last_epoch != WANTS_PRODUCERS:
+        return b""
+    from kbroker.storage.derived.earlier_producers import encode_below
+
+    try:
+        return encode_below(partition.log.producers, fetch.end)
+    except OSError as error:
+        raise partition.log.unreadable(error) from error
 
 
 def check_grounds(partition: Partition, fetch: Fetch) -> None:

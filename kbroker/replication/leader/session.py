@@ -25,6 +25,7 @@ from kbroker.replication.frames import (
     FORGET,
     INVITATION,
     PART_BYTES,
+    PRODUCERS,
     PROGRESS_BYTES,
     RECORDS,
     REQUEST,
@@ -34,7 +35,7 @@ from kbroker.replication.frames import (
     pack_part,
     unpack_progress,
 )
-from kbroker.replication.leader.divergence import Fetch, check_grounds, correction
+from kbroker.replication.leader.divergence import Fetch, check_grounds, correction, missing_producers
 from kbroker.replication.leader.role import Feed, Leading, Session, role_of
 from kbroker.replication.leader.throttles import Throttles
 from kbroker.replication.leader.tombstones import admit
@@ -51,6 +52,8 @@ ANSWER_BYTES_MAX: Final = 2_000_000
 WATERMARK_SECONDS: Final = 0.05
 # Fetches that begin in one turn: each reads epochs and headers. After a change of the leader thousands come at once.
 BEGINS_MAX: Final = 200
+# So many bytes of the state of producers count as one further fetch.
+PRODUCER_BYTES_PER_BEGIN: Final = 1000
 
 
 class FollowerSession(Session, Settler):
@@ -173,8 +176,7 @@ class FollowerSession(Session, Settler):
         try:
             for number in numbers:
                 if (fetch := self._early.pop(number, None)) is not None:
-                    self._begun += 1
-                    self._begin(fetch)
+                    self._begin_soon(fetch)
         except Exception as error:  # noqa: BLE001 - a door: the follower connects again
             self.failed(error)
 
@@ -191,11 +193,16 @@ class FollowerSession(Session, Settler):
             mend = correction(leading.partition, fetch, in_sync=position in leading.in_sync.counted)
             if mend is None and not admit(self._context.state, leading, position, fetch):
                 mend = RESTART, -1, leading.partition.log.first_batch_offset()
+            producers = missing_producers(leading.partition, fetch) if mend is None else b""
         except KafkaError:  # the log has said why
             self._early[fetch.number] = fetch
             return self._retry_later()
+        if producers:  # rule T22: without a feed, the follower cannot join the in-sync set
+            mend = PRODUCERS, -1, fetch.end
+            self._begun += len(producers) // PRODUCER_BYTES_PER_BEGIN
         if mend is not None:
-            self._corrections.append(pack_part(fetch.number, mend[0], mend[1], mend[2], 0, 0, 0))
+            part = pack_part(fetch.number, mend[0], mend[1], mend[2], 0, 0, len(producers))
+            self._corrections.append(part + producers)
             return self._ask_turn()
         if position.fetch_began(fetch.end):  # the follower may have refused what it was sent
             self._context.checks.read_from(leading.partition, fetch.end)
@@ -296,7 +303,7 @@ class FollowerSession(Session, Settler):
             self._sign_of_life_due = False
             answer = _Answer(_first_of(self._invitations))
             for part in _first_of(self._corrections):
-                answer.add(part, None)
+                answer.add_correction(part)
             responses.put_pieces(answer.frame())
         while self._ready and self._in_flight < ANSWERS_IN_FLIGHT_MAX:
             if self._is_round_quiet:
@@ -411,6 +418,11 @@ class _Answer:
             else:
                 data = _read_now(region)
                 self._pieces.append(region if data is None else data)
+
+    def add_correction(self, part: bytes) -> None:
+        """Add a PART that ends a fetch, with the bytes that follow it."""
+        self.add(part, None)
+        self.record_bytes += len(part) - PART_BYTES
 
     def frame(self) -> list[Any]:
         """Return the pieces of the frame."""

@@ -82,8 +82,11 @@ class DerivedState:
             snapshots = self._snapshots = Snapshots(self._folder)
         return snapshots
 
-    def recover(self, found: FoundLog) -> Work[list[File]]:
-        """Load epochs and producers after recovery has checked the tail. Returns files to sync."""
+    def recover(self, found: FoundLog, flushed: int) -> Work[list[File]]:
+        """Load epochs and producers after recovery has checked the tail. Returns files to sync.
+
+        `flushed` is as in `Snapshots.take`.
+        """
         folder, segments, trusted = self._folder, self._segments.all, found.trusted
         self._epochs = yield from recover_epochs(
             folder.context.disk, folder.path, segments, trusted, found.epochs
@@ -92,7 +95,7 @@ class DerivedState:
         self._snapshots = Snapshots(folder, found.snapshots)
         # now, and not when a client waits for it: it may have to read much
         self._producers = yield from self.snapshots().load(segments, found.end)
-        return self.snapshots().replace_lost(self._producers, segments[-1].base, found.end, flushed=trusted)
+        return self.snapshots().replace_lost(self._producers, segments[-1].base, found.end, flushed=flushed)
 
     def load_transactions(self, found: FoundLog, *, start: int, gaps: bool) -> Work[None]:
         """Load the transactions. Most logs have none: then no more is read than the newest producer snapshot."""
@@ -206,6 +209,13 @@ class DerivedState:
         self.last_epoch = -1
         self._producers = ProducerStates()
         self.transactions = None
+
+    def adopt_producers(self, states: ProducerStates, end: int) -> File:
+        """Replace the producers of an empty log. Return their snapshot, which is not synced."""
+        self.snapshots().remove_beyond(end - 1)
+        file = self.snapshots().take(states, end, flushed=end)
+        self._producers = states
+        return file
 
     # -- old records go
 
