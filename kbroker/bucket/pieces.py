@@ -74,7 +74,18 @@ class LogReader:
                 if segment.file is region.file:
                     break
             beyond -= region.at
-        return planner.Local(self.epochs.epoch_at(offset - 1), log.size - beyond, beyond, log.may_have_gaps)
+        return planner.Local(self._epoch_before(offset), log.size - beyond, beyond, log.may_have_gaps)
+
+    def _epoch_before(self, offset: int) -> int:
+        """Return the epoch of the record before `offset`, which may have been offloaded since the snapshot."""
+        tier = self.partition.tier
+        if (
+            tier is not None
+            and tier.archive.manifest is not None
+            and offset == tier.archive.end == self._log.start
+        ):
+            return tier.archive.last_epoch
+        return self.epochs.epoch_at(offset - 1)
 
     def read(self, offset: int, head: Piece | None = None) -> Steps[Piece]:
         """Return the batches from the one that holds `offset`, as many as fit a chunk, behind a `head` that ends there."""

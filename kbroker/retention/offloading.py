@@ -130,7 +130,7 @@ class Offloading:
     # -- unsealed segments
 
     def _seal(self, tiered: list[Partition], space: Usage) -> Work[bool]:
-        """Ask for rolls and a backup if too much is unsealed. Return whether that is so."""
+        """Ask for rolls and a backup if the unsealed segments exceed their budget. Return whether they do."""
         room_bytes = space.free_bytes + self._directory.removals.waiting_bytes
         unsealed, active = dict[Partition, int](), dict[Partition, int]()
         for each in tiered:
@@ -140,9 +140,7 @@ class Offloading:
             yield 2
         unsealed_bytes = sum(unsealed.values())
         budget = max((room_bytes + unsealed_bytes) // BUDGET_PARTS, EARLY_BYTES_MIN)
-        # The restore of a topic pauses above the share, so its segments would never reach the budget.
-        restore_waits = any(not each.is_readable and unsealed[each] > active[each] for each in unsealed)
-        if unsealed_bytes <= budget and not (restore_waits and _excess_bytes(space) > 0):
+        if unsealed_bytes <= budget:
             return False
         if self._clock.monotonic() >= self._seal_at:
             self._seal_at = self._clock.monotonic() + SEAL_SECONDS

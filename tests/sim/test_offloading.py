@@ -4,9 +4,14 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
+from kbroker.bucket.uploader import PartitionUploader
+from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE
+from kbroker.cooperative import sleep
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.protocol.messages.own import DescribeRefusalsRequest
+from kbroker.protocol.messages.own import DescribeRefusalsRequest, RestoreRecordsRequest
+from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.retention import deletions
+from tests.sim.backups import ask
 from tests.sim.cluster import SimCluster
 from tests.sim.test_disk_retention import MIN_AGE, PERCENT, SEGMENTS, exceed
 from tests.sim.test_replication import create, refusal, replica, stored, until_in_sync
@@ -172,6 +177,60 @@ def test_a_leader_offloads_no_unsealed_record_whatever_it_is_asked():
         sim.run(1)
 
         assert ([[False], [True]], 0, 4) == (responses, partition.start, partition.log.start)
+
+
+@pytest.mark.parametrize(
+    "mark, source", [(RESTORE_SOURCE, "1/here"), (MIRROR_SOURCE, "following cluster topic")]
+)
+def test_a_topic_that_is_restored_or_mirrored_is_offloaded_too(mark, source):
+    with small_disks(**{mark: source}) as sim:
+        target = {
+            "topic": "t",
+            "topic_id": sim[0].state.topics["t"].id.bytes,
+            "source": source,
+        }
+        offset, deadline = 0, sim.now + 55
+        while offset < 150 and sim.now < deadline:
+            batch = bytearray(build_batch([record(VALUE, timestamp=sim.client.now_ms)]))
+            RecordBatch(memoryview(batch)).stamp(offset, 0)
+            request = RestoreRecordsRequest(
+                **target, reached_offset=offset, end_offset=offset + 1, records=bytes(batch)
+            )
+            offset += not sim.wait(sim.client.ask(sim[0], request)).error_code
+            sim.run(0.2)
+
+        assert (150, []) == (kept_records(sim), sim[0].lines("log directory full"))
+
+
+def test_a_repair_gets_room_for_its_second_copy():
+    with small_disks(3, [2]) as sim:
+        load(sim, 80)
+        sim.run(3)
+        replicator, last = sim[2].node.partitions.replicator, replica(sim[2]).log.segments[-1]
+        sim[2].flip_bit(f"t-0/{last.base:020}.log", 100)
+
+        sim[2].process.inside(lambda: replicator.check(replica(sim[2])))
+
+        sim.until(lambda: replicator.counters.repairs, 30)
+
+
+def test_an_offload_of_all_uploaded_records_during_a_backup_leaves_its_point_whole(monkeypatch):
+    with small_disks(small=[]) as sim:
+        load(sim, 3)
+        partition, upload = replica(sim[0]), PartitionUploader.run
+        sim[0].process.inside(partition.log.roll)
+        ask(sim)
+        load(sim, 1)
+
+        def upload_after_offload(self, entries):
+            partition.delete_local(3, lambda start, error: None, 0)
+            yield sleep(self._clock, 1)
+            return (yield from upload(self, entries))
+
+        monkeypatch.setattr(PartitionUploader, "run", upload_after_offload)
+        ask(sim)
+
+        assert (3, []) == (partition.log.start, sim[0].lines("no whole restore point"))
 
 
 def test_sealed_segments_count_as_room_for_new_replicas():
