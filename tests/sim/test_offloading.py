@@ -13,8 +13,7 @@ from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.retention import deletions
 from tests.sim.backups import ask
 from tests.sim.cluster import SimCluster
-from tests.sim.test_disk_retention import MIN_AGE, PERCENT, SEGMENTS, exceed
-from tests.sim.test_replication import create, refusal, replica, stored, until_in_sync
+from tests.sim.replicated import create, refusal, replica, stored, until_in_sync
 from tests.sim.tiered import archive_of, archived
 from tests.sim.world.bucket import URL
 
@@ -22,6 +21,8 @@ pytestmark = pytest.mark.slow
 
 VALUE = bytes(200_000)
 ROOM_BYTES = 100 * len(VALUE)
+SEGMENTS = {"internal.segment.bytes": "250000"}  # of one record
+SHARE = {"kbroker.retention.disk.percent": "50", "kbroker.retention.disk.min.age.ms": "0"}
 
 
 @contextmanager
@@ -136,7 +137,7 @@ def test_a_full_disk_asks_a_bucket_that_is_down_about_once_a_minute():
         assert ErrorCode.KAFKA_STORAGE_ERROR == refusal(sim, sim.client.produce("t", 0, VALUE))
 
 
-@pytest.mark.parametrize("options", [{}, {PERCENT: "50", MIN_AGE: "0"}])
+@pytest.mark.parametrize("options", [{}, SHARE])
 def test_no_topic_loses_records_for_a_tiered_one_even_while_the_bucket_is_down(options):
     with small_disks(options=options) as sim:
         sim.wait(sim.client.create_topic("plain", replicas=[[0]], config=SEGMENTS))
@@ -151,13 +152,13 @@ def test_no_topic_loses_records_for_a_tiered_one_even_while_the_bucket_is_down(o
 
 
 def test_the_share_deletes_untiered_records_that_exceed_it_alone_and_trims_no_archive():
-    with small_disks(small=[], options={PERCENT: "50", MIN_AGE: "0"}, **SEGMENTS) as sim:
+    with small_disks(small=[], options=SHARE, **SEGMENTS) as sim:
         sim.wait(sim.client.create_topic("plain", replicas=[[0]], config=SEGMENTS))
         load(sim, 10)
         load(sim, 10, topic="plain")
         sim.run(70)
 
-        exceed(sim[0], 13)
+        sim[0].disk.capacity = 2 * int(sim[0].disk.used() - 12.5 * len(VALUE))
         sim.run(60)
 
         assert 3 == sim[0].node.partitions.get("plain", 0).start

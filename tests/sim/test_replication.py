@@ -11,56 +11,19 @@ import pytest
 from kbroker.cluster.commands import AlterConfigs, ConfigChange, ElectLeaders, NewReplicas, Reassign
 from kbroker.config import ResourceType
 from kbroker.config.alter import SET, ConfigOp
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication import frames
 from kbroker.replication.leader import reviews, session
 from kbroker.storage.pacing.pacer import Pacer
 from tests.sim.client import EARLIEST, records_in
 from tests.sim.cluster import SimCluster
-from tests.support.storage import region_bytes
+from tests.sim.replicated import ALL, MB, create, numbered, refusal, replica, stored, until_in_sync, view
 from tests.support.transactions import Writer
-
-ALL = (0, 1, 2)
-MB = 1_000_000
-
-
-def create(sim, replicas=ALL, partitions=1, **config):
-    config = {name.replace("_", "."): str(value) for name, value in config.items()}
-    sim.wait(sim.client.create_topic("t", replicas=[replicas] * partitions, config=config))
-    sim.until(lambda: all("t" in each.state.topics for each in sim.brokers if each.serving))
 
 
 def write(sim, *values, **how):
     return sim.wait(sim.client.produce("t", 0, *values, **how))
-
-
-def view(sim, index=0):
-    return sim.newest.state.topics["t"].partitions[index]
-
-
-def until_in_sync(sim, members=ALL, seconds=60):
-    sim.until(lambda: set(view(sim).isr) == set(members), seconds, f"the in-sync set {members}")
-
-
-def replica(broker):
-    return broker.node.partitions.if_open("t", 0)
-
-
-def stored(broker):
-    """The values in a replica's files, committed or not."""
-    log, found = replica(broker).log, []
-    offset = log.start
-    while (region := log.read(offset, up_to=log.end, max_bytes=MB)) is not None:
-        found += [each.value for each in records_in(region_bytes(region), offset)]
-        offset = log.end_of(region, offset)
-    return found
-
-
-def refusal(sim, work) -> ErrorCode:
-    with pytest.raises(KafkaError) as raised:
-        sim.wait(work)
-    return raised.value.code
 
 
 def syncs(broker):
@@ -75,11 +38,6 @@ def set_for_brokers(sim, name, value):
     sim.propose(
         sim[0], AlterConfigs([ConfigChange(ResourceType.BROKER, "", [ConfigOp(name, SET, str(value))])])
     )
-
-
-def numbered(sim, sequence):
-    records = [record(b"%d" % sequence, timestamp=sim.client.now_ms)]
-    return build_batch(records, producer_id=7, producer_epoch=0, base_sequence=sequence)
 
 
 # -- copying

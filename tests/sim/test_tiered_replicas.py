@@ -7,9 +7,8 @@ import pytest
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.storage.derived import earlier_producers
 from kbroker.storage.derived.producers import ProducerStates
-from tests.sim import test_replication
-from tests.sim.test_replication import refusal, replica, stored, until_in_sync
-from tests.sim.test_transactions import place
+from tests.sim import replicated
+from tests.sim.replicated import place, refusal, replica, stored, until_in_sync
 from tests.sim.tiered import numbered, offloaded, partition_of, tiered
 from tests.sim.transactional import Scene
 
@@ -17,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 
 def send(sim, sequence):
-    return sim.client.produce_batch("t", 0, test_replication.numbered(sim, sequence))
+    return sim.client.produce_batch("t", 0, replicated.numbered(sim, sequence))
 
 
 def offload_producer(sim):

@@ -18,22 +18,12 @@ from kbroker.protocol.messages.transactions import EndTxnRequest
 from kbroker.replication.transaction_rules import Guard
 from kbroker.transactions.marker_sender import MarkerSender
 from tests.sim.cluster import SimCluster
+from tests.sim.replicated import place
 from tests.sim.transactional import Scene, SimProducer
 
 ONE_SHARD = {"transaction.state.log.num.partitions": "1", "offsets.topic.num.partitions": "1"}
 BOTH = pytest.mark.parametrize("version", [1, 2])
 ENDED = "transaction without a coordinator ended"
-
-
-def place(sim, topic, replicas):
-    """Move partition 0 of a topic to these brokers, and let the first one lead."""
-    view = lambda: sim.newest.state.topics[topic].partitions[0]  # noqa: E731
-    sim.wait(sim.client.reassign(topic, 0, replicas))
-    sim.until(lambda: view().reassignment is None and set(view().isr) == set(replicas))
-    if view().leader != replicas[0]:
-        sim.wait(sim.client.elect_preferred(topic, 0))
-    sim.run(0.5)
-    sim.client.forget_routes()
 
 
 def prepared(sim, coordinator, leader, **config):
