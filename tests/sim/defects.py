@@ -15,12 +15,13 @@ from unittest.mock import Mock, patch
 
 from msgspec.structs import replace
 
-from kbroker.bucket import participant, pieces, planner
+from kbroker.bucket import borrower, participant, pieces, planner
 from kbroker.bucket.archive import inventory
 from kbroker.bucket.archive.sealer import Sealer
 from kbroker.bucket.methods import Released
 from kbroker.bucket.participant import BackupParticipant
 from kbroker.bucket.pins import PinnedLogs
+from kbroker.bucket.restore import recovered
 from kbroker.cluster import condition, replaced
 from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.commands import RegisterBroker
@@ -377,6 +378,8 @@ def _seal_open_transactions(seal_limit, partition, archive):
 _returns("T4", Archives, "_is_current", True)
 _returns("T5", log_restart, "continues", True)
 _returns("T8", inventory, "archives_in", [])
+_returns("T10", recovered, "_merge", [])
+_returns("T11", borrower._Pass, "_lacks", False)
 _returns("L1", History, "replaces", False)
 _returns("L4", replaced, "mark", None)
 _returns("B2a", Partition, "hold", None)

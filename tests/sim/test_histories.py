@@ -327,6 +327,8 @@ def test_old_disks_return_in_a_random_run(seed):
         pytest.param("L4", "acknowledged", marks=pytest.mark.long),
         pytest.param("L2", "stopped by a restore", marks=pytest.mark.long),
         ("restore-ignores-its-own-bucket", "record lost"),
+        pytest.param("T10", "record lost", marks=pytest.mark.long),
+        pytest.param("T11", "KAFKA_STORAGE_ERROR", marks=pytest.mark.long),
     ],
 )
 def test_a_rule_that_is_taken_out_is_found_within_100_seeds(defect, harm):

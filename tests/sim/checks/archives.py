@@ -124,9 +124,11 @@ class Ledger:
         """Return the ledger of another cluster, which begins with these records."""
         other = Ledger(self.topic)
         other.commit(records)
-        other.end, other.deleted, other.deletable, other.sealed = end, deleted, self.deletable, self.sealed
+        other.end, other.deleted = end, deleted
+        other.deletable, other.sealed = min(end, self.deletable), min(end, self.sealed)
         other.in_doubt, other.uncommitted_max = set(self.in_doubt), self.uncommitted_max
-        other.gaps = set(self.gaps)
+        other.gaps = {each for each in self.gaps if each < end and each not in other.records}
+        other.ever |= self.ever
         return other
 
     def owed(self, start: int, end: int) -> list[int]:

@@ -46,6 +46,10 @@ async def stall_seal(strike: Strike) -> bool:
 async def wipe(strike: Strike) -> bool:
     if len(strike.stage.struck) > 1 or not strike.stage.is_settled():
         return False
+    if any(
+        len(view.replicas) < 3 for _, _, view in strike.victim.state.partitions()
+    ):  # restored from one broker
+        return False
     strike.victim.kill()
     strike.victim.wipe()
     return await strike.start_later()
