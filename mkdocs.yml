@@ -70,6 +70,7 @@ nav:
           - Disks: disks.md
           - Corruption and repair: damage.md
           - Backup: backup.md
+          - Tiered storage: tiering.md
           - Drills: drills.md
       - When something fails:
           - Troubleshooting: operating.md
