@@ -128,8 +128,11 @@ nav:
           - Membership and moves: reference/cluster.md
           - Durability: reference/durability.md
           - Failure handling: reference/failover.md
+          - Files and space: reference/disks.md
           - Damaged files: reference/damage.md
           - Backup guarantees: reference/backup.md
+          - Rules of recovery: reference/recovery.md
+          - Rules of tiered topics: reference/tiering.md
       - Security:
           - Authentication: reference/security.md
           - Keystores and truststores: reference/certificates.md
@@ -142,6 +145,7 @@ nav:
           - How storage works: design-storage.md
           - How the cluster works: design-cluster.md
           - How the backup works: design-backup.md
+          - How tiering works: design-tiering.md
           - Waiting and long work: scheduling.md
           - Numbered rules: rules.md
           - Decisions: decisions/README.md

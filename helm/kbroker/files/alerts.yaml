@@ -488,7 +488,7 @@ groups:
             Segments of {{ $labels.topic }} cannot leave the disk of {{ $labels.instance }}, which refuses writes once it is full.
           runbook: >-
             `kbroker cluster status` names the cause, such as the bucket or an open transaction. Enlarge the volume if the
-            fix takes long. The backlog of a large topic that has just become tiered also fires this.
+            fix takes long. The backlog of a large topic that has just become tiered also fires this. See docs/tiering.md.
 
       - alert: KbrokerTieredReadsFail
         expr: rate(kbroker_tiered_read_errors_total[5m]) > 0
@@ -501,7 +501,7 @@ groups:
             {{ $labels.instance }} fails to load old records, and their consumers wait.
           runbook: >-
             The broker's log has the bucket's error. Repair the credentials or the network, and consumers go on by
-            themselves. For a missing or damaged object, run `kbroker backup verify`.
+            themselves. For a missing or damaged object, run `kbroker backup verify`. See docs/tiering.md.
 
       - alert: KbrokerTieredObjectsLost
         expr: kbroker_tiered_lost_objects > 0
@@ -515,6 +515,7 @@ groups:
           runbook: >-
             Remove any lifecycle rule that deletes live objects. `kbroker backup verify` lists the objects and their offsets.
             Put them back before their soft delete expires, or delete the records up to their end. The next sweep ends the alert.
+            See docs/tiering.md.
 
       - alert: KbrokerManyProducerIds
         expr: kbroker_producer_ids > 500000
