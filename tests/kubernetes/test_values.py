@@ -504,6 +504,20 @@ def test_a_bucket_gives_the_brokers_its_options_its_keys_and_the_image_full():
     assert "iam.gke.io/gcp-service-account" in objects["ServiceAccount/kbroker"]["metadata"]["annotations"]
 
 
+def test_maintenance_pods_get_the_brokers_credentials_for_the_bucket():
+    objects = render(
+        "maintenance.enabled=true,bucket.url=s3://backups/prod,bucket.existingSecret=keys",
+        "extraEnvVars[0].name=AWS_REGION,extraEnvVars[0].value=eu-west-1",
+    )
+    pod = objects["Deployment/kbroker-maintenance-0"]["spec"]["template"]["spec"]
+    [container] = pod["containers"]
+
+    assert "kbroker" == pod["serviceAccountName"]
+    assert "ServiceAccount/kbroker" in objects
+    assert [{"secretRef": {"name": "keys", "optional": True}}] == container["envFrom"]
+    assert [{"name": "AWS_REGION", "value": "eu-west-1"}] == container["env"]
+
+
 @pytest.mark.parametrize("values", ["bucket=null", "bucket.url=file:///mnt/backups/prod"])
 def test_without_a_clouds_bucket_the_brokers_keep_the_small_image(values):
     [broker] = broker_pod(render("image.tag=7", values))["containers"]
