@@ -5,7 +5,7 @@ from kbroker.protocol.messages.own import CreateRestorePointRequest
 from tests.sim.backups import RARELY, ask, write
 from tests.sim.checks.archives import sealed_in
 from tests.sim.checks.points import point_in
-from tests.sim.tiered import archived, numbered, tiered
+from tests.sim.tiered import archived, numbered, offloaded, tiered
 from tests.sim.transactional import Scene
 
 
@@ -28,3 +28,18 @@ def test_a_deletion_during_a_seal_does_not_make_aborted_records_committed_in_tha
         assert b"aborted" not in [record.value for record, is_aborted in flags if not is_aborted]
         ask(sim)
         assert numbered(10, 7) == archived(sim)
+
+
+def test_the_hint_after_a_lost_folder_warns_that_a_deletion_would_take_the_archive():
+    with tiered() as sim:
+        offloaded(sim, *numbered(10))
+        sim.stop()
+        sim[0].remove("t-0")
+        sim.start()
+
+        sim[0].kill()
+        sim.start()
+
+        [line] = sim[0].lines("logs begin above their saved start offset")
+        assert "but not in a tiered topic" in line
+        assert numbered(9) == sim.wait(sim.client.values("t"))

@@ -17,10 +17,10 @@ def test_a_seed_passes_twice_with_the_same_traffic():
 @pytest.mark.parametrize(
     "rule, harm",
     [
-        ("T1", "kept: .* the archive ends at"),
+        ("T1", "kept: .* starts at"),
         ("T3", "(isolated|restorable): .* the undecided"),
-        pytest.param("T4", "kept: .* the archive has", marks=pytest.mark.long),
-        ("T5", "kept: .* leads with the end"),
+        ("T4", "kept: .* the archive has"),
+        pytest.param("T5", "kept: .* leads with the end", marks=pytest.mark.long),
         ("T8", "restorable: .* sweeps"),
     ],
 )

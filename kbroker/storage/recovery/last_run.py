@@ -194,7 +194,8 @@ class LastRun:
                 "logs begin above their saved start offset",
                 partitions=",".join(map(str, self._late_starts[:NAMED_MAX])),
                 number=len(self._late_starts),
-                cure="if their first segments were removed by hand, put them back, or confirm the start by DeleteRecords",
+                cure="if their first segments were removed by hand, put them back, or confirm the start by "
+                "DeleteRecords, but not in a tiered topic: that would delete its records in the bucket",
             )
         self.journalled, self._compared, self._late_starts = {}, {}, []
 
