@@ -1,4 +1,4 @@
-"""Failures that the random runs with tiered topics have found, each as an aimed test."""
+"""Failures that random runs and kills of brokers with tiered topics have found, each as an aimed test."""
 
 from kbroker.bucket.sender import REQUESTS_MAX
 from kbroker.protocol.messages.own import CreateRestorePointRequest
@@ -7,6 +7,7 @@ from tests.sim.checks.archives import sealed_in
 from tests.sim.checks.points import point_in
 from tests.sim.tiered import archived, numbered, offloaded, tiered
 from tests.sim.transactional import Scene
+from tests.sim.world.bucket import URL
 
 
 def test_a_deletion_during_a_seal_does_not_make_aborted_records_committed_in_that_point():
@@ -36,10 +37,29 @@ def test_the_hint_after_a_lost_folder_warns_that_a_deletion_would_take_the_archi
         sim.stop()
         sim[0].remove("t-0")
         sim.start()
+        write(sim, b"after")
 
         sim[0].kill()
         sim.start()
 
         [line] = sim[0].lines("logs begin above their saved start offset")
         assert "but not in a tiered topic" in line
-        assert numbered(9) == sim.wait(sim.client.values("t"))
+        assert [*numbered(9), b"after"] == sim.wait(sim.client.values("t"))
+
+
+def test_a_restore_needs_no_room_for_the_offloaded_part_of_a_chunk():
+    values = [bytes([number]) * 100_000 for number in range(60)]
+    with tiered(1, RARELY, {"internal.segment.bytes": "250000"}) as sim:
+        ask(sim)
+        write(sim, *values)
+        ask(sim)
+        offloaded(sim)
+        ask(sim)
+        sim[0].kill()
+        sim[0].wipe()
+        sim[0].disk.capacity = 4_000_000
+        sim[0].options |= {"kbroker.restore.url": URL, "kbroker.bucket.url": f"{URL}-2"}
+
+        sim.start()
+
+        assert values == sim.wait(sim.client.values("t"))

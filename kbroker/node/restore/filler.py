@@ -65,9 +65,9 @@ class Filler:
         await self._until_starts_saved()
         wanted = [(each.entry, each.log.end) for each in self._fillings.values()]
         plan = await self._source.call(partial(reads.plan, wanted=wanted, indexes={}))
-        if plan.data_bytes > (free := directory.disk.free_bytes(directory.path)):
+        if (needed := self._bytes_to_append(plan)) > (free := directory.disk.free_bytes(directory.path)):
             raise StartError(
-                f"the restore needs {size_text(plan.data_bytes)} in {directory.path}, where {size_text(free)} are free: "
+                f"the restore needs {size_text(needed)} in {directory.path}, where {size_text(free)} are free: "
                 "give it a larger volume, and the next start goes on"
             )
         if is_first:
@@ -131,6 +131,14 @@ class Filler:
 
     def _partition_of(self, key: Key) -> TopicPartition:
         return TopicPartition(self._state.topics_by_id[key[0]].name, key[1])
+
+    def _bytes_to_append(self, plan: Plan) -> int:
+        """Estimate the room that the logs need. Most of a log's first chunk may be deleted or offloaded."""
+        needed = plan.data_bytes
+        for entry, extent in (each for read in plan.reads for each in read.parts):
+            if (skipped := min(self._fillings[entry.key].log.end, extent.end) - extent.base) > 0:
+                needed -= extent.size * skipped // (extent.end - extent.base)
+        return needed
 
     async def _append_all(self, plan: Plan) -> None:
         done, total = 0, plan.data_bytes

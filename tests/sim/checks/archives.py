@@ -285,7 +285,8 @@ class ArchiveCheck:
         end = partition.log.end
         if ledger.may_fork:
             local = local_records(broker, partition, 0, end)
-            common = next((each.offset for each in local if each != ledger.records.get(each.offset)), end)
+            written = partition.log.start + len(local)  # a first batch of its own may not be in the file yet
+            common = next((each.offset for each in local if each != ledger.records.get(each.offset)), written)
             sealed = max(archive.end, ledger.sealed)
             gap = range(sealed, partition.log.start if len(self._sim.brokers) == 1 else 0)
             ledger.fork(sealed if gap else max(common, sealed))
