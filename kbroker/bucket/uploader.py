@@ -89,7 +89,8 @@ class PartitionUploader:
                     yield from self._extend(before, entry, reader)
                     break
                 except Deleted as error:
-                    lack, entry = str(error), planner.anew(offsets, min(partition.log.start, offsets.end))
+                    entry = planner.anew(offsets, min(partition.log.start, offsets.end))
+                    lack = "" if entry.start <= offsets.sealed_to else str(error)  # the archive has them
             self._reached[key] = replace(self._reached[key], lack=lack, leader_epoch=offsets.leader_epoch)
         except Unreadable as error:
             self._reached[key] = replace(self._reached.get(key, before), lack=str(error))

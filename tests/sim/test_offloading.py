@@ -4,6 +4,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
+from kbroker.bucket.layout import PartitionEntry
 from kbroker.bucket.uploader import PartitionUploader
 from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE
 from kbroker.cooperative import sleep
@@ -215,7 +216,10 @@ def test_a_repair_gets_room_for_its_second_copy():
         sim.until(lambda: replicator.counters.repairs, 30)
 
 
-def test_an_offload_of_all_uploaded_records_during_a_backup_leaves_its_point_whole(monkeypatch):
+@pytest.mark.parametrize("is_uploaded_anew", [False, True])
+def test_an_offload_of_all_uploaded_records_during_a_backup_leaves_its_point_whole(
+    monkeypatch, is_uploaded_anew
+):
     with small_disks(small=[]) as sim:
         load(sim, 3)
         partition, upload = replica(sim[0]), PartitionUploader.run
@@ -226,6 +230,8 @@ def test_an_offload_of_all_uploaded_records_during_a_backup_leaves_its_point_who
         def upload_after_offload(self, entries):
             partition.delete_local(3, lambda start, error: None, 0)
             yield sleep(self._clock, 1)
+            if is_uploaded_anew:
+                entries = [PartitionEntry(*each.key) for each in entries]
             return (yield from upload(self, entries))
 
         monkeypatch.setattr(PartitionUploader, "run", upload_after_offload)
