@@ -333,4 +333,5 @@ def test_old_disks_return_in_a_random_run(seed):
 )
 def test_a_rule_that_is_taken_out_is_found_within_100_seeds(defect, harm):
     with planted(defect):
-        assert any(harm in (histories.run_seed(seed).failure or "") for seed in range(100))
+        runs = (histories.run_seed(seed, may_tier=defect.startswith("T")) for seed in range(100))
+        assert any(harm in (each.failure or "") for each in runs)

@@ -49,13 +49,13 @@ WORK = [
 ]
 
 
-def run_seed(seed: int, *, show_log: bool = False) -> Outcome:
+def run_seed(seed: int, *, show_log: bool = False, may_tier: bool = True) -> Outcome:
     random = Random(f"histories {seed}")
     story = random.choice([_Run.recoveries] * 4 + [_Run.rivals, _Run.restores])
     size, voters = (
         random.choice([(3, 3), (3, 3), (4, 3), (5, 3), (5, 5)]) if story is _Run.recoveries else (3, 3)
     )
-    is_tiered = seed % 2 == 0
+    is_tiered = may_tier and seed % 2 == 0
     options = OPTIONS | ({"kbroker.bucket.url": URL} if is_tiered else {})
     if story is _Run.restores:
         options |= {"kbroker.bucket.url": URL} | random.choice(({}, {"kbroker.cluster.id": "configured"}))
