@@ -100,9 +100,17 @@ def pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -
 
 def config_pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
     """NAME=VALUE options as a dict, with durations and sizes as plain numbers."""
+    from kbroker.config.topics import TOPIC_OPTIONS
     from kbroker.config.units import without_units
 
-    return without_units(pairs(ctx, param, values))
+    found = pairs(ctx, param, values)
+    for name, value in found.items():
+        # The form of kafka-configs.sh, which Kafka's messages quote.
+        if name in TOPIC_OPTIONS and any(f",{other}=" in value for other in TOPIC_OPTIONS):
+            raise click.BadParameter(
+                f"{name}={value} has several configs: give each by itself, without commas", ctx, param
+            )
+    return without_units(found)
 
 
 def refuse_set_and_unset(configs: Iterable[str], unset: Iterable[str]) -> None:

@@ -150,6 +150,7 @@ async def delete_records(
     from kbroker.cli.fixes import say
     from kbroker.client import maintenance
     from kbroker.client.segments import segments_of
+    from kbroker.client.tiers import tiers_of
     from kbroker.errors import ErrorCode
 
     async with session.cluster() as cluster:
@@ -159,6 +160,9 @@ async def delete_records(
         starts, wanted = await _cuts(cluster, topic, indexes, where)
         cuts = {index: offset for index, offset in wanted.items() if offset > starts[index]}
         segments = await segments_of(cluster, topic)
+        tiers = await tiers_of(
+            cluster, [topic], {each.leader_id for each in (await cluster.topic(topic)).partitions}
+        )
         results = {} if dry_run else await maintenance.delete_records(cluster, topic, cuts)
         if results and segments is not None:  # a last segment that has taken new records meanwhile stays
             segments = segments.updated(await segments_of(cluster, topic) or segments)
@@ -169,6 +173,10 @@ async def delete_records(
     rows = [row | _space(row, segments) for row in rows]
     session.show(DELETIONS, rows, beside={"topic": topic, "dry_run": dry_run})
     if segments is not None and not errors and not session.json:
+        if any(tiers[topic, index].remote_bytes for index in cuts if (topic, index) in tiers):
+            click.echo(
+                "tiered records go too: the bucket frees their space after kbroker.bucket.keep.ms", err=True
+            )
         click.echo(_space_in_words(rows, segments, dry_run=dry_run), err=True)
     if errors and errors[0].code == ErrorCode.POLICY_VIOLATION:
         raise Failure(

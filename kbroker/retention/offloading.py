@@ -163,7 +163,7 @@ class Offloading:
         self._stalled_since = min(self._stalled_since, now) if is_stalled else inf
         obstacle = reasons.NOT_SEALED if now >= self._stalled_since + PATIENCE_SECONDS else ""
         if obstacle and not self.obstacle:
-            logger.warning("disk cannot offload", why=obstacle, see="docs/disks.md")
+            logger.warning("disk cannot offload", why=obstacle, see="docs/tiering.md")
         self.obstacle = obstacle
 
 

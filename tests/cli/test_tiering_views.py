@@ -149,3 +149,26 @@ def test_the_console_shows_remote_records_their_size_and_a_stall(broker, tmp_pat
         broker.produce("events", b"new")
         eventually(lambda: "Tiering is stalled in 1 partition" in visitor.get("/").text, "a stall")
         assert "old-first" in visitor.get("/topics/events").text
+
+
+def test_a_preview_of_a_deletion_says_that_it_reaches_into_the_bucket(cli):
+    assert (
+        "tiered records go too" in cli("topic", "delete-records", "events", "--before", "1", "--dry-run").err
+    )
+
+
+def test_configs_that_are_joined_as_in_kafkas_message_get_a_hint(cli):
+    joined = "remote.storage.enable=true,remote.log.copy.disable=true"
+
+    assert "without commas" in cli("config", "set", "topic", "events", joined, code=2).err
+
+
+def test_the_restore_of_a_topic_that_was_switched_off_points_to_earlier_points(cli, tmp_path):
+    cli(
+        "config", "set", "topic", "events", "remote.storage.enable=false", "remote.log.delete.on.disable=true"
+    )
+    cli("backup", "now")
+
+    done = cli("backup", "restore", f"file://{tmp_path}/first", "--topic", "events", "--as", "copy")
+
+    assert "only earlier points have its older records" in done.err

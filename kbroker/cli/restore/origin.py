@@ -20,6 +20,7 @@ from kbroker.cli.restore.wish import Wish, notice
 from kbroker.cluster.restored_state import configs_for_copy
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
+from kbroker.config.tiering import DELETE_ON_DISABLE, is_tiered
 from kbroker.model import uuid_text
 from kbroker.sizes import size_text
 
@@ -97,6 +98,16 @@ async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
         notice(f"not taken: the topic {uuid_text(other.topic_id)} of the same name, {_described(other)}")
     origin = _origin(point, wish, lives)
     assert origin is not None
+    if (
+        DELETE_ON_DISABLE in origin.configs
+        and not is_tiered(origin.configs)
+        and life.first.summary != point.summary
+    ):
+        listing = command_line("backup", "list", wish.url, "--topic", wish.topic)
+        notice(
+            f"if tiering of {wish.topic} was switched off, only earlier points have its older records: "
+            f"`{listing}` shows their sizes, and --point takes one"
+        )
     return origin
 
 
