@@ -22,7 +22,17 @@ from kbroker.protocol.markers import COMMIT
 from kbroker.protocol.messages.own import RestoreRecordsRequest
 from tests.sim.backups import SWEEPING, saved, swept
 from tests.sim.borrowing import restore
-from tests.sim.tiered import archive_of, archived, numbered, offloaded, partition_of, tiered
+from tests.sim.tiered import (
+    archive_of,
+    archived,
+    elect_uncleanly,
+    numbered,
+    offloaded,
+    partition_of,
+    tiered,
+    two_replicas,
+)
+from tests.sim.transactional import Scene
 from tests.support.at_once import AtOnce
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.points import HandMade, batch_at, in_transaction, marker_at
@@ -205,3 +215,53 @@ def test_a_log_follows_a_start_that_was_committed_for_an_abandoned_request():
         sim.propose(sim[0], c.TrimArchives([trim]))
 
         assert 9 == send(sim).end_offset
+
+
+def saved_topic(sim):
+    sim.run(0.5)
+    point, bucket = saved(sim).point, MemoryBucket()
+    bucket.objects.update(sim.store.objects)
+    topic = topic_in(point, state_of(point), "t")
+    return bucket, topic.entries, topic.archives
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("commit", [True, False])
+@pytest.mark.parametrize("later", [0, 7], ids=["at the archive's end", "within the archive"])
+def test_a_sealed_transaction_keeps_its_outcome_although_an_election_has_lost_its_marker(commit, later):
+    with two_replicas() as sim:
+        producer = Scene(sim).producer()
+        for value in numbered(7, 2):
+            sim.wait(producer.send("t", 0, value))
+        sim.wait(producer.end(commit=commit))
+        offloaded(sim)
+        elect_uncleanly(sim, sim[3], sim[4])
+        sim.wait(producer.send("t", 0, b"next"))
+        sim.wait(producer.end(commit=not commit))
+        offloaded(sim, *numbered(later))
+        expected = (numbered(6) if commit else [*numbered(2), b"next"]) + numbered(later)
+        assert expected == Scene(sim).committed()
+        backup = saved_topic(sim)
+    with tiered(configs=RESTORING) as sim:
+        sim.wait(copied(Target(sim), *backup))
+        opened(sim)
+
+        assert expected == Scene(sim).committed()
+
+
+@pytest.mark.parametrize("later", [0, 7], ids=["at the archive's end", "within the archive"])
+def test_an_aborted_transaction_across_a_seal_keeps_its_records_under_one_leader(later):
+    with tiered() as sim:
+        producer = Scene(sim).producer()
+        for value in numbered(4):
+            sim.wait(producer.send("t", 0, value))
+        sim.wait(producer.end(commit=False))
+        offloaded(sim)
+        offloaded(sim, *numbered(later))
+        backup = saved_topic(sim)
+    with tiered(configs=RESTORING) as sim:
+        sim.wait(copied(Target(sim), *backup))
+        opened(sim)
+
+        assert numbered(later) == Scene(sim).committed()
+        assert numbered(4) == sim.wait(sim.client.values("t"))[:4]

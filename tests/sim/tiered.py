@@ -1,5 +1,7 @@
 """Simulated clusters with a tiered topic "t", whose segments hold three records of `numbered`."""
 
+from contextlib import contextmanager
+
 from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.cluster.archive import Archive
 from tests.sim.backups import backed_up, write
@@ -36,6 +38,21 @@ def offloaded(sim, *values, topic="t", partition=0):
     """Write records, and wait until the leader's disk has only its last segment."""
     write(sim, *values, topic=topic, partition=partition)
     sim.until(lambda: len(partition_of(sim, topic, partition).log.segments) == 1, what="an offloaded log")
+
+
+@contextmanager
+def two_replicas(options=None):
+    configs = {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
+    with tiered(5, options, configs=configs, replicas=[[3, 4]]) as sim:
+        write(sim, *numbered(2))
+        sim.stop(sim[4])
+        yield sim
+
+
+def elect_uncleanly(sim, former, new):
+    former.kill()
+    sim.start(new)
+    sim.until(lambda: new.node.partitions.hosted("t", 0).is_leader)
 
 
 class _Objects:

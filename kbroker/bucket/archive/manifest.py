@@ -37,6 +37,8 @@ BATCH_PREFIX_BYTES = 12
 
 _MAGIC = b"KBMF"
 
+Span = tuple[int, int, int]  # of a transaction: producer id, first offset, and an offset after its records
+
 
 class Block(Struct, frozen=True, array_like=True, gc=False):
     """Complete batches within a chunk, from offset `base` to below `end`."""
@@ -49,9 +51,7 @@ class Block(Struct, frozen=True, array_like=True, gc=False):
     end: int
     max_timestamp: int  # of its records; the time of the seal if they have none
     end_position: int = 0  # see `Archive`
-    aborted: tuple[
-        tuple[int, int, int], ...
-    ] = ()  # overlapping transactions: producer id, first offset, marker
+    aborted: tuple[Span, ...] = ()  # overlapping transactions, each up to its marker
 
 
 class BlockIndex(Struct, frozen=True, array_like=True, gc=False):
@@ -70,6 +70,8 @@ class Manifest(Struct, frozen=True, array_like=True, gc=False):
     indexes: tuple[BlockIndex, ...] = ()
     blocks: tuple[Block, ...] = ()
     epochs: tuple[tuple[int, int], ...] = ()  # each leader epoch with its first offset
+    open: tuple[Span, ...] = ()  # see `transactions`
+    severed: tuple[Span, ...] = ()
 
 
 Part = TypeVar("Part", Block, BlockIndex)

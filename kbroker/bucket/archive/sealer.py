@@ -26,6 +26,7 @@ from kbroker.bucket import layout, planner
 from kbroker.bucket.archive import manifest
 from kbroker.bucket.archive.manifest import Block, Manifest
 from kbroker.bucket.archive.store import ArchiveStore, read_checked
+from kbroker.bucket.archive.transactions import Run, after_seal, runs_in
 from kbroker.bucket.layout import Extent, Key, PartitionEntry
 from kbroker.bucket.methods import OffsetRange
 from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
@@ -120,7 +121,7 @@ class Sealer:
         if archive.manifest is not None:
             old = yield in_thread(self._threads, self._store.read_manifest, archive.manifest)
         with self._noting_loss(archive.key):
-            found, end = yield from self._read_back(due.entry, base, due.offsets.seal_to)
+            found, runs, end = yield from self._read_back(due.entry, base, due.offsets.seal_to)
         start = base if archive.manifest is None else archive.start
         epochs = _epochs_of(old, due.partition.log.epochs, start, base, end)
         blocks = manifest.beyond(old.blocks, start) + (yield from self._completed(found, due))
@@ -132,6 +133,7 @@ class Sealer:
         while count := manifest.count_for_index(blocks):
             some, blocks = blocks[:count], blocks[count:]
             indexes += (manifest.index_of((yield from self._put(Manifest(blocks=some))), some),)
+        divided = after_seal(old, archive.last_epoch, runs, start=start, end=end)
         return replace(
             archive,
             start=start,
@@ -139,7 +141,7 @@ class Sealer:
             end_position=archive.end_position + sum(each.size for each in found),
             last_epoch=epochs.last,
             max_timestamp=newest,
-            manifest=(yield from self._put(Manifest(indexes, blocks, tuple(epochs.pairs)))),
+            manifest=(yield from self._put(Manifest(indexes, blocks, tuple(epochs.pairs), *divided))),
         )
 
     @contextmanager
@@ -150,13 +152,18 @@ class Sealer:
             self.lost[key] = str(error)
             raise
 
-    def _read_back(self, entry: PartitionEntry, base: int, limit: int) -> Steps[tuple[list[Block], int]]:
-        """Return the blocks from offset `base` on, and the offset that they reach: `limit`, unless the time is over."""
+    def _read_back(
+        self, entry: PartitionEntry, base: int, limit: int
+    ) -> Steps[tuple[list[Block], list[Run], int]]:
+        """Return the blocks and runs from offset `base` on, and their end: `limit`, unless the time is over."""
         extents: list[Extent] = yield in_thread(self._threads, _extents, self._bucket, entry, base, limit)
         blocks: dict[int, list[Block]] = {}
+        runs: dict[int, list[Run]] = {}
 
         def read(at: int) -> Steps[None]:
-            blocks[at] = yield in_thread(self._threads, _blocks_in, self._bucket, extents[at], base, limit)
+            blocks[at], runs[at] = yield in_thread(
+                self._threads, _blocks_in, self._bucket, extents[at], base, limit
+            )
 
         def reads() -> Iterator[Steps[None]]:
             for at, extent in enumerate(extents):
@@ -167,7 +174,8 @@ class Sealer:
 
         yield fan_out(reads(), CHUNKS_AT_ONCE, self._queue)
         found = [block for at in range(len(blocks)) for block in blocks[at]]
-        return found, limit if len(blocks) == len(extents) else extents[len(blocks) - 1].end
+        end = limit if len(blocks) == len(extents) else extents[len(blocks) - 1].end
+        return found, [run for at in range(len(runs)) for run in runs[at]], end
 
     def _completed(self, blocks: list[Block], due: Unsealed) -> Steps[tuple[Block, ...]]:
         """Return the blocks with their positions and their aborted transactions (rule T13)."""
@@ -205,8 +213,9 @@ def _extents(bucket: Bucket, entry: PartitionEntry, base: int, limit: int) -> li
     return [each for each in layout.extents_of(wanted, bucket.get) if each.base < limit]
 
 
-def _blocks_in(bucket: Bucket, extent: Extent, base: int, limit: int) -> list[Block]:
-    return manifest.split(extent, read_checked(bucket, extent), base, limit)
+def _blocks_in(bucket: Bucket, extent: Extent, base: int, limit: int) -> tuple[list[Block], list[Run]]:
+    data = read_checked(bucket, extent)
+    return manifest.split(extent, data, base, limit), runs_in(data, base, limit)
 
 
 def _put_checked(bucket: Bucket, name: str, content: Manifest) -> ObjectRef:

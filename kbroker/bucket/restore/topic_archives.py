@@ -15,8 +15,8 @@ from itertools import groupby, zip_longest
 from operator import attrgetter
 from typing import NamedTuple
 
-from kbroker.bucket.archive import manifest
-from kbroker.bucket.archive.manifest import Block, BlockIndex, Manifest
+from kbroker.bucket.archive import manifest, transactions
+from kbroker.bucket.archive.manifest import Block, BlockIndex, Manifest, Span
 from kbroker.bucket.archive.store import ArchiveStore, read_checked
 from kbroker.bucket.layout import Extent, PartitionEntry
 from kbroker.bucket.restore import reads
@@ -44,6 +44,8 @@ class ArchiveReads:
         self._source = source
         self._archives = archives
         self._waiting: deque[deque[_Listing]] = deque()  # for each partition
+        self._severed: dict[int, tuple[Span, ...]] = {}  # by partition
+        self._unsettled: dict[Extent, tuple[Block, list[Span]]] = {}  # planned blocks that have such records
         self.data_bytes = 0  # to read; an index that an earlier run has begun counts in full
         self.expired_bytes = 0  # of these, at least
 
@@ -65,6 +67,7 @@ class ArchiveReads:
         for at in range(0, len(roots), PARTITIONS_PER_PLAN):
             for root, content in await self._read(roots[at : at + PARTITIONS_PER_PLAN], faults):
                 self._count(root, content, expired_before_ms)
+                self._note_severed(root.entry, content)
                 if listings := deque(_listings_in(root, content)):
                     self._waiting.append(listings)
         return faults
@@ -77,8 +80,22 @@ class ArchiveReads:
         faults: list[Fault] = []
         found = await self._read([each.popleft() for each in partitions], faults)
         self._waiting.extend(filter(None, partitions))
+        for listing, content in found:
+            severed = self._severed[listing.entry.partition]
+            for block in content.blocks if severed else ():
+                if spans := [each for each in severed if each[1] < block.end and block.base < each[2]]:
+                    self._unsettled[_extent_of(block)] = block, spans
         turns = zip_longest(*(_reads_of(*each) for each in found))
         return Plan([read for turn in turns for read in turn if read is not None], faults)
+
+    def settled(self, extent: Extent, data: memoryview) -> memoryview:
+        """Return the batches of a planned extent, so that none depends on a marker that may be lost."""
+        found = self._unsettled.pop(extent, None)
+        return data if found is None else transactions.settled(data, *found)
+
+    def _note_severed(self, entry: PartitionEntry, content: Manifest) -> None:
+        has_markers = not entry.lack and entry.leader_epoch == self._archives[entry.partition].last_epoch
+        self._severed[entry.partition] = content.severed + (() if has_markers else content.open)
 
     async def _read(
         self, listings: Sequence[_Listing], faults: list[Fault]

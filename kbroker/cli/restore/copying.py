@@ -110,7 +110,8 @@ class Copying:
                 self._on_faults(faults)
                 for (entry, extent), view in zip(read.parts, views, strict=True):
                     own = [each for each in faults if each.loss.partition == entry.partition]
-                    await self._send_soon(self._entries[entry.partition], view, own, extent.size)
+                    batches = self.archives.settled(extent, view)
+                    await self._send_soon(self._entries[entry.partition], batches, own, extent.size)
 
     async def _ask_all(self, fields_of: Callable[[PartitionEntry], dict[str, Any]]) -> None:
         for at in range(0, len(self._entries), SENDING_REQUESTS_MAX):
