@@ -122,7 +122,7 @@ class BackupScheduler:
             True,
             problem,
             self._sweeper.problem,
-            self._sweeper.lost_objects + self.borrower.lost_objects,
+            self._cluster.state.backup.lost_objects + self.borrower.lost_objects,
             self.borrower.bytes_left,
             self.borrower.problem,
         )

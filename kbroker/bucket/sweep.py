@@ -7,6 +7,7 @@ A store may protect objects for a time. The sweep deletes the others, and the pr
 
 A point also needs the objects of its archives and seals. Nothing is deleted while one of their manifests is unreadable
 (rule T8). A lost object of an archive cannot be uploaded anew, so the sweep reports its offsets to the operator.
+The number of such objects is committed, so that the next controller goes on reporting them.
 """
 
 from __future__ import annotations
@@ -51,10 +52,6 @@ UploadAnew = Callable[[set[Key]], None]  # takes the partitions whose objects ar
 class ArchiveDamaged(BucketError):
     """The bucket has lost objects of archives, which may have had the only copy of their records."""
 
-    def __init__(self, message: str, objects: int) -> None:
-        super().__init__(message)
-        self.objects = objects
-
 
 class Now(NamedTuple):
     """The time of a sweep by the wall clock, and by `RunningTime`."""
@@ -81,7 +78,6 @@ class Sweeper:
         self._tried_at = self._repacked_at = -inf
         self._needs_retry = False
         self.problem = ""  # of the last sweep
-        self.lost_objects = 0  # of archives, at the last sweep that has looked
 
     def is_due(self) -> bool:
         """Tell whether `kbroker.bucket.sweep.interval.ms` has passed, or a failed sweep should be retried."""
@@ -91,7 +87,8 @@ class Sweeper:
             return False
         if self._context.clock.monotonic() < self._tried_at + interval_ms * 0.001 * RETRY_SHARE:
             return False
-        return self._needs_retry or self._running_time.now_ms() - swept_ms >= interval_ms
+        has_failed = self._needs_retry or self._context.cluster.state.backup.lost_objects > 0
+        return has_failed or self._running_time.now_ms() - swept_ms >= interval_ms
 
     def start_after(self, back_up: Callable[[bool], Steps[None]], began: float) -> Steps[None]:
         """Run `back_up(repacks)`, and then start a sweep in a job of its own. An error before that is raised too."""
@@ -123,10 +120,6 @@ class Sweeper:
         if problem and problem != self.problem:
             logger.warning("bucket not swept", url=self._context.bucket.url, why=problem)
         self.problem = problem
-        if isinstance(error, ArchiveDamaged):
-            self.lost_objects = error.objects
-        elif error is None or isinstance(error, ObjectProtected):
-            self.lost_objects = 0
         self._needs_retry = error is not None and not isinstance(error, ObjectProtected)
 
 
@@ -294,8 +287,14 @@ class Sweep:
             damaged.append((f"{lost}: `kbroker backup verify` lists all losses; {hint}", len(losses)))
 
         yield fan_out(map(check, archives), ARCHIVES_AT_ONCE, self._queue)
+        progress, objects = self._cluster.state.backup, sum(count for _, count in damaged)
+        if objects != progress.lost_objects:
+            command = SweepPoints(
+                self._bucket.url, progress.floor, progress.spared, progress.swept_ms, objects
+            )
+            yield partial(self._cluster.propose_as_leader, command)
         if damaged:
-            raise ArchiveDamaged(min(damaged)[0], sum(count for _, count in damaged))
+            raise ArchiveDamaged(min(damaged)[0])
 
     def _name_of(self, key: Key) -> str:
         topic = self._cluster.state.topics_by_id.get(key[0])

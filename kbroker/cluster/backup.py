@@ -23,6 +23,7 @@ class BackupProgress(Struct, frozen=True, array_like=True):
     floor: int = 0  # no sweep has deleted a point from this one on
     spared: int = 0  # the newest whole point up to `floor`: a restore to that time takes it
     swept_ms: int = -1  # the `RunningTime` of the last sweep; before the first, that of the first point
+    lost_objects: int = 0  # of archives, at the last sweep that has looked
 
     @property
     def oldest_kept(self) -> set[int]:
@@ -45,7 +46,8 @@ class BackupProgress(Struct, frozen=True, array_like=True):
             if command.url != self.url or command.floor > self.newest:
                 return None
             floor, spared = max(self.floor, command.floor), max(self.spared, command.spared)
-            return replace(self, floor=floor, spared=spared, swept_ms=command.time_ms)
+            lost = self.lost_objects if command.lost_objects is None else command.lost_objects
+            return replace(self, floor=floor, spared=spared, swept_ms=command.time_ms, lost_objects=lost)
         if command.number != self.newest + 1:
             return None
         return self._begun(command) if isinstance(command, c.BeginPoint) else self._adopted(command)

@@ -532,6 +532,7 @@ class SweepPoints(msgspec.Struct, frozen=True, array_like=True, tag="sweep point
     floor: int
     spared: int
     time_ms: int
+    lost_objects: int | None = None  # of archives. A sweep that finds another number repeats its command
 
 
 class EnableTiering(msgspec.Struct, frozen=True, array_like=True, tag="tiering"):

@@ -219,3 +219,21 @@ def test_a_lost_manifest_stops_the_sweep_and_the_sealing_until_it_is_put_back():
         sim.store.objects[name] = lost
         offloaded(sim)
         assert numbered(18) == archived(sim)
+
+
+@pytest.mark.slow
+def test_a_new_controller_reports_a_lost_object_at_once_and_until_it_is_put_back():
+    with tiered(3, {"kbroker.bucket.sweep.interval.ms": "20000"}) as sim:
+        offloaded(sim, *numbered(9), b"last" * 30)
+        name = blocks_of(sim)[0].name
+        lost = sim.store.objects.pop(name)
+        sim.until(lambda: backup_status(sim).lost_objects)
+
+        sim.controller().kill()
+        sim.controller()
+        sim.until(lambda: backup_status(sim).is_controller)
+
+        assert 1 == backup_status(sim).lost_objects
+        sim.store.objects[name] = lost
+        sim.run(10)
+        assert 0 == backup_status(sim).lost_objects
