@@ -122,6 +122,7 @@ class Replicas:
         self._by_id: dict[tuple[bytes, int], Partition] = {}
         self._logged_as_broken: set[TopicPartition] = set()  # told that they cannot be opened
         self._due: dict[Partition, _Due] = {}  # put off by a large change
+        self._restarted: list[Partition] = []  # by rule T5; the replicator is not told yet
         self._roles_left = 0  # that the present change may still give at once
         self._queue = scheduler.replication
         self._catches_up = False
@@ -291,7 +292,7 @@ class Replicas:
         has_role = partition.is_leader and partition.leader_epoch == view.leader_epoch
         if tier is not None and view.leader == self._node_id and not (has_role or tier.may_lead()):
             partition.follow(view.leader, view.leader_epoch, RESIGNED)
-            tier.prepare_to_lead(partial(self._take_role_soon, partition))
+            tier.prepare_to_lead(partial(self._lead_after_restart, partition))
         elif len(view.replicas) > 1 and self.replicator is not None:
             self.replicator.take_role(partition, topic)
         elif view.leader == self._node_id:
@@ -318,8 +319,9 @@ class Replicas:
 
     # -- work that a large change has put off
 
-    def _take_role_soon(self, partition: Partition) -> None:
+    def _lead_after_restart(self, partition: Partition) -> None:
         self._due.setdefault(partition, _Due.ROLE)
+        self._restarted.append(partition)
         self._catch_up_soon()
 
     def _catch_up_soon(self) -> None:
@@ -329,13 +331,23 @@ class Replicas:
 
     def _catch_up_all(self) -> Work[None]:
         try:
-            while self._due:
+            while self._due or self._restarted:
                 for some in slices(list(self._due), ROLE_WEIGHT):
                     yield PAUSE
                     for partition in some:
                         self._caught_up(partition)
+                self._announce_restarted()
         finally:
             self._catches_up = False
+
+    def _announce_restarted(self) -> None:
+        """Serve the followers that have fetched during a restart: their fetches wait for a change of the state."""
+        restarted, self._restarted, change = self._restarted, [], Change()
+        for partition in restarted:
+            if (topic := self._state.topics_by_id.get(partition.topic_id)) is not None:
+                change.partitions_changed.append((topic, partition.tp.partition))
+        if change.partitions_changed and self.replicator is not None:
+            self.replicator.apply(change)
 
     def _caught_up(self, partition: Partition) -> Partition | None:
         """Do what is due for a partition. Return it, or None if it was removed."""
@@ -492,6 +504,7 @@ class Replicas:
             self._deadline_timer.cancel()
             self._deadline_timer = None
         self._due.clear()
+        self._restarted.clear()
         if self.tiering is not None:
             self.tiering.stop()
         self.note_watermarks()

@@ -1,12 +1,21 @@
 """Local and total retention of tiered topics, and leaders whose logs do not continue the archive."""
 
-from contextlib import contextmanager
-
 import pytest
 
 from kbroker.bucket.archive import manifest
+from kbroker.cooperative import sleep
+from kbroker.tiering import log_restart
 from tests.sim.backups import saved, write
-from tests.sim.tiered import archive_of, archived, numbered, offloaded, partition_of, tiered
+from tests.sim.tiered import (
+    archive_of,
+    archived,
+    elect_uncleanly,
+    numbered,
+    offloaded,
+    partition_of,
+    tiered,
+    two_replicas,
+)
 
 BATCH_BYTES = 170
 
@@ -110,21 +119,6 @@ def test_switching_off_moves_the_start_to_the_local_one_and_switching_on_seals_f
         assert numbered(20, 9) == sim.wait(sim.client.values("t"))
 
 
-@contextmanager
-def two_replicas():
-    configs = {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
-    with tiered(5, configs=configs, replicas=[[3, 4]]) as sim:
-        write(sim, *numbered(2))
-        sim.stop(sim[4])
-        yield sim
-
-
-def elect_uncleanly(sim, former, new):
-    former.kill()
-    sim.start(new)
-    sim.until(lambda: new.node.partitions.hosted("t", 0).is_leader)
-
-
 def test_an_unclean_leader_with_a_short_log_goes_on_at_the_end_of_the_archive():
     with two_replicas() as sim:
         offloaded(sim, *numbered(10, 2))
@@ -158,3 +152,26 @@ def test_a_single_broker_that_has_lost_the_folder_still_serves_the_archive():
 
         assert sim.wait(sim.client.produce("t", 0, b"new")) >= 9
         assert [*numbered(9), b"new"] == sim.wait(sim.client.values("t"))
+
+
+@pytest.mark.slow
+def test_a_follower_that_has_fetched_during_the_restart_of_its_leaders_log_is_served(monkeypatch):
+    restart_log = log_restart.restart_log
+
+    def slowly(context, *others):
+        yield sleep(context.clock, 10)
+        yield from restart_log(context, *others)
+
+    monkeypatch.setattr(log_restart, "restart_log", slowly)
+    with two_replicas() as sim:
+        offloaded(sim, *numbered(10, 2))
+        sim[3].kill()
+        sim.start(sim[4])
+        sim.until(lambda: sim.newest.state.topics["t"].partitions[0].leader == 4)
+        sim.start(sim[3])
+        assert not partition_of(sim).is_leader
+
+        sim.until(lambda: partition_of(sim).is_leader)
+        sim.run(3)
+
+        assert {3, 4} == set(sim.newest.state.topics["t"].partitions[0].isr)
