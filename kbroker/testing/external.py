@@ -250,6 +250,7 @@ class ExternalBroker(Contents):
         offset = self._offset(topic, index, EARLIEST, leaders, level)
         end = self._offset(topic, index, LATEST, leaders, level)
         found: list[Record] = []
+        deadline = time.monotonic() + ANSWER_SECONDS_MAX
         while offset < end:
             asked = FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
             request = FetchRequest(
@@ -263,6 +264,13 @@ class ExternalBroker(Contents):
                 topic, index, leaders, request, FETCH, lambda answer: answer.responses[0].partitions[0]
             )
             batches = split_batches(memoryview(bytes(part.records or b"")), cut_tail=True)
+            if batches:
+                deadline = time.monotonic() + ANSWER_SECONDS_MAX
+            elif time.monotonic() >= deadline:
+                raise TimeoutError(
+                    f"offset {offset} of {topic}-{index} has not arrived within {ANSWER_SECONDS_MAX:g} s: "
+                    "if the topic is tiered, check its bucket"
+                )
             aborted = aborted_batches(batches, aborted_in(part))
             for batch in batches:
                 if not batch.is_control and batch.base_offset not in aborted:

@@ -8,7 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from kbroker.bucket import layout
+from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.bucket.restore.points import time_text
+from kbroker.bucket.store import BucketUnavailable
+from kbroker.cli.restore import target
 from kbroker.cluster import snapshot
 from tests.support.inside import Broker
 from tests.support.mirrors import run, values
@@ -67,6 +70,21 @@ def test_a_topic_without_local_records_is_restored_by_time_and_only_once(saved, 
 
         assert "nothing is changed" in restore(broker, saved.folder, "--at", saved.offloaded_at).stdout
         assert (VALUES, 8) == (values(broker), broker.produce("t", "new")[0].offset)
+
+
+def test_a_restored_topic_is_not_taken_for_another_while_its_bucket_is_down(saved, tmp_path, monkeypatch):
+    def fail(store, block):
+        raise BucketUnavailable("down")
+
+    monkeypatch.setattr(target, "FETCH_WAIT_MS", 1)
+    with with_bucket(tmp_path) as broker:
+        restore(broker, saved.folder, "--at", saved.offloaded_at)
+        await_offloaded(broker)
+        monkeypatch.setattr(ArchiveStore, "read_block", fail)
+
+        again = restore(broker, saved.folder, "--at", saved.offloaded_at, code=1)
+
+        assert "t may be restored already" in again.stderr
 
 
 def test_a_cluster_without_a_bucket_takes_only_an_untiered_copy(saved):

@@ -12,6 +12,7 @@ from kbroker.client import consumer, log_reader
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
+from kbroker.testing import external
 from tests.support.console import Visitor, console
 from tests.support.inside import Broker
 from tests.support.raw_client import address_of
@@ -137,6 +138,17 @@ def test_browsing_fails_rather_than_skip_records_that_do_not_arrive(broker, monk
 
     with pytest.raises(ClientError, match="offset 0 of events-0 is tiered, and has not arrived"):
         asyncio.run(browse())
+
+
+@pytest.mark.usefixtures("bucket_responds")
+def test_an_external_broker_gives_up_on_records_that_do_not_arrive(broker, monkeypatch):
+    monkeypatch.setattr(external, "ANSWER_SECONDS_MAX", 3)
+
+    with (
+        external.ExternalBroker(broker.bootstrap_servers) as outside,
+        pytest.raises(TimeoutError, match="offset 0 of events-0"),
+    ):
+        outside.records("events")
 
 
 def test_the_console_shows_remote_records_their_size_and_a_stall(broker, tmp_path):

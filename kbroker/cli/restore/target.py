@@ -17,6 +17,7 @@ from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import TopicError, raise_error
+from kbroker.client.tiers import may_be_remote
 from kbroker.client.topic_writer import TopicWriter
 from kbroker.cluster import restored_state
 from kbroker.cluster.names import restored_name
@@ -81,8 +82,15 @@ async def _has_batch(cluster: Cluster, there: TopicWriter, partition: int, batch
     request = FetchRequest(
         max_wait_ms=FETCH_WAIT_MS, min_bytes=1, topics=[FetchTopic(topic=there.name, partitions=[asked])]
     )
-    answer = await (await cluster.leader(there.name, partition)).ask(request, newest=12)
-    found = split_batches(memoryview(answer.responses[0].partitions[0].records or b""), cut_tail=True)[:1]
+    leader = await cluster.leader(there.name, partition)
+    part = (await leader.ask(request, newest=12)).responses[0].partitions[0]
+    found = split_batches(memoryview(part.records or b""), cut_tail=True)[:1]
+    is_empty = not (found or part.error_code)
+    if is_empty and await may_be_remote(leader, (there.name, partition), batch.last_offset):
+        raise Failure(
+            f"{there.name} may be restored already, but its tiered records do not arrive from the cluster's bucket. "
+            "Nothing is changed: run the command again, or see the leader's log"
+        )
     return any(
         (each.base_offset, each.max_timestamp, each.records)
         == (batch.base_offset, batch.max_timestamp, batch.records)
