@@ -14,7 +14,16 @@ from kbroker.tiering import cache, finder, reads
 from tests.sim.backups import write
 from tests.sim.client import records_in
 from tests.sim.runs.sharers import GROUP, SimSharer
-from tests.sim.tiered import archive_of, numbered, offloaded, partition_of, store_of, tiered
+from tests.sim.tiered import (
+    archive_of,
+    elect_uncleanly,
+    numbered,
+    offloaded,
+    partition_of,
+    store_of,
+    tiered,
+    two_replicas,
+)
 from tests.sim.transactional import Scene, read_committed
 from tests.support.raw_share import REJECT, TAKES_LETTERS, configure_request, letters_to
 
@@ -233,6 +242,7 @@ def test_readers_of_many_partitions_all_finish_within_small_budgets(monkeypatch,
     monkeypatch.setattr(reads, "BLOCKS_BYTES_MAX", 4 * cache.ENTRY_BYTES_MIN)
     monkeypatch.setattr(reads, "MANIFESTS_BYTES_MAX", cache.ENTRY_BYTES_MIN)
     monkeypatch.setattr(finder, "EXCERPTS_BYTES_MAX", 20_000)
+    monkeypatch.setattr(finder, "EXCERPT_BYTES_MAX", 0)
 
     async def read(client, first):
         values = {(first + index) % partitions: [] for index in range(partitions)}
@@ -400,6 +410,19 @@ def test_a_share_group_discards_no_record_while_the_bucket_is_down(sim, reset):
     sim.store.faults.clear()
 
     assert list(range(20)) == acquired(sim, member)
+
+
+@pytest.mark.slow
+def test_a_share_group_goes_on_after_its_leaders_log_is_restarted_at_the_archives_end():
+    with two_replicas(SHARING) as sim:
+        offloaded(sim, *numbered(10, 2))
+        member = sharer(sim)
+        assert acquired(sim, member)
+
+        elect_uncleanly(sim, sim[3], sim[4])
+
+        assert sim[4].lines("log restarted at its archive's end")
+        assert list(range(9)) == acquired(sim, member)
 
 
 def test_a_share_fetch_gets_an_error_for_a_lost_object(sim):

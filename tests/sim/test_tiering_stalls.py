@@ -5,6 +5,7 @@ from kbroker.protocol.messages.own import DescribeTiersRequest
 from tests.sim.backups import write
 from tests.sim.tiered import archive_of, numbered, offloaded, partition_of, tiered
 from tests.sim.transactional import SimProducer
+from tests.support.acls import AUTHORIZER, allow, creating
 
 
 def tiers(sim):
@@ -87,3 +88,24 @@ def test_a_topic_whose_copying_is_disabled_does_not_stall():
         sim.run(5)
 
         assert (2, 0) == (len(partition_of(sim).log.segments), tiers(sim).unsealed_ms)
+
+
+def test_tiers_need_describe_on_their_topic_and_the_cause_of_a_stall_needs_it_on_the_cluster():
+    def store(*acls):
+        sim.wait(sim.client.call(creating(*acls), lambda response: response.results[0]))
+
+    def described(topics):
+        found = sim.wait(sim.client.ask(sim[0], DescribeTiersRequest(topics=topics))).topics
+        return [(each.name, part.is_stalled, bool(part.reason)) for each in found for part in each.partitions]
+
+    with tiered(options=AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}) as sim:
+        sim.wait(sim.wait(SimProducer(sim.client, "open").init()).send("t", 0, b"undecided"))
+        write(sim, *numbered(4))
+        sim.run(5)
+        assert [("t", True, True)] == described(None)
+
+        store(allow("ALL", "TOPIC", "t", user="another"))
+        assert ([], []) == (described(None), described(["t"]))
+
+        store(allow("DESCRIBE", "TOPIC", "t", user="*"), allow("ALL", "CLUSTER", user="another"))
+        assert [("t", True, False)] == described(["t"])
