@@ -124,9 +124,7 @@ class Summary(Struct, frozen=True, array_like=True):
     # Versions before 0.12 have noted neither of these.
     running_ms: int = -1  # the `RunningTime` when the offset snapshot began
     is_consistent: bool = False  # the end offsets fit together, even if some entries lack records
-    archived_bytes: int = (
-        0  # of tiered partitions' archives. Those still on the disks are in `data_bytes` too
-    )
+    archived_bytes: int = 0  # of archives. Those still on the disks are in `data_bytes` too
 
     @property
     def ages_from_ms(self) -> int:

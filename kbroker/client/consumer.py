@@ -85,9 +85,8 @@ class Consumer:
         self._isolation = isolation
         self._asked = dict(positions)  # the next offset to be asked for
         self._on_stall = on_stall
-        self._empty_since: dict[
-            Place, float
-        ] = {}  # although it has records; infinite once that is looked into
+        # The first empty response of each partition that has records; infinite once the stall is reported.
+        self._empty_since: dict[Place, float] = {}
         self._ready: asyncio.Queue[tuple[Chunk | Gap | Exception, _Answer | None]] = asyncio.Queue()
 
     async def read(self) -> AsyncGenerator[Chunk | Gap, None]:

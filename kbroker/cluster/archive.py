@@ -32,9 +32,7 @@ class Archive(Struct, frozen=True, array_like=True, gc=False):
     partition: int
     start: int = 0
     end: int = 0
-    start_position: int = (
-        0  # of the first block; lower after a DeleteRecords, until retention has looked it up
-    )
+    start_position: int = 0  # of the first block; lower after DeleteRecords, until retention looks it up
     end_position: int = 0
     last_epoch: int = -1  # the leader epoch of the record before `end`
     max_timestamp: int = -1  # no record has a higher one

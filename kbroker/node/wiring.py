@@ -26,7 +26,7 @@ from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import LogMaintenance
 from kbroker.replication.replicas import Replicas
 from kbroker.retention.disk_retention import DiskRetention
-from kbroker.retention.survey import OFFLOAD_PERCENT
+from kbroker.retention.survey import offload_percent
 from kbroker.seams import Clock
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.fetch_sessions import FetchSessions
@@ -206,7 +206,7 @@ def _is_above_share(disk_retention: DiskRetention) -> bool:
         space = disk_retention.survey.space()
     except OSError:  # the directory is gone, which fails it soon
         return False
-    return space.room_bytes(space.share_percent if space.has_share else OFFLOAD_PERCENT) < 0
+    return space.room_bytes(offload_percent(space)) < 0
 
 
 def _authorizer(settings: Settings, state: ClusterState, clock: Clock) -> Authorizer | None:

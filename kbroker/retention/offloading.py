@@ -27,11 +27,11 @@ from kbroker.replication.replicas import Replicas
 from kbroker.retention import reasons
 from kbroker.retention.deletions import Deletions, release_deleted
 from kbroker.retention.survey import (
-    OFFLOAD_PERCENT,
     Backup,
     Deletable,
     Survey,
     is_sealing,
+    offload_percent,
     sealed_bytes,
     sealed_end,
 )
@@ -168,7 +168,7 @@ class Offloading:
 
 
 def _excess_bytes(space: Usage) -> int:
-    return -space.room_bytes(space.share_percent if space.has_share else OFFLOAD_PERCENT)
+    return -space.room_bytes(offload_percent(space))
 
 
 def _sealed_segments(partition: Partition, now_ms: int, bytes_max: int) -> list[Old]:

@@ -243,6 +243,11 @@ class Survey:
                 yield 0
 
 
+def offload_percent(space: Usage) -> int:
+    """Return the share of a disk above which sealed segments go."""
+    return space.share_percent if space.has_share else OFFLOAD_PERCENT
+
+
 def sealed_end(partition: Partition) -> int:
     """Return the offset below which a replica's records need no local copy (rule T1)."""
     return 0 if partition.tier is None else min(partition.tier.archive.end, partition.log.flushed)

@@ -10,7 +10,7 @@ import sys
 
 from kbroker.cluster.moves.room import Usage
 from kbroker.retention.feedback import Reading
-from kbroker.retention.survey import OFFLOAD_PERCENT
+from kbroker.retention.survey import offload_percent
 from kbroker.storage.directory import LogDirectory
 
 # They get this part of the space beyond the share. The rest is for the records that arrive during a step.
@@ -32,7 +32,7 @@ class TemporaryFiles:
 
     def limit(self, space: Usage, *, offloads: bool) -> None:
         """Fit the files' largest size to a disk and its share. A disk that `offloads` always has a share."""
-        percent = space.share_percent if space.has_share else OFFLOAD_PERCENT
+        percent = offload_percent(space)
         beyond_bytes = space.total_bytes * (100 - percent) // 100
         size_bytes = max(beyond_bytes // BEYOND_SHARE_PARTS, space.total_bytes // DISK_PARTS_MAX)
         self._directory.limit_journal(size_bytes if space.has_share or offloads else sys.maxsize)

@@ -19,7 +19,9 @@ from kbroker.errors import NotLoaded
 from kbroker.seams import Clock, Timer
 from kbroker.tiering.cache import IDLE_SECONDS, THREADS, LoadCache
 
+# An excerpt has up to so many blocks and bytes, and one block at least.
 EXCERPT_BLOCKS = 32
+EXCERPT_BYTES_MAX = 24 << 10
 # Beyond these limits, the excerpts that were used least recently are dropped.
 EXCERPTS_BYTES_MAX = 3 << 20
 EXCERPTS_PER_PARTITION_MAX = 128
@@ -103,9 +105,7 @@ class BlockFinder:
                 found = yield from self._manifest(key, ref)
             at = count_below(found.blocks, offset)
             blocks = found.blocks[at : at + EXCERPT_BLOCKS]
-            while (weight := memory_bytes(Manifest(blocks=blocks))) > EXCERPTS_BYTES_MAX // 128 and blocks[
-                1:
-            ]:
+            while (weight := memory_bytes(Manifest(blocks=blocks))) > EXCERPT_BYTES_MAX and blocks[1:]:
                 blocks = blocks[: len(blocks) // 2]  # they have many aborted transactions
             self._keep(_Excerpt(of, offset, blocks[-1].end if blocks else archive.end, blocks, weight))
         except BucketError:

@@ -56,9 +56,8 @@ class TierRetention:
     def _offload(self, archive: Archive, now_ms: int, *, urgent: bool) -> None:
         log, config, watermark = self._partition.log, self._partition.config, self._partition.high_watermark
         if (start := min(archive.start, watermark)) > log.start:
-            log.delete_before(
-                start, lambda error: None
-            )  # the log reports a failure, and the archive has the start
+            # The log reports a failure, and the archive has the start.
+            log.delete_before(start, lambda error: None)
         local = _limits(
             config.retention_ms if config.local_retention_ms == AS_TOTAL else config.local_retention_ms,
             config.retention_bytes

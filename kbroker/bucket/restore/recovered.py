@@ -48,12 +48,8 @@ class Outcome:
     problem: str = ""  # why the newest point may be another one
     needs_new_prefix: bool = False
     taken: list[TopicPartition] = field(default_factory=list)  # their archives are now the point's
-    unknown: list[TopicPartition] = field(
-        default_factory=list
-    )  # have archives in the point; the state lacks them
-    deleted: list[TopicPartition] = field(
-        default_factory=list
-    )  # have archives in the state; the point lacks them
+    unknown: list[TopicPartition] = field(default_factory=list)  # archived in the point, and not in the state
+    deleted: list[TopicPartition] = field(default_factory=list)  # archived in the state, and not in the point
 
     @property
     def needs_force(self) -> bool:

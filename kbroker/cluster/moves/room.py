@@ -30,9 +30,7 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
     share_percent: int = -1
     deletable_bytes: int = 0  # of the segments that the share may delete now
     volume: str = ""  # equal for brokers on one volume; empty if it is not known
-    sealed: dict[
-        str, dict[int, int]
-    ] = {}  # the parts of `sizes` that archives have; `free_bytes` includes them
+    sealed: dict[str, dict[int, int]] = {}  # the archived parts of `sizes`; `free_bytes` includes them
 
     @property
     def has_share(self) -> bool:
