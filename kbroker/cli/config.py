@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -240,6 +241,28 @@ async def change(
         await alter()
     except KafkaError as error:
         raise with_cure(error, setting, clearing="to have its default say --unset {}") from None
+    if resource == admin.TOPIC:
+        await _warn_of_consent(cluster, name, changes[name])
+
+
+async def _warn_of_consent(cluster: Cluster, topic: str, changed: Mapping[str, str | None]) -> None:
+    """Warn if a topic is tiered again, and still has the consent from when it was switched off."""
+    from kbroker.cli.proposals import command_line
+    from kbroker.client import admin
+    from kbroker.config.tiering import DELETE_ON_DISABLE, is_tiered
+    from kbroker.errors import KafkaError
+
+    if not is_tiered(changed) or DELETE_ON_DISABLE in changed:
+        return
+    with suppress(KafkaError):  # the change is made
+        found = await admin.describe_configs(cluster, admin.TOPIC, topic, [DELETE_ON_DISABLE])
+        if any(each.value == "true" for each in found):
+            unset = command_line("config", "set", "topic", topic, "--unset", DELETE_ON_DISABLE)
+            click.echo(
+                f"warning: {DELETE_ON_DISABLE} is still true, so a tool that replaces the topic's configs can delete "
+                f"its tiered records. To prevent that: {unset}",
+                err=True,
+            )
 
 
 def confirm_losses(session: Session, losses: Iterable[str]) -> None:

@@ -184,3 +184,11 @@ def test_the_restore_of_a_topic_that_was_switched_off_points_to_earlier_points(c
     done = cli("backup", "restore", f"file://{tmp_path}/first", "--topic", "events", "--as", "copy")
 
     assert "only earlier points have its older records" in done.err
+
+
+def test_tiering_a_topic_again_warns_of_the_consent_that_is_left(cli):
+    change = "config", "set", "topic", "events"
+    assert "warning" not in cli(*change, "remote.storage.enable=true").err
+    cli(*change, "remote.storage.enable=false", "remote.log.delete.on.disable=true")
+
+    assert "--unset remote.log.delete.on.disable" in cli(*change, "remote.storage.enable=true").err
