@@ -15,7 +15,7 @@ from kbroker.cli.restore import target
 from kbroker.cluster import snapshot
 from tests.support.inside import Broker
 from tests.support.mirrors import run, values
-from tests.support.tiered_brokers import TIERED, await_offloaded, with_bucket
+from tests.support.tiered_broker import TIERED_SMALL, await_offloaded, with_bucket
 
 pytestmark = pytest.mark.slow
 
@@ -32,7 +32,9 @@ def saved(tmp_path_factory):
     """The bucket of a topic that starts within a batch. After `offloaded_at` it stops sealing, and gets one record."""
     folder = tmp_path_factory.mktemp("bucket")
     with with_bucket(folder, {"log.retention.ms": -1}) as broker:
-        broker.create_topic("t", 1, {name: value for name, value in TIERED.items() if name != "retention.ms"})
+        broker.create_topic(
+            "t", 1, {name: value for name, value in TIERED_SMALL.items() if name != "retention.ms"}
+        )
         broker.produce("t", "deleted", VALUES[0])
         for value in VALUES[1:]:
             broker.produce("t", value)
@@ -60,7 +62,7 @@ def test_a_topic_gets_its_archive_its_local_records_and_its_configs_despite_othe
 
         assert [*VALUES, "local"] == values(broker)
         former = {"cleanup.policy": "delete", "local.retention.ms": "-1", "remote.log.copy.disable": "true"}
-        assert TIERED | former == overrides(broker)
+        assert TIERED_SMALL | former == overrides(broker)
 
 
 def test_a_topic_without_local_records_is_restored_by_time_and_only_once(saved, tmp_path):
@@ -125,10 +127,10 @@ def test_borrowed_objects_are_read_from_the_former_prefix(saved, without_manifes
 
 def test_a_file_with_a_tiered_topic_needs_a_bucket_except_for_development(tmp_path):
     file = tmp_path / "cluster.json"
-    file.write_text(json.dumps({"topics": [{"name": "t", "configs": TIERED}]}))
+    file.write_text(json.dumps({"topics": [{"name": "t", "configs": TIERED_SMALL}]}))
     with Broker() as broker:
         assert "Set kbroker.bucket.url" in run(broker, "apply", file, code=None).stderr
 
         assert "the cluster has no bucket" in run(broker, "apply", file, "--dev").stderr
 
-        assert TIERED.keys() - {"remote.storage.enable"} == overrides(broker).keys()
+        assert TIERED_SMALL.keys() - {"remote.storage.enable"} == overrides(broker).keys()

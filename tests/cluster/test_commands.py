@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from kbroker.cluster import commands as c
+from kbroker.cluster.archive import Archive, ObjectRef, Seal, Trim
 from kbroker.config import ConfigOp
 from kbroker.model import Endpoint
 
@@ -64,6 +65,10 @@ EXAMPLES = [
     c.ReportRestored(0, 3),
     c.BeginPoint(7, b"token", "s3://bucket/prefix", is_first=False),
     c.AdoptPoint(7, b"token", 1_700_000_000_000, is_whole=True),
+    c.AdoptPoint(2, b"token", 5, True, (Seal(3, Archive(ID, 0, 0, 9, manifest=ObjectRef("name", 80, 7))),)),
+    c.EnableTiering(),
+    c.TrimArchives([Trim(ID, 0, 3, 5, 100)]),
+    c.EndBorrowing("s3://bucket/new", ("s3://bucket/prefix",)),
     c.SweepPoints("s3://bucket/prefix", 5, 3, 1_700_000_000_000),
     c.NoteLosses([c.Loss(ID, 3, 10, 20)]),
     c.NoteLostPartitions([c.LostPartition(ID, 3, 1, "s3://bucket/prefix", 7, False, 100)]),

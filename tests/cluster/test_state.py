@@ -46,7 +46,9 @@ def change(type, name, *ops, replace=False):
 def test_each_command_has_one_owner():
     owned = [kind for part in ClusterState().parts for kind in part.handlers]
 
-    assert sorted(c.Command.__args__, key=str) == sorted([*owned, c.UseLevel, c.EnableNetworkAcls], key=str)
+    assert sorted(c.Command.__args__, key=str) == sorted(
+        [*owned, c.UseLevel, c.EnableNetworkAcls, c.EnableTiering], key=str
+    )
 
 
 def test_the_first_forming_gives_the_cluster_its_id():

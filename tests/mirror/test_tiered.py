@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.mirrors import begin, run, transactional, values
-from tests.support.tiered_brokers import TIERED, await_offloaded, with_bucket
+from tests.support.tiered_broker import TIERED_SMALL, await_offloaded, with_bucket
 from tests.support.waiting import LIMIT_S
 
 pytestmark = pytest.mark.slow
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def old(tmp_path):
     with with_bucket(tmp_path / "old") as broker:
-        broker.create_topic("t", 1, TIERED)
+        broker.create_topic("t", 1, TIERED_SMALL)
         yield broker
 
 
@@ -24,7 +24,7 @@ def new(tmp_path):
 
 @pytest.mark.long
 def test_a_copy_is_offloaded_while_it_follows_and_is_promoted_with_all_records(old, new, mirror):
-    new.create_topic("t", 1, TIERED)
+    new.create_topic("t", 1, TIERED_SMALL)
     for value in "abcd":
         old.produce("t", value)
     producer = transactional(old, "paying")

@@ -270,6 +270,7 @@ def test_every_dynamic_option_that_is_no_topics_has_a_test_of_its_effect() -> No
         "group.share.assignment.interval.ms",  # tests/share/test_queues.py
         "kbroker.cluster.voter.count",  # tests/sim/test_voter_policy.py
         "kbroker.cluster.voter.auto.enable",
+        "remote.log.manager.fetch.max.bytes.per.second",  # tests/sim/test_tiering_reads.py
         "kbroker.demotion.enable",  # tests/cluster/test_demotions.py
         "kbroker.retention.disk.percent",  # tests/sim/test_disk_retention.py
         "kbroker.retention.disk.min.age.ms",

@@ -118,7 +118,11 @@ def _arguments() -> argparse.Namespace:
     )
     add("--overload", action="store_true", help="no faults, but more records than the disks can write")
     add("--retention", action="store_true", help="small disks at their share, beside moves and a rebuild")
-    add("--tiering", action="store_true", help="tiered topics under faults, then a restore or a second cluster")
+    add(
+        "--tiering",
+        action="store_true",
+        help="tiered topics under faults, then a restore or a second cluster",
+    )
     add("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
     given = parser.parse_args()
     if min(given.seeds, given.jobs) < 1:

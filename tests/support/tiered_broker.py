@@ -1,8 +1,10 @@
 """An embedded broker whose bucket is a folder, and a topic whose records are there alone."""
 
+from tests.support.inside import Broker
 from tests.support.waiting import eventually
 
 TIERED = {"remote.storage.enable": "true", "retention.ms": "-1", "local.retention.ms": "1"}
+TIERED_SMALL = TIERED | {"internal.segment.bytes": "300"}
 
 
 def tiering_options(folder):
@@ -12,6 +14,21 @@ def tiering_options(folder):
         "kbroker.bucket.interval.ms": 200,
         "log.retention.check.interval.ms": 100,
     }
+
+
+def with_bucket(folder, options=None):
+    timing = {"kbroker.bucket.interval.ms": 1000, "log.initial.task.delay.ms": 100}
+    return Broker(tiering_options(folder) | timing | (options or {}))
+
+
+def await_offloaded(broker, topic="t"):
+    """Wait until a partition has records, and none of them on the disk."""
+
+    def is_offloaded(node):
+        log = node.partitions.hosted(topic, 0).log
+        return log.start == log.end > 0
+
+    eventually(lambda: broker.call(is_offloaded))
 
 
 def offload(broker, topic, *values, partition=0):
