@@ -154,7 +154,12 @@ class OwnPoints:
             urls.append(own)
             summary = foreign.summary
             if same_cluster_id(summary.cluster_id, state.cluster_id) and summary.number > state.backup.newest:
-                hint += ". If these disks are an older copy, stop the brokers and run `kbroker recover` first"
+                hint += (
+                    ". If these disks are an older copy, stop the brokers and run `kbroker recover` first. "
+                    "If they are the original, stop the copy now and then change the prefix: once the copy has run "
+                    "for its kbroker.bucket.keep.ms, its sweep can make this cluster's tiered records unreadable, "
+                    f"and only `kbroker recover --bucket {own}` brings them back, as the copy has them"
+                )
         if listed := " and ".join(filter(None, dict.fromkeys(urls))):
             hint += f". Do not empty {listed}: the only copy of tiered records may be there"
         return hint

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import groupby
 from pathlib import Path
 from random import SystemRandom
 from typing import Any
@@ -59,7 +61,8 @@ _WITHOUT_BUCKET = (
 )
 _NEW_PREFIX = """\
 Set kbroker.bucket.url to a new, empty prefix on every broker, or no further records are tiered.
-Delete nothing under the old prefix until `kbroker backup now` succeeds: it has the only copy of tiered records."""
+Delete nothing under the old prefix until `kbroker backup now` succeeds: it has the only copy of tiered records.
+Before you delete it, restore what the replicas lack: the topics listed above, and later records of untiered ones."""
 
 
 @click.command()
@@ -126,7 +129,9 @@ def recover(
         _describe_tiers(tiers)
         objection = None if drill or force else _ask_old_brokers(found, login)
         if tiers.needs_force and not (force or objection):
-            objection = f"the newest restore point is not known. {_WITHOUT_BUCKET}"
+            objection = (
+                printable(tiers.conflict) or f"the newest restore point is not known. {_WITHOUT_BUCKET}"
+            )
         if dry_run:
             if objection:
                 click.echo(f"\nA recovery would be refused now: {objection}")
@@ -260,6 +265,22 @@ def _describe_tiers(tiers: recovered.Outcome) -> None:
         tiers.unknown,
     )
     _list("Deleted since, so the bucket may lack their records. Delete these topics again", tiers.deleted)
+    if tiers.conflict:
+        click.echo(f"- Conflict: {printable(tiers.conflict)}.")
+    _list_unsealed(tiers.unsealed)
+
+
+def _list_unsealed(unsealed: list[recovered.Unsealed]) -> None:
+    if unsealed:
+        click.echo(
+            "- In that point, but not sealed. Unless a surviving replica has these records, their offsets are given out\n"
+            "  again. Once the cluster runs, each command restores a copy of the topic that has them:"
+        )
+    for (url, point, topic), ranges in groupby(unsealed, lambda each: (each.url, each.point, each.tp.topic)):
+        for each in ranges:
+            click.echo(f"    {printable(str(each.tp))}: offsets {each.offsets[0]}-{each.offsets[-1]}")
+        words = url, "--topic", topic, "--point", str(point), "--as", f"{topic}-restored"
+        click.echo(f"      kbroker backup restore {printable(shlex.join(words))}")
 
 
 def _list(what: str, partitions: list[TopicPartition]) -> None:

@@ -16,6 +16,9 @@ from uuid import UUID
 from msgspec import Struct
 from msgspec.structs import replace
 
+# In place of the CRC of a batch that is absent, or that compaction has changed.
+NO_CRC = -1
+
 
 class ObjectRef(Struct, frozen=True, array_like=True, gc=False):
     """A complete object in the bucket, with what a reader checks it by."""
@@ -37,6 +40,7 @@ class Archive(Struct, frozen=True, array_like=True, gc=False):
     last_epoch: int = -1  # the leader epoch of the record before `end`
     max_timestamp: int = -1  # no record has a higher one
     manifest: ObjectRef | None = None
+    last_crc: int = NO_CRC  # of the batch before `end`: copies of a disk give out the same epochs
 
     @property
     def key(self) -> tuple[UUID, int]:

@@ -170,7 +170,9 @@ class PartitionTier:
     def may_lead(self) -> bool:
         """Tell whether the local log is known to continue the archive."""
         try:
-            return self._restarting_in is None and log_restart.continues(self._partition.log, self.archive)
+            return self._restarting_in is None and log_restart.continues(
+                self._partition.log, self.archive, self._context.state
+            )
         except (KafkaError, OSError, Damaged):  # the restart reports it, and compares again
             return False
 

@@ -108,13 +108,16 @@ def test_a_recovered_copy_outlasts_the_old_prefix_once_backup_now_has_succeeded(
 ):
     copy = shutil.copytree(written / "copy", tmp_path / "copy")
 
-    assert (
-        "a new, empty prefix" in cli("recover", "--data-dir", str(copy), "--yes", "--bucket", backup.url).out
-    )
+    out = cli("recover", "--data-dir", str(copy), "--yes", "--bucket", backup.url).out
+
+    assert "a new, empty prefix" in out
+    restore = out.partition("t-0: offsets 18-19\n")[2].splitlines()[0].split()[1:]
 
     with Broker(data_dir=copy, kbroker_bucket_url=f"{backup.url}-2") as broker:
         cli("backup", "now", "-b", broker.bootstrap_servers)
+        cli(*restore, "-b", broker.bootstrap_servers)
         shutil.rmtree(backup.folder)
+        assert numbered(20) == [each.value for each in broker.records("t-restored")]
         assert numbered(18) == [each.value for each in broker.records("t")]
 
 

@@ -230,8 +230,10 @@ class SimBroker:
         found, tiers = recovered.plan(
             self.disk, folder, self.node_id, open_bucket(url) if url else None, open_bucket
         )
+        # The broker's own URL is no typing error, even if it has no point yet.
+        force |= bucket is None and tiers.problem == f"{url} has no restore point" and not tiers.conflict
         if tiers.is_tiered and tiers.needs_force and not force:
-            raise StartError(tiers.problem)
+            raise StartError(tiers.conflict or tiers.problem)
         recovery.carry_out(self.disk, folder, found, self._random, is_drill=is_drill)
         return tiers
 

@@ -7,7 +7,7 @@ from kbroker.cluster import commands as c
 from kbroker.config.alter import SET, ConfigOp
 from kbroker.config.options import ResourceType
 from kbroker.errors import StartError
-from tests.sim.backups import RARELY, SWEEPING, ask, saved, swept, write
+from tests.sim.backups import RARELY, SWEEPING, ask, saved, status, swept, write
 from tests.sim.borrowing import SECOND, THIRD, copied, restart, restore
 from tests.sim.tiered import archive_of, numbered, offloaded, tiered
 from tests.sim.world.bucket import URL
@@ -79,6 +79,8 @@ def test_an_old_copy_that_starts_as_it_is_names_the_recovery():
         restart(sim, URL)
 
         assert "run `kbroker recover` first" in ask(sim).error_message
+        assert "stop the copy now" in status(sim).problem
+        assert "keep.ms" in status(sim).problem
 
 
 def test_a_log_from_before_the_switch_gets_tiering_and_the_longer_retention():
@@ -117,7 +119,7 @@ def test_the_prefix_that_the_brokers_used_last_is_read_and_else_the_one_in_the_l
         restart(sim, SECOND if has_points else URL)
         offloaded(sim, *numbered(20, 10))
 
-        recover(sim, copy, bucket=SECOND)
+        recover(sim, copy, bucket=SECOND, force=not has_points)
         restart(sim, THIRD)
 
         assert numbered(18) == copied(sim, THIRD)
@@ -220,3 +222,79 @@ def test_a_longer_default_of_retention_that_the_log_lacks_still_protects_the_arc
         sim.run(3)
 
         assert numbered(39) == values(sim)
+
+
+def start_old_copy(sim, url):
+    """Let the original restart and seal up to offset 18, and then start a copy from before."""
+    older_copy(sim)
+    sim.stop(sim[0])
+    copy = sim[0].copy_disk()
+    restart(sim, URL)
+    offloaded(sim, *numbered(20, 10))
+    if SWEEPING.items() <= sim[0].options.items():
+        swept(sim)
+    sim[0].kill()
+    sim[0].restore(copy)
+    restart(sim, url)
+
+
+def recover_in_place(sim, **flags):
+    if sim[0].running:
+        sim[0].kill()
+    return sim[0].recover(bucket=URL, **flags)
+
+
+def others(count):
+    return [b"other".rjust(100)] * count
+
+
+@pytest.mark.parametrize("count", [0, 3, 8, 15])
+def test_the_records_that_an_old_copy_took_in_the_epoch_of_the_original_are_put_aside(count):
+    with tiered() as sim:
+        start_old_copy(sim, URL)
+        write(sim, *others(count))
+
+        recover_in_place(sim)
+        restart(sim, SECOND)
+
+        assert numbered(18) == values(sim)
+        strays = [sim[0].read(each) for each in sim[0].files("*-stray/*")]
+        assert (count, count > 0) == (b"".join(strays).count(b"other"), bool(strays))
+
+
+def test_a_named_prefix_without_points_is_refused_although_the_one_in_the_log_has_some():
+    with tiered() as sim, pytest.raises(StartError, match=f"{THIRD} has no restore point"):
+        recover(sim, older_copy(sim), bucket=THIRD)
+
+
+def test_unsealed_records_and_the_new_prefix_are_named_by_a_second_recovery_too():
+    with tiered() as sim:
+        start_old_copy(sim, URL)
+
+        for found in recover_in_place(sim), recover_in_place(sim):
+            assert [(URL, found.newest[URL], ("t", 0), range(18, 20))] == found.unsealed
+            assert found.needs_new_prefix
+
+
+def test_a_copy_that_has_run_on_a_new_prefix_gets_the_archive_of_the_old_one():
+    with tiered(1, SWEEPING) as sim:
+        start_old_copy(sim, SECOND)
+        while sim[0].state.backup.newest <= max(filter(None, map(layout.point_number, sim.store.objects))):
+            before = sim[0].state.backup.newest
+            configure(sim, ("max.message.bytes", str(10_000 + before)))
+            sim.until(lambda before=before: sim[0].state.backup.newest > before, what="a point")
+
+        assert [("t", 0)] == recover_in_place(sim).taken
+        restart(sim, THIRD)
+
+        assert numbered(18) == copied(sim, THIRD)
+
+
+@pytest.mark.parametrize("count", [3, 15])
+def test_the_old_prefix_is_refused_once_a_copy_has_sealed_other_records_under_a_new_one(count):
+    with tiered() as sim:
+        start_old_copy(sim, SECOND)
+        offloaded(sim, *others(count))
+
+        with pytest.raises(StartError, match=f"of t-0 that {URL} lacks|{URL} ends before"):
+            recover_in_place(sim)

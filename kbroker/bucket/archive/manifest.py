@@ -20,8 +20,9 @@ from msgspec import Struct
 
 from kbroker.bucket import layout
 from kbroker.bucket.layout import DataName, Extent, Size
-from kbroker.cluster.archive import ObjectRef
+from kbroker.cluster.archive import NO_CRC, ObjectRef
 from kbroker.protocol.crc import crc32c
+from kbroker.protocol.records import DELETE_HORIZON
 from kbroker.seams import Buffer
 
 # The bytes of one ranged read: a usual Fetch takes as many of a partition. A larger batch is a block by itself.
@@ -34,6 +35,9 @@ INDEX_ABORTED = 12_000
 BATCH_HEAD = Packing(">qi11xi8xq")
 # The bytes of a batch that its length does not count.
 BATCH_PREFIX_BYTES = 12
+
+# Of a batch's header: CRC, attributes, last offset delta, record count.
+_BATCH_CONTENT = Packing(">17xIhi30xi")
 
 _MAGIC = b"KBMF"
 
@@ -127,6 +131,19 @@ def split(extent: Extent, data: Buffer, start: int, end: int) -> list[Block]:
     if first < at:
         close()
     return blocks
+
+
+def crc_before(batches: Buffer, end: int) -> int:
+    """Return the CRC of the batch that has the offset before `end`. NO_CRC where replicas may differ by compaction."""
+    at = 0
+    while at + _BATCH_CONTENT.size <= len(batches):
+        offset, length, delta, _ = BATCH_HEAD.unpack_from(batches, at)
+        if offset + delta + 1 >= end:
+            crc, attributes, _, count = _BATCH_CONTENT.unpack_from(batches, at)
+            is_as_written = count == delta + 1 and not attributes & DELETE_HORIZON
+            return int(crc) if offset < end and is_as_written else NO_CRC
+        at += BATCH_PREFIX_BYTES + length
+    return NO_CRC
 
 
 def count_for_index(blocks: Sequence[Block]) -> int:

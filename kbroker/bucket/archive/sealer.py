@@ -30,7 +30,7 @@ from kbroker.bucket.archive.transactions import Run, after_seal, runs_in
 from kbroker.bucket.layout import Extent, Key, PartitionEntry
 from kbroker.bucket.methods import OffsetRange
 from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
-from kbroker.cluster.archive import Archive, ObjectRef, Seal
+from kbroker.cluster.archive import NO_CRC, Archive, ObjectRef, Seal
 from kbroker.cooperative import Places, Queue, Steps, as_long_as, fan_out, in_thread
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Random, Threads
@@ -121,7 +121,7 @@ class Sealer:
         if archive.manifest is not None:
             old = yield in_thread(self._threads, self._store.read_manifest, archive.manifest)
         with self._noting_loss(archive.key):
-            found, runs, end = yield from self._read_back(due.entry, base, due.offsets.seal_to)
+            found, runs, end, last_crc = yield from self._read_back(due.entry, base, due.offsets.seal_to)
         start = base if archive.manifest is None else archive.start
         epochs = _epochs_of(old, due.partition.log.epochs, start, base, end)
         blocks = manifest.beyond(old.blocks, start) + (yield from self._completed(found, due))
@@ -140,6 +140,7 @@ class Sealer:
             end=end,
             end_position=archive.end_position + sum(each.size for each in found),
             last_epoch=epochs.last,
+            last_crc=last_crc,
             max_timestamp=newest,
             manifest=(yield from self._put(Manifest(indexes, blocks, tuple(epochs.pairs), *divided))),
         )
@@ -154,14 +155,15 @@ class Sealer:
 
     def _read_back(
         self, entry: PartitionEntry, base: int, limit: int
-    ) -> Steps[tuple[list[Block], list[Run], int]]:
-        """Return the blocks and runs from offset `base` on, and their end: `limit`, unless the time is over."""
+    ) -> Steps[tuple[list[Block], list[Run], int, int]]:
+        """Return the blocks and runs from offset `base` on, their end (`limit`, if time allows), and the last CRC."""
         extents: list[Extent] = yield in_thread(self._threads, _extents, self._bucket, entry, base, limit)
         blocks: dict[int, list[Block]] = {}
         runs: dict[int, list[Run]] = {}
+        crcs: dict[int, int] = {}
 
         def read(at: int) -> Steps[None]:
-            blocks[at], runs[at] = yield in_thread(
+            blocks[at], runs[at], crcs[at] = yield in_thread(
                 self._threads, _blocks_in, self._bucket, extents[at], base, limit
             )
 
@@ -175,7 +177,12 @@ class Sealer:
         yield fan_out(reads(), CHUNKS_AT_ONCE, self._queue)
         found = [block for at in range(len(blocks)) for block in blocks[at]]
         end = limit if len(blocks) == len(extents) else extents[len(blocks) - 1].end
-        return found, [run for at in range(len(runs)) for run in runs[at]], end
+        return (
+            found,
+            [run for at in range(len(runs)) for run in runs[at]],
+            end,
+            crcs.get(len(crcs) - 1, NO_CRC),
+        )
 
     def _completed(self, blocks: list[Block], due: Unsealed) -> Steps[tuple[Block, ...]]:
         """Return the blocks with their positions and their aborted transactions (rule T13)."""
@@ -213,9 +220,10 @@ def _extents(bucket: Bucket, entry: PartitionEntry, base: int, limit: int) -> li
     return [each for each in layout.extents_of(wanted, bucket.get) if each.base < limit]
 
 
-def _blocks_in(bucket: Bucket, extent: Extent, base: int, limit: int) -> tuple[list[Block], list[Run]]:
+def _blocks_in(bucket: Bucket, extent: Extent, base: int, limit: int) -> tuple[list[Block], list[Run], int]:
     data = read_checked(bucket, extent)
-    return manifest.split(extent, data, base, limit), runs_in(data, base, limit)
+    last_crc = manifest.crc_before(data, min(limit, extent.end))
+    return manifest.split(extent, data, base, limit), runs_in(data, base, limit), last_crc
 
 
 def _put_checked(bucket: Bucket, name: str, content: Manifest) -> ObjectRef:

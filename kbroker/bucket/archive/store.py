@@ -23,7 +23,7 @@ from kbroker.bucket.store import (
     ObjectDamaged,
     ObjectMissing,
 )
-from kbroker.cluster.archive import Archive, ObjectRef
+from kbroker.cluster.archive import NO_CRC, Archive, ObjectRef
 from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
 
 T = TypeVar("T")
@@ -69,6 +69,16 @@ class ArchiveStore:
             for index in manifest.beyond(root.indexes, archive.start):
                 yield from manifest.beyond(self.read_manifest(index.ref).blocks, archive.start)
             yield from manifest.beyond(root.blocks, archive.start)
+
+    def crc_before(self, archive: Archive, end: int, since: int) -> int:
+        """Return the CRC of the batch before offset `end`. NO_CRC if an offset from `since` to there is in no block."""
+        for block in self.blocks_of(archive.trimmed(since)):
+            if block.base > since:
+                break
+            if block.end >= end:
+                return manifest.crc_before(self.read_block(block), end)
+            since = block.end
+        return NO_CRC
 
     def read(self, get: Callable[[Bucket], bytes], *, skips_own: bool = False) -> bytes:
         """Return what `get` finds under the first prefix that has it. ObjectMissing only if all of them say so."""

@@ -6,6 +6,9 @@ cluster would delete the archive. So a tiered topic takes these configs from the
 
 A point that the state has begun is the recovered cluster's own, which goes on under its prefix. After any later point
 the prefix is foreign: the cluster needs a new one, and borrows from the old one (rule T11). Nothing is written here.
+
+An old copy of the disks that has run on a new prefix has counted points of its own, so numbers do not tell which side
+is later. The archives do: those of the named prefix are taken if they continue the state's, and refused otherwise.
 """
 
 from __future__ import annotations
@@ -15,13 +18,14 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from kbroker.bucket.archive.store import retried
-from kbroker.bucket.layout import Point
+from kbroker.bucket.archive.store import ArchiveStore, retried
+from kbroker.bucket.layout import Key, Point
 from kbroker.bucket.points import read_point, stored_numbers
 from kbroker.bucket.restore import archives, points
 from kbroker.bucket.store import Bucket, BucketError, BucketRefused, ObjectDamaged, ObjectMissing
 from kbroker.cluster import commands as c
 from kbroker.cluster import lineage, snapshot
+from kbroker.cluster.archive import NO_CRC, Archive
 from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.snapshot import Snapshot
@@ -38,6 +42,15 @@ _KEEPING = ("remote.", "local.retention.", RETENTION_SUSPENDED, *RETENTION_CONFI
 _ALL_BROKERS = ResourceType.BROKER, ""
 
 
+class Unsealed(NamedTuple):
+    """Offsets that a point has beyond a partition's archive. A recovery keeps them only where a replica has them."""
+
+    url: str
+    point: int
+    tp: TopicPartition
+    offsets: range
+
+
 @dataclass(slots=True)
 class Outcome:
     """The findings in the bucket, for the operator."""
@@ -46,7 +59,9 @@ class Outcome:
     is_tiered: bool = False  # the state or the point has a tiered topic
     newest: dict[str, int] = field(default_factory=dict)  # point of each prefix that was read; 0: it has none
     problem: str = ""  # why the newest point may be another one
+    conflict: str = ""  # why the point's archives and the state's cannot both be kept
     needs_new_prefix: bool = False
+    unsealed: list[Unsealed] = field(default_factory=list)
     taken: list[TopicPartition] = field(default_factory=list)  # their archives are now the point's
     unknown: list[TopicPartition] = field(default_factory=list)  # archived in the point, and not in the state
     deleted: list[TopicPartition] = field(default_factory=list)  # archived in the state, and not in the point
@@ -54,13 +69,15 @@ class Outcome:
     @property
     def needs_force(self) -> bool:
         """Whether the problem forbids a recovery. One without a sign of tiering does not depend on its bucket."""
-        return bool(self.problem) and (self.is_tiered or self.is_asked)
+        return bool(self.problem or self.conflict) and (self.is_tiered or self.is_asked)
 
 
 class _Found(NamedTuple):
     url: str
     point: Point
     state: Snapshot
+    archives: dict[Key, Archive]
+    store: ArchiveStore
 
 
 def plan(
@@ -79,15 +96,19 @@ def plan(
 
 def _take(state: ClusterState, found: _Found, outcome: Outcome) -> None:
     summary, saved = found.point.summary, state.saved()
-    is_lacking = summary.number > state.backup.newest
+    is_rival = _is_rival(found, state)
+    is_lacking = is_rival or summary.number > state.backup.newest
     outcome.is_tiered |= is_lacking and any(is_tiered(values) for *_, values in found.state.configs)
     if not outcome.is_tiered:
         return
     outcome.needs_new_prefix = is_lacking and not state.backup.is_own(summary.number, summary.token)
     floors = _merge(state, saved, found, outcome) if is_lacking else []
+    outcome.unsealed = _unsealed(found, state)
+    if is_rival:  # the topics that it lacks may be newer
+        outcome.deleted = []
     if any(each.manifest for each in saved.archives):
         if outcome.needs_new_prefix:
-            saved.backup = BackupProgress(newest=summary.number)
+            saved.backup = BackupProgress(newest=max(summary.number, state.backup.newest))
         urls = (
             found.url,
             *(found.state.former_urls if is_lacking else ()),
@@ -108,9 +129,17 @@ def _find(
     for url in filter(None, dict.fromkeys((given_url, progress.url))):
         try:
             bucket = given if given is not None and url == given_url else open_bucket(parse_bucket_url(url))
-            found = _newest_in(bucket, outcome)
-            if found is not None and _follows(found, state) and found.point.summary.number >= progress.newest:
+            found = _newest_in(bucket, open_bucket, outcome)
+            if found is None:
+                if url != progress.url:
+                    outcome.problem = outcome.problem or f"{url} has no restore point"
+            elif not _follows(found, state):
+                _note_earlier(found, state, outcome)
+            elif found.point.summary.number >= progress.newest or _is_rival(found, state):
+                _note_conflict(found, state, outcome)
                 return found
+            elif url != progress.url:
+                outcome.problem = outcome.problem or f"{url} ends before this log's point {progress.newest}"
         except BucketError as error:
             outcome.problem = outcome.problem or str(error)
     if outcome.problem or not outcome.is_tiered:
@@ -122,12 +151,89 @@ def _find(
     return None
 
 
-def _newest_in(bucket: Bucket, outcome: Outcome) -> _Found | None:
+def _has_more(found: _Found, state: ClusterState) -> bool:
+    """Tell whether a point has sealed records beyond the archive of a topic that the state tiers."""
+    return any(
+        each.manifest and each.end > state.archives.get(key, Archive(*key)).end
+        for key, each in found.archives.items()
+        if (topic := state.topics_by_id.get(each.topic_id)) is not None
+        and each.partition < len(topic.partitions)
+        and is_tiered(state.topic_config(topic.name))
+    )
+
+
+def _is_rival(found: _Found, state: ClusterState) -> bool:
+    """Tell whether another copy of the disks has gone on sealing under a prefix that the state has left."""
+    summary, progress = found.point.summary, state.backup
+    is_left = found.url in state.former_urls or summary.number <= progress.newest
+    is_own = found.url == progress.url or progress.is_own(summary.number, summary.token)
+    return is_left and not is_own and _has_more(found, state)
+
+
+def _note_conflict(found: _Found, state: ClusterState, outcome: Outcome) -> None:
+    """Look for sealed records that the archives of another prefix would replace."""
+    summary = found.point.summary
+    if found.url == state.backup.url or state.backup.is_own(summary.number, summary.token):
+        return
+    ids = {topic_id for _, topic_id, _ in found.state.topics}
+    for key, own in state.archives.items():
+        if own.manifest and own.topic_id in ids and not _is_continued(own, found, outcome):
+            outcome.conflict = (
+                f"this log has tiered records of {TopicPartition(state.topics_by_id[key[0]].name, key[1])} "
+                f"that {found.url} lacks. With --force, the archives there replace this log's, whose records "
+                f"only `kbroker backup restore {state.backup.url or 'URL'}` then brings back"
+            )
+            return
+
+
+def _is_continued(own: Archive, found: _Found, outcome: Outcome) -> bool:
+    theirs = found.archives.get(own.key)
+    if theirs is None or theirs.end < own.end:
+        return False
+    if theirs.manifest == own.manifest or own.last_crc == NO_CRC:
+        return True
+    try:
+        return found.store.crc_before(theirs, own.end, own.end - 1) in (own.last_crc, NO_CRC)
+    except BucketError as error:
+        outcome.problem = outcome.problem or str(error)
+        return True
+
+
+def _note_earlier(found: _Found, state: ClusterState, outcome: Outcome) -> None:
+    """Take note of a point from before the state's last recovery or restore, whose advice may still hold."""
+    summary, progress = found.point.summary, state.backup
+    if not outcome.is_tiered:
+        return
+    is_own = progress.is_own(summary.number, summary.token)
+    if progress.url in ("", found.url) and summary.number >= progress.newest:
+        outcome.needs_new_prefix, outcome.unsealed = not is_own, _unsealed(found, state)
+    if not is_own and _has_more(found, state):
+        outcome.conflict = (
+            f"{found.url} has tiered records that this log lacks, but from before its last recovery or restore. "
+            f"Only `kbroker backup restore {found.url}` brings them back, and --force goes on without them"
+        )
+
+
+def _unsealed(found: _Found, state: ClusterState) -> list[Unsealed]:
+    tiered = {name for _, name, values in found.state.configs if is_tiered(values)}
+    unsealed = []
+    for entry in found.point.entries:
+        topic = state.topics_by_id.get(entry.topic_id)
+        first = max(entry.start, found.archives.get(entry.key, Archive(*entry.key)).end)
+        if topic is not None and topic.name in tiered and first < entry.end:
+            tp = TopicPartition(topic.name, entry.partition)
+            unsealed.append(Unsealed(found.url, found.point.summary.number, tp, range(first, entry.end)))
+    return sorted(unsealed, key=lambda each: each.tp)
+
+
+def _newest_in(bucket: Bucket, open_bucket: Callable[[BucketUrl], Bucket], outcome: Outcome) -> _Found | None:
     for number in reversed(retried(partial(stored_numbers, bucket))):
         try:
             point = retried(partial(read_point, bucket, number))
             outcome.newest[bucket.url] = number
-            return _Found(bucket.url, point, points.state_of(point))
+            state = points.state_of(point)
+            store = archives.store_of(bucket, state, open_bucket)
+            return _Found(bucket.url, point, state, archives.archives_of(point, state), store)
         except (ObjectDamaged, ObjectMissing) as error:
             outcome.problem = outcome.problem or str(error)
     outcome.newest[bucket.url] = 0
@@ -156,7 +262,7 @@ def _follows(found: _Found, state: ClusterState) -> bool:
 
 def _merge(state: ClusterState, saved: Snapshot, found: _Found, outcome: Outcome) -> list[c.EpochFloor]:
     """Put a point's archives and their configs into `saved`, and return the point's leader epochs."""
-    sealed, merged = archives.archives_of(found.point, found.state), dict(state.archives)
+    sealed, merged = found.archives, dict(state.archives)
     of_point = {(kind, name): values for kind, name, values in found.state.configs}
     # The recovered cluster has its older defaults, so tiered topics get the later ones as their own.
     defaults = (
