@@ -31,6 +31,7 @@ from kbroker.bucket.archive import inventory
 from kbroker.bucket.archive.inventory import Needed
 from kbroker.bucket.archive.manifest import Block
 from kbroker.bucket.archive.store import retried
+from kbroker.bucket.audit import note_losses
 from kbroker.bucket.context import EXPECTED, BackupContext
 from kbroker.bucket.object_sizes import ObjectSizes
 from kbroker.bucket.points import OwnPoints, read_point, stored_numbers
@@ -44,7 +45,7 @@ from kbroker.bucket.store import (
 )
 from kbroker.cluster.archive import Archive
 from kbroker.cluster.backup import BackupProgress
-from kbroker.cluster.commands import EndBorrowing
+from kbroker.cluster.commands import EndBorrowing, Loss
 from kbroker.cooperative import Job, Steps, as_long_as, fan_out, in_thread
 from kbroker.observe import logs
 from kbroker.sizes import counted, size_text
@@ -115,9 +116,10 @@ class Borrower:
             logger.info("copying tiered records: keep the former prefix", former=sources, url=command.url)
         while self._may_copy():
             done = yield from self._run_pass()
-            self.lost_objects = done.lost_objects
+            self.lost_objects = len(done.losses)
+            yield from note_losses(self._context, done.losses)
             if done.loss:
-                raise ObjectMissing(f"{counted(done.lost_objects, 'object')} cannot be copied. {done.loss}")
+                raise ObjectMissing(f"{counted(self.lost_objects, 'object')} cannot be copied. {done.loss}")
             if not done.has_copied:
                 if (yield partial(self._context.cluster.propose_as_leader, command)):
                     logger.info("tiered records copied: the former prefix is read no more", former=sources)
@@ -165,7 +167,8 @@ class _Pass:
         self._damaged: set[str] = set()
         self._is_running = True
         self.has_counted = self.has_copied = False
-        self.bytes_left = self.lost_objects = 0
+        self.bytes_left = 0
+        self.losses: list[Loss] = []  # one for each object
         self.loss = ""  # one of the lost objects, with its offsets and the way out
         self._loss_end = -1
 
@@ -254,7 +257,7 @@ class _Pass:
             if isinstance(error, BucketRefused) and not self.loss:  # the object may well be there
                 raise error
             return
-        self.lost_objects += 1
+        self.losses.append(Loss(*archive.key, needed.base, needed.end))
         if isinstance(error, ObjectDamaged):
             self._damaged.add(needed.name)
         if needed.end > self._loss_end:
@@ -268,6 +271,8 @@ class _Pass:
                 f"{needed.base}-{needed.end - 1} ({error}): {hint}. If they are gone for good, delete the records "
                 f"below offset {needed.end}"
             )
+            if not (needed.blocks or isinstance(error, BucketRefused)):
+                self.loss += f". {inventory.EARLIER_POINT_HINT}"
 
 
 def _archives_of_points(bucket: Bucket, progress: BackupProgress) -> list[Archive]:

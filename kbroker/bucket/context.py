@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.bucket.layout import Key
 from kbroker.bucket.store import Bucket, BucketError
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
@@ -34,6 +35,11 @@ class BackupContext:
     queue: Queue
     random: Random
     archives: ArchiveStore
+
+    def name_of(self, key: Key) -> str:
+        """Return a partition's name for a message."""
+        topic = self.cluster.state.topics_by_id.get(key[0])
+        return f"{key[0] if topic is None else topic.name}-{key[1]}"
 
     def call_all(self, method: Method[Any, Any], requests: Mapping[BrokerId, Any]) -> Wait:
         """Return a wait for calls to several brokers. Its result has the response of each broker, or None."""

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from kbroker.bucket.layout import Key, PartitionEntry
+from kbroker.bucket.layout import Extent, Key, PartitionEntry
 from kbroker.cluster.archive import Archive, Seal
 from kbroker.coordination.calls import BACKUP_METHODS, Method
 
@@ -154,8 +154,17 @@ class AskSeals(Struct, array_like=True):
     url: str
 
 
+class PutBack(Struct, array_like=True):
+    """Try to store a lost chunk of an archive from the log. Refused if older chunks need not be asked for either."""
+
+    url: str
+    topic_id: UUID
+    partition: int
+    blocks: list[Extent]
+
+
 class Noted(Struct, array_like=True):
-    """The response to `AskSeals`, which does not wait for the backup."""
+    """The response to `PutBack`, and to `AskSeals`, which does not wait for the backup."""
 
     refusal: str
 
@@ -172,3 +181,4 @@ AWAIT_COMMITS = Method(BACKUP_METHODS[3], AwaitCommits, Committed)
 REPORT = Method(BACKUP_METHODS[4], Report, Advice)
 ASK_SAVED = Method(BACKUP_METHODS[5], AskSaved, Saved)
 ASK_SEALS = Method(BACKUP_METHODS[6], AskSeals, Noted)
+PUT_BACK = Method(BACKUP_METHODS[7], PutBack, Noted)

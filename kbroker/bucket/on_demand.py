@@ -4,11 +4,13 @@ Records of `acks=1` are acknowledged before they are committed, and a point hold
 first waits until every broker has committed its logs, and then forces a backup. Each of the two stages is retried until
 it succeeds, the bucket refuses, the controller changes, or the client's time is over.
 
-Operators delete a former prefix after this command. So a third stage waits until no object is borrowed (rule T11).
+Operators delete a former prefix after this command. So a third stage waits until no object is borrowed (rule T11),
+and a fourth until an audit has found all objects of the archives under the own prefix.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import partial
 
 from kbroker.bucket.context import BackupContext
@@ -16,7 +18,7 @@ from kbroker.bucket.methods import AWAIT_COMMITS, AwaitCommits, Committed, refus
 from kbroker.bucket.scheduler import BackupScheduler
 from kbroker.bucket.store import BucketError, BucketUnavailable
 from kbroker.cluster import features
-from kbroker.cooperative import TIMED_OUT, Resume, Steps, sleep, with_timeout
+from kbroker.cooperative import TIMED_OUT, Resume, Steps, Wait, sleep, with_timeout
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId
 
@@ -29,8 +31,7 @@ def back_up_now(context: BackupContext, scheduler: BackupScheduler, seconds: flo
     features.check_level(features.POINTS_ON_DEMAND, context.cluster.state.brokers.values())
     clock, backoff_seconds = context.clock, BACKOFF_SECONDS_MIN
     deadline = clock.monotonic() + seconds
-    back_up = partial(scheduler.request, is_forced=True)
-    for stage in (partial(_await_commits, context), back_up, partial(_check_copied, scheduler)):
+    for stage, under_way in _stages(context, scheduler):
         problem = ""  # of the last try
         while True:
             try:
@@ -40,7 +41,7 @@ def back_up_now(context: BackupContext, scheduler: BackupScheduler, seconds: flo
             except BucketError as error:
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from error
             if outcome is TIMED_OUT:
-                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, problem or scheduler.progress)
+                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, problem or under_way or scheduler.progress)
             if not (problem := outcome):
                 break
             if scheduler.is_closed:
@@ -50,6 +51,26 @@ def back_up_now(context: BackupContext, scheduler: BackupScheduler, seconds: flo
             if seconds_left <= backoff_seconds:
                 raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, problem)
             backoff_seconds = min(2 * backoff_seconds, BACKOFF_SECONDS_MAX)
+
+
+def _stages(context: BackupContext, scheduler: BackupScheduler) -> Iterator[tuple[Wait, str]]:
+    """Yield each stage once the one before has succeeded, with what to say if the time ends within it."""
+    state, auditor = context.cluster.state, scheduler.auditor
+    back_up, broken_logs = partial(scheduler.request, is_forced=True), auditor.broken_logs
+    yield partial(_await_commits, context), ""
+    yield back_up, ""
+    yield partial(_check_copied, scheduler), ""
+    if state.backup.lost_objects or any(each.manifest for each in state.archives.values()):
+        if scheduler.is_closed:
+            raise KafkaError(ErrorCode.NOT_CONTROLLER)
+        known = auditor.problem and f". At the last check, {auditor.problem}"
+        yield (
+            auditor.request,
+            f"the point is stored, but the check of tiered records goes on: ask again{known}",
+        )
+        if auditor.broken_logs != broken_logs:
+            yield back_up, ""
+        auditor.forget_result()
 
 
 def _check_copied(scheduler: BackupScheduler, resume: Resume) -> None:

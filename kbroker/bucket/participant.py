@@ -14,7 +14,7 @@ Invariants
 ----------
 - There is at most one session. It ends when the next one opens, when the broker stops, and when the controller has not
   called for SESSION_TIMEOUT_SECONDS. So a controller that dies leaves no hold and no pin behind.
-- Every call is answered within RESPONSE_SECONDS, however long the bucket takes.
+- Every call of a backup is answered within RESPONSE_SECONDS, however long the bucket takes.
 - The previous entries come with each `Upload`, so any broker can go on where another has stopped.
 """
 
@@ -24,18 +24,22 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from kbroker.bucket import repair
 from kbroker.bucket.archive.sealer import Sealer, Unsealed, seal_limit
 from kbroker.bucket.context import BackupContext
 from kbroker.bucket.methods import (
     AWAIT_COMMITS,
     COLLECT_OFFSETS,
+    PUT_BACK,
     RELEASE,
     UPLOAD,
     AwaitCommits,
     Collected,
     CollectOffsets,
     Committed,
+    Noted,
     OffsetRange,
+    PutBack,
     Release,
     Released,
     Stage,
@@ -107,6 +111,7 @@ class BackupParticipant:
         context.calls.serve(RELEASE, self._release)
         context.calls.serve(UPLOAD, self._upload)
         context.calls.serve(AWAIT_COMMITS, lambda *call: context.queue.add(self._await_commits(*call)))
+        context.calls.serve(PUT_BACK, lambda *call: context.queue.add(self._put_back(*call)))
 
     def start(self) -> None:
         """Take part in backups. The logs are recovered."""
@@ -180,6 +185,18 @@ class BackupParticipant:
                 return respond(Committed(f"cannot commit the last records of {tp}: {hint}"))
             yield sleep(self._clock, COMMIT_POLL_SECONDS)
         respond(Committed(""))
+
+    # -- lost chunks
+
+    def _put_back(self, request: PutBack, respond: Callable[[Noted], None]) -> Steps[None]:
+        topic = self._state.topics_by_id.get(request.topic_id)
+        if topic is None or not self._is_serving or request.url != self._context.bucket.url:
+            return respond(Noted("takes no part in this backup"))
+        partition = self._partitions.if_open(topic.name, request.partition)
+        if partition is None or not partition.is_leader or request.blocks[-1].end <= partition.log.start:
+            return respond(Noted("does not have the records"))
+        yield from repair.put_back(self._context, partition, request.blocks, self._requests.threads)
+        respond(Noted(""))
 
     # -- offsets
 

@@ -10,7 +10,7 @@ from functools import partial
 from kbroker.bucket import layout
 from kbroker.bucket.context import BackupContext
 from kbroker.bucket.layout import Key, Point, Summary
-from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
+from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing, has_object
 from kbroker.cluster import commands as c
 from kbroker.cluster.lineage import is_drill
 from kbroker.cooperative import Steps, in_thread
@@ -19,6 +19,13 @@ from kbroker.model import same_cluster_id
 from kbroker.observe import logs
 
 logger = logs.get_logger("backup")
+
+# A prefix without the last point is searched for so many manifests, the newest first.
+MANIFESTS_TRIED_MAX = 32
+
+
+class EmptiedPrefix(BucketError):
+    """The prefix lacks the last point and the manifests. It may be an empty mount point, so it gets no backup."""
 
 
 class ForeignPrefix(BucketError):
@@ -31,6 +38,7 @@ class OwnPoints:
     def __init__(self, context: BackupContext) -> None:
         self._bucket, self._cluster, self._state = context.bucket, context.cluster, context.cluster.state
         self._threads, self._random = context.threads, context.random
+        self._name_of = context.name_of
         # A point whose creation has failed, and may still take effect. The next try has its token, so that an outage
         # does not push that token out of the cluster's state.
         self._in_doubt: Summary | None = None
@@ -64,6 +72,7 @@ class OwnPoints:
         if found is not None:
             yield from self._take(found)
         if self.newest is None and adopted and self._state.backup.url:
+            yield from self._check_not_emptied()
             logger.warning("the last restore point is not in the bucket: all is uploaded anew", point=adopted)
 
     def begin(self) -> Steps[c.BeginPoint]:
@@ -79,6 +88,7 @@ class OwnPoints:
 
     def create(self, point: Point) -> Steps[None]:
         """Store a point unless its number is taken, and adopt it (rule B7a)."""
+        yield from self._check_not_emptied()  # a volume may have gone during the upload
         self._in_doubt = point.summary
         # The first number need not be 1, so another cluster may have taken the empty prefix during a long upload.
         if not self.numbers and (yield in_thread(self._threads, stored_numbers, self._bucket)):
@@ -88,6 +98,24 @@ class OwnPoints:
         if point.seals and not (yield from self._is_newest(point)):
             raise _overtaken()
         yield from self._adopt(point)
+
+    def _check_not_emptied(self) -> Steps[None]:
+        """Raise EmptiedPrefix. No point is stored then, so every later controller finds the same."""
+        state, url = self._state, self._bucket.url
+        is_new_prefix = state.backup.url != url or (state.former_urls and not state.backup.token)
+        archives = {each.manifest.name: each for each in state.archives.values() if each.manifest}
+        if is_new_prefix or not archives:
+            return
+        names = sorted(archives, reverse=True)[:MANIFESTS_TRIED_MAX]
+        for name in (layout.point_name(state.backup.newest), *names):
+            if (yield in_thread(self._threads, has_object, self._bucket, name)):
+                return
+        first = archives[names[0]]
+        raise EmptiedPrefix(
+            f"{url} lacks the last restore point and the tiered records, such as offsets {first.start}-{first.end - 1} "
+            f"of {self._name_of(first.key)}, so nothing is backed up or sealed there: mount its volume, or put its "
+            "objects back, and delete no former prefix. If they are gone for good, set kbroker.bucket.url to a new prefix"
+        )
 
     def _is_newest(self, point: Point) -> Steps[bool]:
         """List the points again: a stalled copy of the cluster may have reused a number that was swept (rule T9)."""

@@ -41,14 +41,16 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
+from kbroker.bucket.audit import Auditor, note_losses
 from kbroker.bucket.borrower import Borrower
 from kbroker.bucket.context import EXPECTED, BackupContext
 from kbroker.bucket.offset_snapshot import OffsetCollector, OffsetSnapshot
-from kbroker.bucket.points import OwnPoints
+from kbroker.bucket.points import EmptiedPrefix, OwnPoints
 from kbroker.bucket.runner import BackupRunner
 from kbroker.bucket.running_time import RunningTime
 from kbroker.bucket.sweep import Sweeper
 from kbroker.cluster import features
+from kbroker.cluster.commands import Loss
 from kbroker.cooperative import Event, JobGroup, Resume, Steps
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
@@ -72,7 +74,7 @@ class BackupStatus(NamedTuple):
     is_controller: bool = False
     problem: str = ""  # why the last backup made no whole point
     sweep_problem: str = ""
-    lost_objects: int = 0  # of archives, as the last sweep or the copy of borrowed objects has found
+    lost_objects: int = 0  # of archives, as the last audit or the copy of borrowed objects has found
     borrowed_bytes: int = 0  # of archives, still to be copied from former prefixes
     borrow_problem: str = ""  # why that copy has stopped
 
@@ -93,7 +95,9 @@ class BackupScheduler:
         self.points = OwnPoints(context)
         running_time = RunningTime(context.cluster.state, self.points, context.clock)
         self._runner = BackupRunner(context, self.points, self._collector, running_time)
-        self._sweeper = Sweeper(context, self.points, running_time, self._runner.upload_anew)
+        self.auditor = Auditor(context, self.points, self._runner.upload_anew)
+        self._was_emptied = False  # the prefix, since the last point
+        self._sweeper = Sweeper(context, self.points, running_time, self.auditor)
         self.borrower = Borrower(context, self.points)
         self._pending: list[BackupRequest] = []  # wait for the next check
         self._requested = Event(context.queue)
@@ -121,8 +125,8 @@ class BackupScheduler:
             *whole,
             True,
             problem,
-            self._sweeper.problem,
-            self._cluster.state.backup.lost_objects + self.borrower.lost_objects,
+            self.auditor.problem or self._sweeper.problem,
+            self._cluster.state.backup.lost_objects,
             self.borrower.bytes_left,
             self.borrower.problem,
         )
@@ -149,6 +153,7 @@ class BackupScheduler:
         """Cancel the backup, the sweep and the copy of borrowed objects, and fail all requests."""
         self.is_closed = True
         self._jobs.cancel()
+        self.auditor.close(_not_controller())
         self._sweeper.cancel()
         self.borrower.cancel()
         for request in (*(self._serving or ()), *self._pending):
@@ -220,7 +225,20 @@ class BackupScheduler:
         self, check: OffsetSnapshot, repacks: bool, *, is_forced: bool, may_seal: bool
     ) -> Steps[None]:
         self._backed_up_at = self._checked_at
-        snapshot = yield from self._runner.run(check, repacks=repacks, is_forced=is_forced, may_seal=may_seal)
+        try:
+            snapshot = yield from self._runner.run(
+                check, repacks=repacks, is_forced=is_forced, may_seal=may_seal
+            )
+        except EmptiedPrefix:
+            self._was_emptied = True
+            archives = [each for each in self._cluster.state.archives.values() if each.manifest]
+            yield from note_losses(
+                self._context, (Loss(*each.key, each.start, each.end) for each in archives)
+            )
+            raise
+        if self._was_emptied:
+            self._was_emptied = False
+            self._sweeper.retry_soon()  # its audit ends the report of losses
         point = self.points.newest
         assert point is not None
         if point.summary.is_whole:

@@ -65,3 +65,11 @@ class Bucket(Protocol):
 
     def delete(self, names: Sequence[str]) -> None:
         """Delete objects. One that is missing is no error."""
+
+
+def has_object(bucket: Bucket, name: str, size: int = 0) -> bool:
+    """Tell whether a bucket has an object at all, or one of at least `size` bytes. Blocks."""
+    try:
+        return bool(bucket.get(name, max(size - 1, 0), 1)) or not size
+    except ObjectMissing:
+        return False

@@ -1,28 +1,27 @@
 """The bucket's garbage collection. `Sweeper` decides whether it is due, and a `Sweep` does it.
 
-A sweep deletes old points and the objects that no kept point needs, and finds objects that the newest point lacks.
+A sweep deletes old points and the objects that no kept point needs, and its listing serves an audit (see `audit`).
 Later points reach only what the oldest kept point reaches, and objects with higher numbers (rule B7b). So two points
 decide: that one, and the newest whole one up to it. Objects of other names are never touched.
 A store may protect objects for a time. The sweep deletes the others, and the protected points stay usable (rule B8e).
 
 A point also needs the objects of its archives and seals. Nothing is deleted while one of their manifests is unreadable
-(rule T8). A lost object of an archive cannot be uploaded anew, so the sweep reports its offsets to the operator.
-The number of such objects is committed, so that the next controller goes on reporting them.
+(rule T8).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from itertools import islice
 from math import inf
 from typing import NamedTuple
 
 from kbroker.bucket import layout
 from kbroker.bucket.archive import inventory
+from kbroker.bucket.audit import ARCHIVES_AT_ONCE, Auditor, objects_of
 from kbroker.bucket.context import EXPECTED, BackupContext
-from kbroker.bucket.layout import Key, PartitionEntry, Point, Summary
+from kbroker.bucket.layout import Point, Summary
 from kbroker.bucket.object_sizes import ObjectSizes
 from kbroker.bucket.points import OwnPoints, read_point
 from kbroker.bucket.running_time import RunningTime
@@ -35,22 +34,12 @@ from kbroker.observe import logs
 
 logger = logs.get_logger("backup")
 
-# Objects that are listed or deleted in one go.
+# Objects that are deleted in one go.
 OBJECTS_PER_STEP = 1000
 # After so many failed deletions in a row the younger objects are left alone: a retention policy protects them too.
 FAILURES_MAX = 5
 # A sweep that has failed is repeated after this share of the time between sweeps, unless objects were protected.
 RETRY_SHARE = 0.1
-# Archives whose manifests are read at a time.
-ARCHIVES_AT_ONCE = 4
-# Lost objects that are logged for each archive.
-LOSSES_LOGGED_MAX = 10
-
-UploadAnew = Callable[[set[Key]], None]  # takes the partitions whose objects are lost
-
-
-class ArchiveDamaged(BucketError):
-    """The bucket has lost objects of archives, which may have had the only copy of their records."""
 
 
 class Now(NamedTuple):
@@ -68,12 +57,12 @@ class Sweeper:
     """Starts one sweep at a time for a controller, and remembers how the last one ended."""
 
     def __init__(
-        self, context: BackupContext, points: OwnPoints, running_time: RunningTime, upload_anew: UploadAnew
+        self, context: BackupContext, points: OwnPoints, running_time: RunningTime, auditor: Auditor
     ) -> None:
         self._context = context
         self._points = points
         self._running_time = running_time
-        self._upload_anew = upload_anew
+        self._auditor = auditor
         self._job: Job[None] | None = None
         self._tried_at = self._repacked_at = -inf
         self._needs_retry = False
@@ -104,11 +93,15 @@ class Sweeper:
             self._ended(error)
             raise
         if points.newest is not None:
-            sweep = Sweep(context, points.numbers, points.newest, self._upload_anew)
+            sweep = Sweep(context, points.numbers, points.newest, self._auditor)
             now = Now(context.clock.wall_ms(), self._running_time.now_ms())
             steps = sweep.run(now, context.settings.kbroker_bucket_keep_ms)
-            self._job = Job(steps, context.queue, self._ended, expected=EXPECTED)
+            self._job = Job(self._auditor.turn.holding(steps), context.queue, self._ended, expected=EXPECTED)
             self._job.start()
+
+    def retry_soon(self) -> None:
+        """Skip the pause after a failed sweep, since its cause is gone."""
+        self._tried_at = -inf
 
     def cancel(self) -> None:
         """Give up the running sweep."""
@@ -126,16 +119,14 @@ class Sweeper:
 class Sweep:
     """One sweep, beside the backups. `numbers` are the points in the bucket, of which `newest` is the last."""
 
-    def __init__(
-        self, context: BackupContext, numbers: list[int], newest: Point, upload_anew: UploadAnew
-    ) -> None:
+    def __init__(self, context: BackupContext, numbers: list[int], newest: Point, auditor: Auditor) -> None:
         self._bucket, self._cluster, self._threads = context.bucket, context.cluster, context.threads
         self._store, self._queue = context.archives, context.queue
-        self._readers = context.threads.pool("archive-sweep", ARCHIVES_AT_ONCE, low_priority=True)
+        self._context, self._readers = context, auditor.readers
         self._needed = ObjectSizes()
         self._numbers = numbers
         self._newest = newest
-        self._upload_anew = upload_anew
+        self._auditor = auditor
         self._objects = self._bytes = 0  # deleted
         self._failure: BucketError | None = None  # of the first deletion that has failed
 
@@ -150,7 +141,7 @@ class Sweep:
             for number in sorted(kept.intersection([floor, *self._numbers])):
                 point = yield in_thread(self._threads, read_point, self._bucket, number)
                 for entry in point.entries:
-                    yield from self._keep((yield from self._objects_of(entry)))
+                    yield from self._keep((yield from objects_of(self._context, entry)))
                 archives += inventory.archives_in(point)
             yield from self._keep_archives(archives)
         except (ObjectDamaged, ObjectMissing):  # nothing is deleted; a later sweep has another floor
@@ -201,7 +192,7 @@ class Sweep:
                     point = yield in_thread(self._threads, read_point, self._bucket, number)
                     for entry in point.entries:
                         with suppress(ObjectDamaged, ObjectMissing):
-                            yield from self._keep((yield from self._objects_of(entry)))
+                            yield from self._keep((yield from objects_of(self._context, entry)))
                     yield from self._keep_archives(inventory.archives_in(point))
                 covered = number
 
@@ -231,24 +222,13 @@ class Sweep:
                 floor, spared = number, number if summary.is_whole else spared
         return floor, spared
 
-    def _objects_of(self, entry: PartitionEntry) -> Steps[dict[str, int]]:
-        """Return the least size of each object that an entry needs."""
-        if not entry.indexes:
-            return _sizes(self._bucket, entry)
-        sizes: dict[str, int] = yield in_thread(self._threads, _sizes, self._bucket, entry)
-        return sizes
-
     def _sweep_data(self, floor: int, staying: set[int]) -> Steps[None]:
         """Delete the objects up to point `floor`, but for the needed ones and those uploaded for `staying` points.
 
         Report the objects that the newest point or an archive misses, also if nothing can be deleted.
         """
-        state = self._cluster.state
-        # As they are before the listing. Borrowed objects are under another prefix, and their copy reports a loss.
-        archives = [] if state.former_urls else [each for each in state.archives.values() if each.manifest]
-        stored, listing = ObjectSizes(), _listing(self._bucket)
-        while some := (yield in_thread(self._threads, _next_objects, listing)):
-            stored.update(dict(some))
+
+        def delete_garbage(some: list[Listed]) -> Steps[None]:
             garbage = []
             for each in some:
                 number = layout.data_number(each.name)
@@ -258,63 +238,8 @@ class Sweep:
                 left = yield from self._delete(sorted(each.name for each in garbage))
                 self._objects += len(garbage) - len(left)
                 self._bytes += sum(each.size for each in garbage if each.name not in left)
-        for entry in self._newest.entries:
-            sizes = (yield from self._readable_objects_of(entry)) or {}
-            if lost := [name for name, size in sizes.items() if stored.size_of(name) < size]:
-                self._report(entry, f"{min(lost)} is missing or too short")
-            yield len(sizes)
-        yield from self._check_archives(archives, stored)
 
-    def _check_archives(self, archives: list[Archive], stored: ObjectSizes) -> Steps[None]:
-        """Raise ArchiveDamaged if an archive lacks an object (rule T16)."""
-        damaged: list[tuple[str, int]] = []
-
-        def check(archive: Archive) -> Steps[None]:
-            losses = yield in_thread(self._readers, inventory.losses_of, self._store, archive, stored)
-            if not losses:
-                return
-            name, first = self._name_of(archive.key), losses[0]
-            hint = f"put the objects back, or delete the records below offset {losses[-1].end}"
-            for each in losses[:LOSSES_LOGGED_MAX]:
-                logger.error(
-                    "the bucket has lost tiered records",
-                    partition=name,
-                    offsets=f"{each.base}-{each.end - 1}",
-                    object=each.name,
-                    cure=hint,
-                )
-            lost = f"{name} lacks offsets {first.base}-{first.end - 1}, as {first.name} is missing or damaged"
-            damaged.append((f"{lost}: `kbroker backup verify` lists all losses; {hint}", len(losses)))
-
-        yield fan_out(map(check, archives), ARCHIVES_AT_ONCE, self._queue)
-        progress, objects = self._cluster.state.backup, sum(count for _, count in damaged)
-        if objects != progress.lost_objects:
-            command = SweepPoints(
-                self._bucket.url, progress.floor, progress.spared, progress.swept_ms, objects
-            )
-            yield partial(self._cluster.propose_as_leader, command)
-        if damaged:
-            raise ArchiveDamaged(min(damaged)[0])
-
-    def _name_of(self, key: Key) -> str:
-        topic = self._cluster.state.topics_by_id.get(key[0])
-        return f"{key[0] if topic is None else topic.name}-{key[1]}"
-
-    def _readable_objects_of(self, entry: PartitionEntry) -> Steps[dict[str, int] | None]:
-        try:
-            return (yield from self._objects_of(entry))
-        except (ObjectDamaged, ObjectMissing) as error:
-            self._report(entry, str(error))
-            return None
-
-    def _report(self, entry: PartitionEntry, why: str) -> None:
-        logger.error(
-            "the bucket has lost an object: the partition is uploaded anew",
-            partition=self._name_of(entry.key),
-            why=why,
-            cure="let no lifecycle rule and no other program delete below the prefix",
-        )
-        self._upload_anew({entry.key})
+        yield from self._auditor.compare(self._newest, delete_garbage)
 
 
 def _delete(bucket: Bucket, names: list[str]) -> tuple[set[str], BucketError | None]:
@@ -341,17 +266,3 @@ def _summary_of(bucket: Bucket, number: int) -> Summary | None:
         return layout.decode_summary(name, bucket.get(name, 0, layout.SUMMARY_BYTES_MAX))
     except (ObjectDamaged, ObjectMissing):
         return None
-
-
-def _sizes(bucket: Bucket, entry: PartitionEntry) -> dict[str, int]:
-    sizes = {each.name: each.size for each in entry.indexes}
-    return sizes | {each.name: each.at + each.size for each in layout.extents_of(entry, bucket.get)}
-
-
-def _listing(bucket: Bucket) -> Iterator[Listed]:
-    """Yield the data objects. The thread that takes the first one makes the first request."""
-    yield from bucket.list(layout.DATA)
-
-
-def _next_objects(listing: Iterator[Listed]) -> list[Listed]:
-    return list(islice(listing, OBJECTS_PER_STEP))

@@ -242,6 +242,7 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
                 if found["tiered_bytes"]
                 else ""
             )
+            + inventory.hint_after(each.why for each in lost)
         )
 
 

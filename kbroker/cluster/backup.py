@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from uuid import UUID
+
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -23,7 +26,8 @@ class BackupProgress(Struct, frozen=True, array_like=True):
     floor: int = 0  # no sweep has deleted a point from this one on
     spared: int = 0  # the newest whole point up to `floor`: a restore to that time takes it
     swept_ms: int = -1  # the `RunningTime` of the last sweep; before the first, that of the first point
-    lost_objects: int = 0  # of archives, at the last sweep that has looked
+    lost_objects: int = 0  # of archives, at the last audit
+    lost_offsets: tuple[c.Loss, ...] = ()  # of these objects, as `NoteLostObjects` has them
 
     @property
     def oldest_kept(self) -> set[int]:
@@ -33,6 +37,11 @@ class BackupProgress(Struct, frozen=True, array_like=True):
     def may_have(self, url: str, number: int) -> bool:
         """Tell whether a point was made at a URL, and no sweep is known to have deleted it."""
         return number > 0 and (url != self.url or number >= self.floor or number in self.oldest_kept)
+
+    def loss_of(self, key: tuple[UUID, int]) -> c.Loss | None:
+        """Return the offsets from the first to the last that a partition's archive has lost."""
+        at = bisect_left(self.lost_offsets, key, key=lambda each: each[:2])
+        return next((each for each in self.lost_offsets[at : at + 1] if each[:2] == key), None)
 
     def is_own(self, number: int, token: bytes) -> bool:
         """Tell whether a point is the newest one that was adopted, or the next one."""
@@ -46,8 +55,7 @@ class BackupProgress(Struct, frozen=True, array_like=True):
             if command.url != self.url or command.floor > self.newest:
                 return None
             floor, spared = max(self.floor, command.floor), max(self.spared, command.spared)
-            lost = self.lost_objects if command.lost_objects is None else command.lost_objects
-            return replace(self, floor=floor, spared=spared, swept_ms=command.time_ms, lost_objects=lost)
+            return replace(self, floor=floor, spared=spared, swept_ms=command.time_ms)
         if command.number != self.newest + 1:
             return None
         return self._begun(command) if isinstance(command, c.BeginPoint) else self._adopted(command)
@@ -55,7 +63,13 @@ class BackupProgress(Struct, frozen=True, array_like=True):
     def _begun(self, command: c.BeginPoint) -> BackupProgress:
         begun = tuple(dict.fromkeys((*self.begun, command.token)))[-TOKENS_MAX:]
         if command.is_first:
-            return BackupProgress(command.url, self.newest, begun=begun)
+            return BackupProgress(
+                command.url,
+                self.newest,
+                begun=begun,
+                lost_objects=self.lost_objects,
+                lost_offsets=self.lost_offsets,
+            )
         return replace(self, url=command.url, begun=begun)
 
     def _adopted(self, command: c.AdoptPoint) -> BackupProgress | None:

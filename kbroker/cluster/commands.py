@@ -532,7 +532,6 @@ class SweepPoints(msgspec.Struct, frozen=True, array_like=True, tag="sweep point
     floor: int
     spared: int
     time_ms: int
-    lost_objects: int | None = None  # of archives. A sweep that finds another number repeats its command
 
 
 class EnableTiering(msgspec.Struct, frozen=True, array_like=True, tag="tiering"):
@@ -543,6 +542,14 @@ class TrimArchives(msgspec.Struct, frozen=True, array_like=True, tag="trim archi
     """Raise the starts of tiered partitions. Result: for each trim, whether its leader epoch is the current one."""
 
     trims: Sequence[Trim]
+
+
+class NoteLostObjects(msgspec.Struct, frozen=True, array_like=True, tag="lost objects"):
+    """Replace what is known of the archives' lost objects. Result: whether `url` is the cluster's prefix."""
+
+    url: str
+    count: int
+    offsets: tuple[Loss, ...]  # sorted; for each partition from its first loss to its last
 
 
 class EndBorrowing(msgspec.Struct, frozen=True, array_like=True, tag="end borrowing"):
@@ -574,6 +581,7 @@ Command = (
     | SweepPoints
     | EnableTiering
     | TrimArchives
+    | NoteLostObjects
     | EndBorrowing
     | BeginRestore
     | ReportRestored

@@ -14,7 +14,7 @@ Q = TypeVar("Q")
 A = TypeVar("A")
 
 # The numbers of the methods in `bucket/methods.py`, which a broker without a bucket refuses without importing them.
-BACKUP_METHODS = (16, 17, 18, 19, 20, 21, 22)
+BACKUP_METHODS = (16, 17, 18, 19, 20, 21, 22, 25)
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
 

@@ -34,6 +34,10 @@ class Tier(Protocol):
         """The committed archive; an empty one at offset 0 if there is none yet."""
 
     @property
+    def offloadable_end(self) -> int:
+        """The offset below which local records may go: the archive's end, or the first that the bucket has lost."""
+
+    @property
     def start(self) -> int:
         """The first offset that clients may read."""
 

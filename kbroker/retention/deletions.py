@@ -177,7 +177,7 @@ class Deletions:
         partition = self._partition_of(asked)
         if partition is None or partition.tier is None or not partition.is_leader:
             return False
-        log, start = partition.log, min(asked.start, partition.tier.archive.end, partition.high_watermark)
+        log, start = partition.log, min(asked.start, partition.tier.offloadable_end, partition.high_watermark)
         if start > log.start:
             partition.delete_local(start, lambda start, error: None, 0)  # the log reports errors
         if log.segments and log.segments[-1].base < asked.closed_to:

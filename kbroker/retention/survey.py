@@ -250,7 +250,7 @@ def offload_percent(space: Usage) -> int:
 
 def sealed_end(partition: Partition) -> int:
     """Return the offset below which a replica's records need no local copy (rule T1)."""
-    return 0 if partition.tier is None else min(partition.tier.archive.end, partition.log.flushed)
+    return 0 if partition.tier is None else min(partition.tier.offloadable_end, partition.log.flushed)
 
 
 def sealed_bytes(partition: Partition) -> int:

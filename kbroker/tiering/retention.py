@@ -42,7 +42,7 @@ class TierRetention:
         self._is_expiring = False
         self._has_failed = False  # the last time, which is logged
 
-    def apply(self, archive: Archive, now_ms: int, *, urgent: bool) -> None:
+    def apply(self, archive: Archive, offloadable_end: int, now_ms: int, *, urgent: bool) -> None:
         """Delete local segments now, and begin to expire records."""
         partition = self._partition
         if not self._is_expiring:
@@ -51,9 +51,9 @@ class TierRetention:
             self._context.queue.add(
                 as_long_as(lambda: partition.is_leader and partition.leader_epoch == epoch, steps)
             )
-        self._offload(archive, now_ms, urgent=urgent)
+        self._offload(archive, offloadable_end, now_ms, urgent=urgent)
 
-    def _offload(self, archive: Archive, now_ms: int, *, urgent: bool) -> None:
+    def _offload(self, archive: Archive, offloadable_end: int, now_ms: int, *, urgent: bool) -> None:
         log, config, watermark = self._partition.log, self._partition.config, self._partition.high_watermark
         if (start := min(archive.start, watermark)) > log.start:
             # The log reports a failure, and the archive has the start.
@@ -64,7 +64,7 @@ class TierRetention:
             if config.local_retention_bytes == AS_TOTAL
             else config.local_retention_bytes,
         )
-        log.retain(now_ms, min(watermark, archive.end), urgent=urgent, config=local)
+        log.retain(now_ms, min(watermark, offloadable_end), urgent=urgent, config=local)
         is_sealing = not (config.remote_log_copy_disable or log.health.refusing)
         if is_sealing and log.start < log.end == log.expired_to(now_ms, watermark, local):
             log.roll()

@@ -69,6 +69,14 @@ class PartitionTier:
         return self._context.state.archives.get(self._key) or Archive(*self._key)
 
     @property
+    def offloadable_end(self) -> int:
+        """The offset below which local records may go: the archive's end, or the first that the bucket has lost."""
+        archive, loss = self.archive, self._context.state.backup.loss_of(self._key)
+        if loss is None or loss.end <= max(archive.start, self._partition.log.start):
+            return archive.end
+        return min(max(loss.base, archive.start), archive.end)
+
+    @property
     def start(self) -> int:
         """The first offset that clients may read."""
         archive = self.archive
@@ -159,7 +167,7 @@ class PartitionTier:
 
     def retain(self, now_ms: int, *, urgent: bool) -> None:
         """Apply both retentions."""
-        self._retention.apply(self.archive, now_ms, urgent=urgent)
+        self._retention.apply(self.archive, self.offloadable_end, now_ms, urgent=urgent)
 
     def trim(self, start: int, done: Done) -> None:
         """Commit a higher start."""

@@ -69,6 +69,7 @@ EXAMPLES = [
     c.EnableTiering(),
     c.TrimArchives([Trim(ID, 0, 3, 5, 100)]),
     c.EndBorrowing("s3://bucket/new", ("s3://bucket/prefix",)),
+    c.NoteLostObjects("s3://bucket/prefix", 2, (c.Loss(ID, 0, 3, 9),)),
     c.SweepPoints("s3://bucket/prefix", 5, 3, 1_700_000_000_000),
     c.NoteLosses([c.Loss(ID, 3, 10, 20)]),
     c.NoteLostPartitions([c.LostPartition(ID, 3, 1, "s3://bucket/prefix", 7, False, 100)]),

@@ -213,8 +213,10 @@ def test_a_restore_without_a_manifest_needs_allow_partial(sim):
         restore(sim)
     restart(sim, SECOND, PARTIAL)
 
-    assert "delete the records below offset 18" in ask(sim, seconds=2).error_message
-    sim.wait(sim.client.delete_records("t", 0, 18))
+    [line] = sim[0].lines("records not restored")
+    assert "offsets=0-17" in line
+    assert "--point N --as NAME" in line
+    assert numbered(20, 18) == sim.wait(sim.client.values("t"))
     assert 0 == ask(sim).error_code
 
 

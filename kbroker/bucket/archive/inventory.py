@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from kbroker.bucket.archive import manifest
@@ -13,6 +13,11 @@ from kbroker.bucket.object_sizes import ObjectSizes
 from kbroker.bucket.store import BucketError, ObjectDamaged, ObjectMissing
 from kbroker.cluster import snapshot
 from kbroker.cluster.archive import Archive, ObjectRef
+
+EARLIER_POINT_HINT = (
+    "If a manifest is lost, first save the records that an earlier point has: "
+    "`kbroker backup restore --topic TOPIC --point N --as NAME URL`"
+)
 
 
 class Needed(NamedTuple):
@@ -78,6 +83,11 @@ def losses_of(store: ArchiveStore, archive: Archive, stored: ObjectSizes) -> lis
     """Return the objects of an archive that are unreadable, or missing or too short in a listing."""
     found = objects_of(store, archive, set())
     return [each for each in found if each.error is not None or stored.size_of(each.name) < each.size]
+
+
+def hint_after(faults: Iterable[str]) -> str:
+    """Return a further sentence for a message, if the text of a fault names a manifest."""
+    return f". {EARLIER_POINT_HINT}" if any(".manifest" in each for each in faults) else ""
 
 
 def _chunks_of(blocks: tuple[Block, ...], start: int) -> Iterator[Needed]:

@@ -12,6 +12,7 @@ from typing import Any
 
 import click
 
+from kbroker.bucket.archive.inventory import hint_after
 from kbroker.bucket.layout import PartitionEntry
 from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.restore.archives import store_of
@@ -146,9 +147,10 @@ class _Restore:
                 raise Failure(
                     printable(
                         f"{held}. Put the object back, or restore all that is sound with --allow-partial"
+                        + hint_after([why])
                     )
                 )
-            notice(held)
+            notice(held + hint_after([why]))
             if topic in INTERNAL_TOPICS:
                 self._internal_losses[f"{topic}-{loss.partition}:{offsets_text(*loss[2:])}"] = None
 

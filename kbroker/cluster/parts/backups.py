@@ -34,6 +34,7 @@ class Backups:
             c.BeginPoint: self._advance_backup,
             c.AdoptPoint: self._advance_backup,
             c.SweepPoints: self._advance_backup,
+            c.NoteLostObjects: self._note_lost_objects,
             c.EndBorrowing: self._end_borrowing,
             c.BeginRestore: self._begin_restore,
             c.ReportRestored: self._report_restored,
@@ -72,6 +73,12 @@ class Backups:
         if isinstance(command, c.AdoptPoint):
             self._archives.commit(command.seals, change)
         self.progress = after
+        return True
+
+    def _note_lost_objects(self, command: c.NoteLostObjects, change: Change) -> bool:
+        if command.url != self.progress.url:
+            return False
+        self.progress = replace(self.progress, lost_objects=command.count, lost_offsets=command.offsets)
         return True
 
     def _end_borrowing(self, command: c.EndBorrowing, change: Change) -> bool:

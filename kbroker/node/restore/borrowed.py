@@ -9,11 +9,15 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
+from msgspec.structs import replace
+
+from kbroker.bucket.archive.inventory import EARLIER_POINT_HINT
 from kbroker.bucket.archive.store import ArchiveStore
+from kbroker.bucket.layout import Point
 from kbroker.bucket.restore import archives
 from kbroker.bucket.restore.losses import offsets_text
 from kbroker.bucket.restore.source import AHEAD_REQUESTS_MAX, Source
-from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable
+from kbroker.bucket.store import Bucket, BucketError, BucketRefused, BucketUnavailable
 from kbroker.cluster.archive import Archive
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.cluster.state import ClusterState
@@ -25,11 +29,18 @@ logger = logs.get_logger("backup")
 
 
 async def check_manifests(
-    source: Source, state: Snapshot, open_bucket: Callable[[BucketUrl], Bucket], *, allow_partial: bool
-) -> None:
-    """Raise StartError if an archive's manifest is under none of the prefixes, or log it with `allow_partial`."""
+    source: Source,
+    point: Point,
+    state: Snapshot,
+    open_bucket: Callable[[BucketUrl], Bucket],
+    *,
+    allow_partial: bool,
+) -> Snapshot:
+    """Return the state without the archives whose manifests are lost. Without `allow_partial` one raises StartError."""
     if not state.former_urls:
-        return
+        return state
+    kept = {each.key: each for each in state.archives}
+    local_starts = {each.key: each.start for each in archives.local_entries(point, kept)}
     store = await source.call(partial(archives.store_of, state=state, open_bucket=open_bucket))
     names = {topic_id: name for name, topic_id, _ in state.topics}
     for at in range(0, len(state.archives), AHEAD_REQUESTS_MAX):
@@ -45,12 +56,21 @@ async def check_manifests(
             if not allow_partial:
                 raise StartError(
                     f"the backup cannot be restored: {error}. The tiered offsets {offsets} of {partition} need their "
-                    f"manifest under {' or '.join(state.former_urls)}. Put it back, or start again with --allow-partial"
+                    f"manifest under {' or '.join(state.former_urls)}. Put it back, or start again with --allow-partial. "
+                    f"{EARLIER_POINT_HINT}"
                 )
-            hint = f"put the object back, or delete the records below offset {archive.end}"
-            logger.error(
-                "tiered records unreadable", partition=partition, offsets=offsets, why=str(error), cure=hint
-            )
+            log = partial(logger.error, partition=partition, why=str(error))
+            if isinstance(error, BucketRefused):  # the manifest may well be there
+                hint = f"let the brokers read the prefix, or delete the records below offset {archive.end}"
+                log("tiered records unreadable", offsets=offsets, cure=hint)
+                continue
+            # The local log may have some of the archive's records, which are then sealed again.
+            start = max(archive.start, min(local_starts[archive.key], archive.end))
+            kept[archive.key] = replace(archive, end=start).trimmed(start)
+            if start > archive.start:
+                hint = f"keep the former prefix. {EARLIER_POINT_HINT}"
+                log("records not restored", offsets=offsets_text(archive.start, start), cure=hint)
+    return replace(state, archives=list(kept.values()))
 
 
 def warn_of(state: ClusterState, *, has_bucket: bool) -> None:

@@ -160,7 +160,9 @@ class Restorer:
         fitted = restored_state.fit(restored_state.with_topic_configs(saved, former), brokers)
         summary = point.summary
         taken = archives.borrowing(point, fitted.state, str(self._url))
-        await borrowed.check_manifests(source, taken, self._open_bucket, allow_partial=allow_partial)
+        taken = await borrowed.check_manifests(
+            source, point, taken, self._open_bucket, allow_partial=allow_partial
+        )
         restore = c.Restore(
             url=str(self._url),
             asked_time=settings.kbroker_restore_at or "",

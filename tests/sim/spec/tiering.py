@@ -26,7 +26,8 @@ SAFETY_RULES = {
     ),
     "T5": (
         "A new leader's log must continue the archive. If it ends below the archive's end, or has another leader "
-        "epoch there, it restarts at that end. Records that the archive may lack are put aside first."
+        "epoch there, it restarts at that end. After a recovery the batch's CRC must match too, because copies of a "
+        "disk give out the same epochs. Records that the archive may lack are put aside first."
     ),
     "T6": (
         "A tiered partition's start moves in the Raft log first, and never back. A trim beyond the archive's end "
@@ -71,7 +72,8 @@ READING_RULES = {
     ),
     "T16": (
         "A failed load is retried, and never skipped. A missing or damaged object gives KAFKA_STORAGE_ERROR once the "
-        "Fetch's wait is over, and the sweep reports it with its offsets."
+        "Fetch's wait is over, and the sweep and `kbroker backup now` report it with its offsets. Its local records "
+        "are put back, or else not offloaded. A prefix that has lost the last point and the manifests gets no point."
     ),
     "T17": "Share groups, dead letters and topic restores use the partition's start, not the local one.",
     "T18": (

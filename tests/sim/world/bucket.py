@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from math import inf
 
-from kbroker.bucket import borrower, sweep
+from kbroker.bucket import audit, borrower
 from kbroker.bucket.sender import REQUESTS_MAX
 from kbroker.bucket.store import BucketUnavailable, ObjectProtected
 from kbroker.config.bucket_url import BucketUrl
@@ -22,7 +22,7 @@ POOLS = {
     "bucket-send": REQUESTS_MAX,
     "bucket-points": 2,
     "archive-copy": borrower.COPIES_AT_ONCE,
-    "archive-sweep": sweep.ARCHIVES_AT_ONCE,
+    "archive-sweep": audit.ARCHIVES_AT_ONCE,
     "archive-expiry": tiering.RETENTION_THREADS,
     "archive-blocks": cache.THREADS,
     "archive-manifests": cache.THREADS,

@@ -1,0 +1,234 @@
+"""`Auditor`: compares the newest point and the archives with a listing of the cluster's own prefix (rule T16).
+
+Every sweep ends with such an *audit*, and `kbroker backup now` asks for one if there are archives. For a lost object:
+
+- A local log that needs it is uploaded anew by the next backup.
+- The leader puts an archive's chunk back, if its log still has the records.
+- Any other loss of an archive is logged and committed. So every later controller reports it, and no broker offloads
+  the last copy of its records.
+
+The audit of a large cluster outlasts a client's timeout. It goes on, and the repeated command takes its result.
+
+Invariant: no audit runs beside a sweep, whose deletions it would take for losses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import islice
+from math import inf
+
+from kbroker.bucket import layout
+from kbroker.bucket.archive import inventory
+from kbroker.bucket.archive.inventory import Needed
+from kbroker.bucket.context import EXPECTED, BackupContext
+from kbroker.bucket.layout import Extent, Key, PartitionEntry, Point
+from kbroker.bucket.methods import PUT_BACK, PutBack
+from kbroker.bucket.object_sizes import ObjectSizes
+from kbroker.bucket.points import OwnPoints
+from kbroker.bucket.store import Bucket, BucketUnavailable, Listed, ObjectDamaged, ObjectMissing, has_object
+from kbroker.cluster.archive import Archive
+from kbroker.cluster.commands import Loss, NoteLostObjects
+from kbroker.cooperative import Job, Places, Resume, Steps, fan_out, in_thread
+from kbroker.observe import logs
+
+logger = logs.get_logger("backup")
+
+# Objects that are listed in one go.
+OBJECTS_PER_STEP = 1000
+# Archives whose manifests are read at a time.
+ARCHIVES_AT_ONCE = 4
+# Lost objects that are logged for each archive.
+LOSSES_LOGGED_MAX = 10
+# A clean audit whose client has timed out answers one more request within this time.
+RESULT_SECONDS = 600.0
+
+UploadAnew = Callable[[set[Key]], None]  # takes the partitions whose objects are lost
+OnListed = Callable[[list[Listed]], Steps[None]]
+
+
+class Auditor:
+    """Lasts for one term of a controller."""
+
+    def __init__(self, context: BackupContext, points: OwnPoints, upload_anew: UploadAnew) -> None:
+        self._context, self._state, self._bucket = context, context.cluster.state, context.bucket
+        self._points = points
+        self._upload_anew = upload_anew
+        self._job: Job[None] | None = None
+        self._waiting: list[Resume] = []
+        self._clean_at = -inf  # the end of a requested audit that no client has heard of
+        self.turn = Places(1, context.queue)  # held by a sweep, or by an audit without one
+        self.readers = context.threads.pool("archive-sweep", ARCHIVES_AT_ONCE, low_priority=True)
+        self.problem = ""  # a loss of an archive that the last audit has found, with the fix
+        self.broken_logs = 0  # that all audits have had uploaded anew
+
+    def request(self, resume: Resume) -> None:
+        """Wait for an audit, which may have begun earlier. A loss raises ObjectMissing. Call `forget_result` then."""
+        is_recent = self._context.clock.monotonic() < self._clean_at + RESULT_SECONDS
+        if is_recent and not self._state.backup.lost_objects:
+            return resume("", None)
+        self._waiting.append(resume)
+        if self._job is None:
+            steps = self.turn.holding(self._run())
+            self._job = Job(steps, self._context.queue, self._ended, expected=EXPECTED)
+            self._job.start()
+
+    def forget_result(self) -> None:
+        """Let the next request begin a new audit."""
+        self._clean_at = -inf
+
+    def close(self, error: Exception) -> None:
+        """Give up the running audit, and fail the requests."""
+        if self._job is not None:
+            self._job.cancel()
+        self._ended(error)
+
+    def _run(self) -> Steps[None]:
+        if self._points.newest is None:
+            raise BucketUnavailable("the newest restore point is not known")
+        yield from self.compare(self._points.newest)
+        if self.problem:
+            raise ObjectMissing(f"the point is stored, but {self.problem}. Delete no former prefix")
+
+    def _ended(self, error: BaseException | None) -> None:
+        waiting, self._waiting, self._job = self._waiting, [], None
+        self._clean_at = self._context.clock.monotonic() if error is None else -inf
+        for resume in waiting:
+            self._context.queue.later(partial(resume, "", error))
+
+    def compare(self, newest: Point, on_listed: OnListed | None = None) -> Steps[None]:
+        """Audit the prefix, and pass each part of its listing on. The caller holds `turn`."""
+        # As they are before the listing. Borrowed objects are under another prefix, and their copy reports a loss.
+        is_borrowing = bool(self._state.former_urls)
+        archives = [each for each in self._state.archives.values() if each.manifest]
+        stored, listing = ObjectSizes(), _listing(self._bucket)
+        while some := (yield in_thread(self._context.threads, _next_objects, listing)):
+            stored.update(dict(some))
+            if on_listed is not None:
+                yield from on_listed(some)
+        for entry in newest.entries:
+            yield from self._check_entry(entry, stored)
+        if not is_borrowing:
+            yield from self._check_archives(archives, stored)
+
+    def _check_entry(self, entry: PartitionEntry, stored: ObjectSizes) -> Steps[None]:
+        try:
+            sizes = yield from objects_of(self._context, entry)
+        except (ObjectDamaged, ObjectMissing) as error:
+            return self._report_entry(entry, str(error))
+        if lost := [name for name, size in sizes.items() if stored.size_of(name) < size]:
+            self._report_entry(entry, f"{min(lost)} is missing or too short")
+        yield len(sizes)
+
+    def _report_entry(self, entry: PartitionEntry, why: str) -> None:
+        logger.error(
+            "the bucket has lost an object of a tiered partition's local log"
+            if entry.key in self._state.archives
+            else "the bucket has lost an object: the partition is uploaded anew",
+            partition=self._context.name_of(entry.key),
+            why=why,
+            cure="let no lifecycle rule and no other program delete below the prefix",
+        )
+        self.broken_logs += 1
+        self._upload_anew({entry.key})
+
+    def _check_archives(self, archives: list[Archive], stored: ObjectSizes) -> Steps[None]:
+        store, lost = self._context.archives.with_retries(), dict[Archive, list[Needed]]()
+
+        def check(archive: Archive) -> Steps[None]:
+            if found := (yield in_thread(self.readers, inventory.losses_of, store, archive, stored)):
+                lost[archive] = found
+
+        def note() -> Steps[None]:
+            losses = (Loss(*archive.key, each.base, each.end) for archive in lost for each in lost[archive])
+            yield from note_losses(self._context, losses)
+
+        yield fan_out(map(check, archives), ARCHIVES_AT_ONCE, self._context.queue)
+        self.problem = self._describe(lost)
+        yield from note()  # first, so that the records stay on the disks while chunks are put back
+        for archive, found in lost.items():
+            lost[archive] = yield from self._put_back(archive.key, found)
+            self._report_archive(archive.key, lost[archive])
+        self.problem = self._describe(lost)
+        yield from note()
+
+    def _put_back(self, key: Key, lost: list[Needed]) -> Steps[list[Needed]]:
+        """Have the leader store the chunks whose records it has, the newest first. Return the other losses."""
+        context, chunks, stored = self._context, dict[str, list[Extent]](), set[str]()
+        for block in (block for each in lost for block in each.blocks):
+            extent = Extent(block.name, block.at, block.size, block.crc, block.base, block.end, False)
+            chunks.setdefault(block.name, []).append(extent)
+        for name, blocks in reversed(chunks.items()):
+            topic = self._state.topics_by_id.get(key[0])
+            if topic is None or (leader := topic.partitions[key[1]].leader) not in self._state.brokers:
+                break
+            request = PutBack(self._bucket.url, *key, blocks)
+            response = (yield context.call_all(PUT_BACK, {leader: request}))[leader]
+            if response is None or response.refusal:
+                break
+            if (
+                yield in_thread(self.readers, has_object, self._bucket, name, blocks[-1].at + blocks[-1].size)
+            ):
+                stored.add(name)
+        return [each for each in lost if each.name not in stored]
+
+    def _report_archive(self, key: Key, lost: list[Needed]) -> None:
+        for each in lost[:LOSSES_LOGGED_MAX]:
+            logger.error(
+                "the bucket has lost tiered records",
+                partition=self._context.name_of(key),
+                offsets=f"{each.base}-{each.end - 1}",
+                object=each.name,
+                cure=_hint(lost),
+            )
+
+    def _describe(self, lost: dict[Archive, list[Needed]]) -> str:
+        texts = (
+            f"{self._context.name_of(archive.key)} lacks offsets {found[0].base}-{found[0].end - 1}, as "
+            f"{found[0].name} is missing or damaged: `kbroker backup verify` lists all losses; {_hint(found)}"
+            for archive, found in lost.items()
+            if found
+        )
+        return min(texts, default="")
+
+
+def note_losses(context: BackupContext, losses: Iterable[Loss]) -> Steps[None]:
+    """Commit the offsets of all lost objects, as one range for each partition, unless the state has just these."""
+    objects, ranges = 0, dict[Key, Loss]()
+    for loss in losses:
+        known = ranges.get(loss[:2], loss)
+        ranges[loss[:2]] = loss._replace(base=min(known.base, loss.base), end=max(known.end, loss.end))
+        objects += 1
+        yield 1
+    command = NoteLostObjects(context.bucket.url, objects, tuple(sorted(ranges.values())))
+    progress = context.cluster.state.backup
+    if (objects, command.offsets) != (progress.lost_objects, progress.lost_offsets):
+        yield partial(context.cluster.propose_as_leader, command)
+
+
+def objects_of(context: BackupContext, entry: PartitionEntry) -> Steps[dict[str, int]]:
+    """Return the least size of each object that an entry needs."""
+    if not entry.indexes:
+        return _sizes(context.bucket, entry)
+    sizes: dict[str, int] = yield in_thread(context.threads, _sizes, context.bucket, entry)
+    return sizes
+
+
+def _hint(lost: list[Needed]) -> str:
+    hint = f"put the objects back, or delete the records below offset {lost[-1].end}"
+    return hint if all(each.blocks for each in lost) else f"{hint}. {inventory.EARLIER_POINT_HINT}"
+
+
+def _sizes(bucket: Bucket, entry: PartitionEntry) -> dict[str, int]:
+    sizes = {each.name: each.size for each in entry.indexes}
+    return sizes | {each.name: each.at + each.size for each in layout.extents_of(entry, bucket.get)}
+
+
+def _listing(bucket: Bucket) -> Iterator[Listed]:
+    """Yield the data objects. The thread that takes the first one makes the first request."""
+    yield from bucket.list(layout.DATA)
+
+
+def _next_objects(listing: Iterator[Listed]) -> list[Listed]:
+    return list(islice(listing, OBJECTS_PER_STEP))

@@ -1,0 +1,50 @@
+"""Puts a lost chunk of an archive back from its leader's log (rule T16).
+
+A manifest has the position, size and CRC of each block, which prove that the log gives the same bytes. The new object
+ends with its last block. If the lost one was longer, the audit has the local log uploaded anew as well.
+"""
+
+from __future__ import annotations
+
+from kbroker.bucket import layout
+from kbroker.bucket.context import BackupContext
+from kbroker.bucket.layout import Extent
+from kbroker.bucket.methods import OffsetRange
+from kbroker.bucket.pieces import LogReader, Unreadable
+from kbroker.bucket.pins import PinnedLogs
+from kbroker.bucket.store import Bucket, BucketError, has_object
+from kbroker.cooperative import Steps, in_thread
+from kbroker.observe import logs
+from kbroker.replication.partition import Partition
+from kbroker.seams import Threads
+
+logger = logs.get_logger("backup")
+
+
+def put_back(
+    context: BackupContext, partition: Partition, blocks: list[Extent], threads: Threads
+) -> Steps[None]:
+    """Store the chunk that consists of these blocks, or log why that is not possible."""
+    base, end, pins = blocks[0].base, blocks[-1].end, PinnedLogs(context.clock)
+    offsets = OffsetRange(
+        partition.topic_id, partition.tp.partition, partition.leader_epoch, base, end, False
+    )
+    pins.add(partition, offsets)
+    fields = {"partition": str(partition.tp), "offsets": f"{base}-{end - 1}", "object": blocks[0].name}
+    try:
+        piece = yield from LogReader(pins, offsets.key, threads).read(base)
+        yield in_thread(threads, _store, context.bucket, blocks, piece.data)
+    except (BucketError, Unreadable) as error:
+        logger.warning("lost tiered records not put back from the disk", **fields, why=str(error))
+    else:
+        hint = "let no lifecycle rule and no other program delete below the prefix"
+        logger.warning("lost tiered records put back from the disk", **fields, cure=hint)
+
+
+def _store(bucket: Bucket, blocks: list[Extent], data: memoryview) -> None:
+    if blocks[0].at:
+        raise Unreadable("the object began with records that the archive does not list")
+    for block in blocks:
+        layout.check(block, data[block.at : block.at + block.size])
+    if not has_object(bucket, blocks[0].name, len(data)):  # an operator may have been faster
+        bucket.put(blocks[0].name, data)
