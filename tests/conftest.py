@@ -20,8 +20,6 @@ from tests.support import clients
 from tests.support.times import FileTimes
 from tools.stages import TIMES_VARIABLE
 
-os.environ["_KBROKER_TEST_TIERING"] = "1"
-
 pytest_plugins = [
     "tests.support.no_cloud",
     "tests.support.no_profiles",

@@ -5,7 +5,6 @@ Pure: they get the settings and the configs that are set already, and return the
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -132,14 +131,8 @@ def _check_together(config: TopicConfig) -> None:
 
 def _check_tiering(settings: Settings, before: Mapping[str, str], after: Mapping[str, str]) -> None:
     """Only switching on needs a bucket: a drill has tiered topics without one."""
-    if tiering.is_tiered(after) and not tiering.is_tiered(before):
-        if "_KBROKER_TEST_TIERING" not in os.environ:
-            raise _invalid(
-                "Tiered Storage functionality is disabled in the broker. "
-                "Topic cannot be configured with remote log storage."
-            )
-        if not settings.kbroker_bucket_url:
-            raise _invalid(tiering.refusal_without_bucket(settings.node_id))
+    if tiering.is_tiered(after) and not tiering.is_tiered(before) and not settings.kbroker_bucket_url:
+        raise _invalid(tiering.refusal_without_bucket(settings.node_id))
     if why := tiering.refusal_of_switch(before, after) or _new_contradiction(settings, before, after):
         raise _invalid(why)
 
