@@ -17,7 +17,7 @@ from kbroker.bucket.store import BucketError
 from kbroker.cluster.archive import NO_CRC, Archive
 from kbroker.cluster.raft.recovery import LEADER_EPOCHS_SKIPPED
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Steps, in_thread, sleep, wait
+from kbroker.cooperative import Resume, Steps, in_thread, sleep, wait
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.protocol.crc import crc32c
@@ -34,6 +34,29 @@ logger = logs.get_logger("tiering")
 
 # After an error of the disk, which is mostly full.
 RETRY_SECONDS = 5.0
+
+
+class StrayCopy:
+    """The last copy of a log. It outlasts a restart that a new leader epoch ends, so the disk holds only one."""
+
+    def __init__(self) -> None:
+        self._records: tuple[int, int, int] | None = None  # the log's truncations, and the copy's offsets
+        self._folder: str | None = None
+        self._waiting: Resume | None = None
+
+    def make(self, log: PartitionLog, first: int, done: Resume) -> None:
+        """Call `done` with a folder that has the records from `first` on. It replaces an earlier caller."""
+        records, self._waiting = (log.truncations, first, log.end), done
+        if records != self._records:
+            self._records, self._folder = records, None
+            salvage(log, first, partial(self._ended, records))
+        elif self._folder is not None:
+            done(self._folder, None)
+
+    def _ended(self, records: tuple[int, int, int], folder: str | None, error: BaseException | None) -> None:
+        if records is self._records and self._waiting is not None:
+            self._records, self._folder = (records, folder) if error is None else (None, None)
+            self._waiting(folder, error)
 
 
 def continues(log: PartitionLog, archive: Archive, state: ClusterState) -> bool:
@@ -57,14 +80,16 @@ def continues(log: PartitionLog, archive: Archive, state: ClusterState) -> bool:
     return log.may_have_gaps and (region is None or base_offset_at(region.file, region.at) > last)
 
 
-def restart_log(context: TieringContext, partition: Partition, archive: Archive) -> Steps[None]:
+def restart_log(
+    context: TieringContext, partition: Partition, archive: Archive, copy: StrayCopy
+) -> Steps[None]:
     """Return once the log continues the archive, also on the disk."""
     log, is_salvaged, problem = partition.log, False, ""
     while True:
         try:
             if not continues(log, archive, context.state):
                 if not is_salvaged:
-                    yield from _salvage(context, log, archive)
+                    yield from _salvage(context, log, archive, copy)
                     is_salvaged = True
                 log.restart_at(archive.end)
                 log.flush_cut()
@@ -111,13 +136,13 @@ def _first_unsealed(context: TieringContext, log: PartitionLog, archive: Archive
     return log.start  # the other history's trims have deleted other records
 
 
-def _salvage(context: TieringContext, log: PartitionLog, archive: Archive) -> Steps[None]:
+def _salvage(context: TieringContext, log: PartitionLog, archive: Archive, copy: StrayCopy) -> Steps[None]:
     logger.warning(
         "log restarted at its archive's end", partition=str(log.tp), offset=archive.end, end=log.end
     )
     first = yield from _first_unsealed(context, log, archive)
     if first < log.end:
-        folder = yield partial(salvage, log, first)
+        folder = yield partial(copy.make, log, first)
         logger.error(
             "records put aside: the archive may lack them",
             partition=str(log.tp),

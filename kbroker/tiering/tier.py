@@ -50,6 +50,7 @@ class PartitionTier:
         "_partition",
         "_restarting_in",
         "_retention",
+        "_stray_copy",
         "sealing_problem",
     )
 
@@ -59,6 +60,7 @@ class PartitionTier:
         self._key = partition.topic_id, partition.tp.partition
         self._retention = TierRetention(context, partition)
         self._restarting_in: int | None = None  # the leader epoch of a restart that has not ended
+        self._stray_copy = log_restart.StrayCopy()
         self._epochs = ArchivedEpochs(context.reads.manifests, partition)
         self._logged_gap = -1  # its first offset
         self.sealing_problem = ""
@@ -196,6 +198,6 @@ class PartitionTier:
 
     def _restart(self, lead: Callable[[], None]) -> Steps[None]:
         yield PAUSE  # not within the change of the cluster's state
-        yield from log_restart.restart_log(self._context, self._partition, self.archive)
+        yield from log_restart.restart_log(self._context, self._partition, self.archive, self._stray_copy)
         self._restarting_in = None
         lead()

@@ -7,9 +7,10 @@ from kbroker.cluster import commands as c
 from kbroker.config.alter import SET, ConfigOp
 from kbroker.config.options import ResourceType
 from kbroker.errors import StartError
+from kbroker.tiering.log_restart import StrayCopy
 from tests.sim.backups import RARELY, SWEEPING, ask, saved, status, swept, write
 from tests.sim.borrowing import SECOND, THIRD, copied, restart, restore
-from tests.sim.tiered import archive_of, numbered, offloaded, tiered
+from tests.sim.tiered import archive_of, numbered, offloaded, partition_of, tiered
 from tests.sim.world.bucket import URL
 
 UNTIERED = {"remote.storage.enable": "false"}
@@ -260,6 +261,19 @@ def test_the_records_that_an_old_copy_took_in_the_epoch_of_the_original_are_put_
         assert numbered(18) == values(sim)
         strays = [sim[0].read(each) for each in sim[0].files("*-stray/*")]
         assert (count, count > 0) == (b"".join(strays).count(b"other"), bool(strays))
+
+
+def test_a_restart_in_the_next_leader_epoch_takes_over_the_copy_that_is_under_way():
+    with tiered() as sim:
+        write(sim, *others(1))
+        copy, log, folders = StrayCopy(), partition_of(sim).log, []
+
+        copy.make(log, 0, lambda *_: None)
+        copy.make(log, 0, lambda folder, _: folders.append(folder))
+        sim.until(lambda: folders, what="the copy")
+        sim.run(1)
+
+        assert 1 == len(sim[0].files("*-stray/*"))
 
 
 def test_a_named_prefix_without_points_is_refused_although_the_one_in_the_log_has_some():
