@@ -119,7 +119,11 @@ class Borrower:
             self.lost_objects = len(done.losses)
             yield from note_losses(self._context, done.losses)
             if done.loss:
-                raise ObjectMissing(f"{counted(self.lost_objects, 'object')} cannot be copied. {done.loss}")
+                raise ObjectMissing(
+                    f"{counted(self.lost_objects, 'object')} cannot be copied. {done.loss}. "
+                    "But if another copy of these disks has used the former prefix, delete no records: "
+                    "stop both, and run `kbroker recover --bucket` with that prefix"
+                )
             if not done.has_copied:
                 if (yield partial(self._context.cluster.propose_as_leader, command)):
                     logger.info("tiered records copied: the former prefix is read no more", former=sources)

@@ -298,6 +298,7 @@ def test_a_copy_that_has_run_on_a_new_prefix_gets_the_archive_of_the_old_one():
             configure(sim, ("max.message.bytes", str(10_000 + before)))
             sim.until(lambda before=before: sim[0].state.backup.newest > before, what="a point")
 
+        sim.until(lambda: "kbroker recover --bucket" in status(sim).borrow_problem, what="the advice")
         assert [("t", 0)] == recover_in_place(sim).taken
         restart(sim, THIRD)
 
