@@ -75,12 +75,16 @@ class CloudBucket:
 
     def get(self, name: str, at: int = 0, size: int | None = None) -> bytes:
         """Return an object, or a part of it."""
+        return bytes(self.get_view(name, at, size))
+
+    def get_view(self, name: str, at: int, size: int | None) -> Buffer:
+        """Return the same in the library's buffer. malloc would keep the memory of a copy for each thread."""
         if size == 0:
             return b""
         part = (at, at + size) if size else {"offset": at} if at else None
         with self._errors_named(name):
             try:
-                return bytes(self._store.get(name, options={"range": part} if part else None).bytes())
+                return memoryview(self._store.get(name, options={"range": part} if part else None).bytes())
             except Exception as error:
                 if is_beyond_end(error):
                     return b""

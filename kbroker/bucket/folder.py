@@ -50,6 +50,10 @@ class FolderBucket:
                 self._check_parent()
                 raise ObjectMissing(f"{self.url}/{name} is missing") from None
 
+    def get_view(self, name: str, at: int, size: int) -> bytes:
+        """Return what `get` does."""
+        return self.get(name, at, size)
+
     def list(self, folder: str = "") -> Iterator[Listed]:
         """Yield the objects below a folder."""
         with self._errors_named():

@@ -60,6 +60,9 @@ class Bucket(Protocol):
     def get(self, name: str, at: int = 0, size: int | None = None) -> bytes:
         """Return an object, or its `size` bytes from position `at`: fewer only at its end. Raise ObjectMissing."""
 
+    def get_view(self, name: str, at: int, size: int) -> Buffer:
+        """Return what `get` does, in the store's own buffer if that saves a copy."""
+
     def list(self, folder: str = "") -> Iterator[Listed]:
         """Yield the objects at any depth below a folder, such as `points`, in no order. Iterating blocks too."""
 

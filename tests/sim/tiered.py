@@ -66,6 +66,8 @@ class _Objects:
     def get(self, name, at, size):
         return self._objects[name][at : at + size]
 
+    get_view = get
+
 
 def store_of(objects):
     return ArchiveStore(_Objects(objects), tuple, None)

@@ -30,6 +30,9 @@ class MemoryBucket:
         self.after("get", name)
         return data[at:] if size is None else data[at : at + size]
 
+    def get_view(self, name, at, size):
+        return memoryview(self.get(name, at, size))
+
     def list(self, folder=""):
         self._begin("list", folder)
         start = f"{folder.strip('/')}/".lstrip("/")

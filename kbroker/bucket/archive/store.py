@@ -25,6 +25,7 @@ from kbroker.bucket.store import (
 )
 from kbroker.cluster.archive import NO_CRC, Archive, ObjectRef
 from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
+from kbroker.seams import Buffer
 
 T = TypeVar("T")
 
@@ -54,7 +55,7 @@ class ArchiveStore:
         store._tries = TRIES
         return store
 
-    def read_block(self, block: Block) -> bytes:
+    def read_block(self, block: Block) -> Buffer:
         """Return a block's batches."""
         return self.read(lambda bucket: read_checked(bucket, block))
 
@@ -80,7 +81,7 @@ class ArchiveStore:
             since = block.end
         return NO_CRC
 
-    def read(self, get: Callable[[Bucket], bytes], *, skips_own: bool = False) -> bytes:
+    def read(self, get: Callable[[Bucket], T], *, skips_own: bool = False) -> T:
         """Return what `get` finds under the first prefix that has it. ObjectMissing only if all of them say so."""
         errors: list[BucketError] = []
         urls = list(filter(None, dict.fromkeys((self._own_url, *self._other_urls()))))
@@ -107,11 +108,11 @@ def retried(request: Callable[[], T], tries: int = TRIES) -> T:
     return request()
 
 
-def read_checked(bucket: Bucket, part: Block | Extent | ObjectRef) -> bytes:
+def read_checked(bucket: Bucket, part: Block | Extent | ObjectRef) -> Buffer:
     """Return the bytes of a block, an extent or an object. Those that seem damaged are read a second time."""
     at = 0 if isinstance(part, ObjectRef) else part.at
     try:
-        layout.check(part, data := bucket.get(part.name, at, part.size))
+        layout.check(part, data := bucket.get_view(part.name, at, part.size))
     except ObjectDamaged:
-        layout.check(part, data := bucket.get(part.name, at, part.size))
+        layout.check(part, data := bucket.get_view(part.name, at, part.size))
     return data

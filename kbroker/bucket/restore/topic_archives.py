@@ -162,3 +162,7 @@ class WithFormerPrefixes:
     def get(self, name: str, at: int = 0, size: int | None = None) -> bytes:
         """Return an object's bytes from the first prefix that has it."""
         return self._store.read(lambda bucket: bucket.get(name, at, size))
+
+    def get_view(self, name: str, at: int, size: int) -> bytes:
+        """Return what `get` does."""
+        return self.get(name, at, size)
