@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
-from ipaddress import ip_address
 
 LOOPBACKS = ("127.0.0.1", "::1")
 
@@ -17,12 +16,22 @@ def plain(address: str) -> str:
 
     A socket of both families calls 10.0.0.5 ::ffff:10.0.0.5. A zone (fe80::1%eth0) is this machine's affair: it goes.
     """
+    from ipaddress import ip_address  # 0.3 MB, which most brokers do not need
+
     ip = ip_address(address)
     return str(getattr(ip, "ipv4_mapped", None) or ip).partition("%")[0]
 
 
+def plain_peer(address: str) -> str:
+    """Return `plain` of an address as a socket gives it, which is valid and short already."""
+    address = address.partition("%")[0]
+    return address.removeprefix("::ffff:") if "." in address else address
+
+
 def plain_host(host: str) -> str:
     """An IPv6 address in its one spelling, with its zone where it has one; anything else as it is."""
+    if ":" not in host:
+        return host
     address, percent, zone = host.partition("%")
     try:
         return plain(address) + percent + zone

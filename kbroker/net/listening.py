@@ -7,7 +7,7 @@ import socket
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.config.addresses import plain
+from kbroker.config.addresses import plain_peer
 from kbroker.model import host_port
 from kbroker.net.connecting import resolve
 from kbroker.net.taken_ports import refuse_served_port
@@ -49,7 +49,7 @@ def accept_all(
             if address is None or not _set_options(sock):
                 sock.close()
                 continue
-            peer = (plain(address[0]), address[1])  # here alone a connection learns who its peer is
+            peer = (plain_peer(address[0]), address[1])  # here alone a connection learns who its peer is
             try:
                 on_socket(sock, peer)
             except Exception as error:  # a door: this connection is not served, the listener goes on

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from ipaddress import IPv6Address, ip_interface
 from typing import NamedTuple
 
 IPV4_BITS, IPV6_BITS = 32, 128
@@ -58,6 +57,8 @@ def why_invalid(host: str) -> str | None:
 
 def as_stored(host: str) -> str:
     """Return a typed host as Apache Kafka needs it. ValueError if it would match nobody, or more than it seems to."""
+    from ipaddress import ip_interface
+
     if host == "*":
         return host
     try:
@@ -83,6 +84,8 @@ def _address_of(text: str) -> Network | None:
     if found := _IPV4.fullmatch(text):
         parts = [int(part) for part in found.groups()]
         return Network(IPV4_BITS, IPV4_BITS, int.from_bytes(parts)) if max(parts) <= 255 else None
+    from ipaddress import IPv6Address  # see `config.addresses.plain`
+
     if text.startswith("[") and text.endswith("]"):
         text = text[1:-1]
     try:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kbroker.config.addresses import check_per_ip, per_ip, plain, plain_host
+from kbroker.config.addresses import check_per_ip, per_ip, plain, plain_host, plain_peer
 
 
 @pytest.mark.parametrize(
@@ -44,3 +44,10 @@ def test_addresses_are_written_as_sockets_do():
 )
 def test_limits_by_address_need_an_address_and_a_number(text):
     assert check_per_ip(text)
+
+
+@pytest.mark.parametrize(
+    "address", ["10.0.0.5", "::ffff:10.0.0.5", "::1", "::ffff:5", "2001:db8::7", "fe80::1%eth0.7"]
+)
+def test_the_address_of_a_peer_is_spelled_like_the_same_in_an_option(address):
+    assert plain(address) == plain_peer(address)
