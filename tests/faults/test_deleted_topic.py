@@ -111,8 +111,12 @@ def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets
     assert [b"3"] == consumed(cluster, "payments", 1)
     with producing(cluster):
         deleted = wait_for_point(url, lambda entry: entry.end > 100)
+        # A deletion during an upload leaves a partial point, which the page does not show.
+        output(started(cluster, "kbroker config set broker '' kbroker.bucket.interval.ms=1h"))
+        output(started(cluster, "kbroker backup now"))
         # `Cluster.delete_topic` waits until the name is gone, and the producer may be faster.
         output(started(cluster, "kbroker topic delete orders"))
+        output(started(cluster, "kbroker config set broker '' --unset kbroker.bucket.interval.ms"))
         successor = wait_for_point(url, lambda entry: entry.topic_id != deleted.topic_id and entry.end)
         wait_for_point(url, lambda entry: entry.end > successor.end)  # the page shows it in several points
 
