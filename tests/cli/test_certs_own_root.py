@@ -30,8 +30,10 @@ def make(name, *extensions, issuer=None, subject=None, serial=7):
     Path("extensions").write_text("\n".join(extensions))
     signer = f"-CA {issuer}.pem -CAkey {issuer}.key" if issuer else f"-signkey {name}.key"
     lines = f"""
-        openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={subject or name} -keyout {name}.key |
-        openssl x509 -req -days 30 -set_serial {serial} {signer} {"-extfile extensions" * bool(extensions)} -out {name}.pem
+        openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={subject or name} \
+            -keyout {name}.key -out request
+        openssl x509 -req -in request -days 30 -set_serial {serial} {signer} {"-extfile extensions" * bool(extensions)} \
+            -out {name}.pem
     """
     subprocess.run(["sh", "-ec", lines], check=True, capture_output=True, timeout=60)
     return Path(f"{name}.key").read_text() + Path(f"{name}.pem").read_text()
