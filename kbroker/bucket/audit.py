@@ -22,12 +22,21 @@ from math import inf
 from kbroker.bucket import layout
 from kbroker.bucket.archive import inventory
 from kbroker.bucket.archive.inventory import Needed
+from kbroker.bucket.archive.manifest import extent_of
 from kbroker.bucket.context import EXPECTED, BackupContext
 from kbroker.bucket.layout import Extent, Key, PartitionEntry, Point
 from kbroker.bucket.methods import PUT_BACK, PutBack
 from kbroker.bucket.object_sizes import ObjectSizes
 from kbroker.bucket.points import OwnPoints
-from kbroker.bucket.store import Bucket, BucketUnavailable, Listed, ObjectDamaged, ObjectMissing, has_object
+from kbroker.bucket.store import (
+    DELETIONS_HINT,
+    Bucket,
+    BucketUnavailable,
+    Listed,
+    ObjectDamaged,
+    ObjectMissing,
+    has_object,
+)
 from kbroker.cluster.archive import Archive
 from kbroker.cluster.commands import Loss, NoteLostObjects
 from kbroker.cooperative import Job, Places, Resume, Steps, fan_out, in_thread
@@ -128,7 +137,7 @@ class Auditor:
             else "the bucket has lost an object: the partition is uploaded anew",
             partition=self._context.name_of(entry.key),
             why=why,
-            cure="let no lifecycle rule and no other program delete below the prefix",
+            cure=DELETIONS_HINT,
         )
         self.broken_logs += 1
         self._upload_anew({entry.key})
@@ -157,8 +166,7 @@ class Auditor:
         """Have the leader store the chunks whose records it has, the newest first. Return the other losses."""
         context, chunks, stored = self._context, dict[str, list[Extent]](), set[str]()
         for block in (block for each in lost for block in each.blocks):
-            extent = Extent(block.name, block.at, block.size, block.crc, block.base, block.end, False)
-            chunks.setdefault(block.name, []).append(extent)
+            chunks.setdefault(block.name, []).append(extent_of(block))
         for name, blocks in reversed(chunks.items()):
             topic = self._state.topics_by_id.get(key[0])
             if topic is None or (leader := topic.partitions[key[1]].leader) not in self._state.brokers:

@@ -165,6 +165,7 @@ class _Pass:
         self._threads = context.threads.pool("archive-copy", COPIES_AT_ONCE, low_priority=True)
         self._unconfirmed = unconfirmed
         self._on_copy = on_copy
+        self._name_of = context.name_of
         # As they are before the listing. Later seals add only objects under the own prefix.
         self._committed = dict(self._state.archives)
         self._stored, self._counted, self._copied = ObjectSizes(), ObjectSizes(), ObjectSizes()
@@ -265,13 +266,12 @@ class _Pass:
         if isinstance(error, ObjectDamaged):
             self._damaged.add(needed.name)
         if needed.end > self._loss_end:
-            topic = self._state.topics_by_id.get(archive.topic_id)
             self._loss_end = needed.end
             hint = f"`kbroker backup verify {self._bucket.url}` lists all losses; put the objects back"
             if isinstance(error, BucketRefused):
                 hint = "let the brokers read the former prefix"
             self.loss = (
-                f"{archive.topic_id if topic is None else topic.name}-{archive.partition} lacks offsets "
+                f"{self._name_of(archive.key)} lacks offsets "
                 f"{needed.base}-{needed.end - 1} ({error}): {hint}. If they are gone for good, delete the records "
                 f"below offset {needed.end}"
             )

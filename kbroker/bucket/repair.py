@@ -12,7 +12,7 @@ from kbroker.bucket.layout import Extent
 from kbroker.bucket.methods import OffsetRange
 from kbroker.bucket.pieces import LogReader, Unreadable
 from kbroker.bucket.pins import PinnedLogs
-from kbroker.bucket.store import Bucket, BucketError, has_object
+from kbroker.bucket.store import DELETIONS_HINT, Bucket, BucketError, has_object
 from kbroker.cooperative import Steps, in_thread
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
@@ -37,8 +37,7 @@ def put_back(
     except (BucketError, Unreadable) as error:
         logger.warning("lost tiered records not put back from the disk", **fields, why=str(error))
     else:
-        hint = "let no lifecycle rule and no other program delete below the prefix"
-        logger.warning("lost tiered records put back from the disk", **fields, cure=hint)
+        logger.warning("lost tiered records put back from the disk", **fields, cure=DELETIONS_HINT)
 
 
 def _store(bucket: Bucket, blocks: list[Extent], data: memoryview) -> None:

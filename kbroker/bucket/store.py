@@ -7,6 +7,9 @@ from typing import NamedTuple, Protocol
 
 from kbroker.seams import Buffer
 
+# For the operator, after an object was lost.
+DELETIONS_HINT = "let no lifecycle rule and no other program delete below the prefix"
+
 
 class BucketError(Exception):
     """A request has failed, or an object is unusable. The text names the cause and the fix, and never a key.

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
-from kbroker.coordination.calls import BACKUP_METHODS, Calls, Method
+from kbroker.coordination.calls import BACKUP_METHODS, NO_BUCKET, Calls, Method
 from kbroker.errors import StartError
 from kbroker.observe.health import Health
 from kbroker.replication.replicas import Replicas
@@ -54,9 +54,7 @@ def new_backup(
     """Return the backup to a bucket. Without one, refuse the calls of a controller that has one."""
     if bucket is None:
         for number in BACKUP_METHODS:
-            calls.serve(
-                Method(number, list[Any], list[str]), lambda _, answer: answer(["has no kbroker.bucket.url"])
-            )
+            calls.serve(Method(number, list[Any], list[str]), lambda _, answer: answer([NO_BUCKET]))
         return None
     from kbroker.bucket.backup import Backup
     from kbroker.bucket.context import BackupContext

@@ -93,6 +93,11 @@ def decode(name: str, data: Buffer) -> Manifest:
     return layout.decode_object(name, data, _MAGIC, _decoder)
 
 
+def extent_of(block: Block) -> Extent:
+    """Return a block as an extent. It may have gaps, so nothing is salvaged from a damaged one."""
+    return Extent(block.name, block.at, block.size, block.crc, block.base, block.end, is_dense=False)
+
+
 def count_below(parts: Sequence[Part], offset: int) -> int:
     """Return how many blocks or indexes end at or below `offset`."""
     return bisect_right(parts, offset, key=attrgetter("end"))

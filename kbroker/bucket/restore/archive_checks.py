@@ -6,9 +6,8 @@ from functools import partial
 
 from kbroker.bucket import layout
 from kbroker.bucket.archive.inventory import Needed
-from kbroker.bucket.archive.manifest import Block
+from kbroker.bucket.archive.manifest import Block, extent_of
 from kbroker.bucket.archive.store import ArchiveStore
-from kbroker.bucket.layout import Extent
 from kbroker.bucket.restore import losses, reads
 from kbroker.bucket.restore.reads import Fault
 from kbroker.bucket.store import Bucket, ObjectDamaged, ObjectMissing
@@ -32,8 +31,7 @@ def check(store: ArchiveStore, archive: Archive, needed: Needed, count_below: in
     for block in blocks:
         try:
             view = memoryview(store.read_block(block)) if data is None else _part_of(data, block, blocks[0])
-            extent = Extent(block.name, block.at, block.size, block.crc, block.base, block.end, False)
-            count += reads.count_records(extent, view, archive.start, count_below)
+            count += reads.count_records(extent_of(block), view, archive.start, count_below)
         except (ObjectDamaged, ObjectMissing) as damage:
             why = why or str(damage)
             lost.append((max(block.base, archive.start), block.end))

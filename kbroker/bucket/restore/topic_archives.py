@@ -84,7 +84,7 @@ class ArchiveReads:
             severed = self._severed[listing.entry.partition]
             for block in content.blocks if severed else ():
                 if spans := [each for each in severed if each[1] < block.end and block.base < each[2]]:
-                    self._unsettled[_extent_of(block)] = block, spans
+                    self._unsettled[manifest.extent_of(block)] = block, spans
         turns = zip_longest(*(_reads_of(*each) for each in found))
         return Plan([read for turn in turns for read in turn if read is not None], faults)
 
@@ -123,7 +123,7 @@ def last_extents(bucket: Bucket, entry: PartitionEntry, archive: Archive) -> lis
     content, _ = _content_of(bucket, root)
     if content.indexes and not content.blocks:
         content, _ = _content_of(bucket, root._replace(ref=content.indexes[-1].ref))
-    return [_extent_of(each) for each in manifest.beyond(content.blocks, archive.start)]
+    return [manifest.extent_of(each) for each in manifest.beyond(content.blocks, archive.start)]
 
 
 def _content_of(bucket: Bucket, listing: _Listing) -> tuple[Manifest, list[Fault]]:
@@ -143,12 +143,7 @@ def _listings_in(root: _Listing, content: Manifest) -> Iterator[_Listing]:
 
 def _reads_of(listing: _Listing, content: Manifest) -> Iterator[Read]:
     for _, blocks in groupby(manifest.beyond(content.blocks, listing.base), attrgetter("name")):
-        yield reads.read_of([Part(listing.entry, _extent_of(each)) for each in blocks])
-
-
-def _extent_of(block: Block) -> Extent:
-    """A block does not tell whether it has gaps, so nothing is salvaged from a damaged one."""
-    return Extent(block.name, block.at, block.size, block.crc, block.base, block.end, is_dense=False)
+        yield reads.read_of([Part(listing.entry, manifest.extent_of(each)) for each in blocks])
 
 
 class WithFormerPrefixes:

@@ -9,6 +9,7 @@ from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, refusal_without_bucket
 from kbroker.config.topic_state import MARKS
 from kbroker.cooperative import Awaited, Steps
+from kbroker.coordination.calls import NO_BUCKET
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
@@ -69,5 +70,5 @@ class TieringCheck:
                     f"Broker {broker} does not tell whether it has a bucket. Nothing was changed: try again."
                 )
                 raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
-            if "no kbroker.bucket.url" in response.refusal:
+            if response.refusal == NO_BUCKET:
                 raise KafkaError(ErrorCode.INVALID_CONFIG, refusal_without_bucket(broker))
