@@ -109,9 +109,9 @@ class Bench:
         """How many requests of `size` bytes one round may write."""
         return int(min(ROUND_BYTES_MAX, ROUND_MEMORY_SHARE * machine.free_memory()) / size)
 
-    def page_cache(self) -> contextlib.AbstractContextManager[None]:
-        """Have the memory ready that one round may write to."""
-        return machine.touched_memory(self.requests_max(1))
+    def page_cache(self, replicas: int = 1) -> contextlib.AbstractContextManager[None]:
+        """Have the memory ready that one round may write to. Three replicas have at most half the speed of one."""
+        return machine.touched_memory(self.requests_max(1) * (1 + replicas) // 2)
 
     def options_of(self, name: str) -> Mapping[str, str]:
         """Return the command line's options for a kbroker. The earlier build gets none: it may not know them."""

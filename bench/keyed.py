@@ -191,7 +191,7 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
 
     os.sync()
     bytes_min = 0 if row.rate or row.seconds or bench.keyed.seconds else ROW_BYTES_MIN
-    with contextlib.nullcontext() if row.rate else bench.page_cache():
+    with contextlib.nullcontext() if row.rate else bench.page_cache(setup.brokers):
         result, before, after = _load(
             bench, target, topic, row, seconds=_seconds(bench, row), bytes_min=bytes_min, meanwhile=meanwhile
         )

@@ -7,6 +7,7 @@ import math
 import mmap
 import os
 import platform
+import re
 import resource
 import shutil
 import socket
@@ -172,10 +173,17 @@ def touched_memory(size: int) -> Iterator[None]:
 
     Some hosts take free blocks of 2 MiB back within seconds. One page of each MiB stays in use, so that none is free.
     """
+    size += cpu_free_list_bytes()
     with mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | mmap.MAP_POPULATE) as area:
         for at in range(mmap.PAGESIZE, size, 1 << 20):
             area.madvise(mmap.MADV_DONTNEED, at, (1 << 20) - mmap.PAGESIZE)
         yield
+
+
+def cpu_free_list_bytes(zone_info: Path = Path("/proc/zoneinfo")) -> int:
+    """Return the freed memory that Linux may keep for one CPU, as single pages. Large writes get none of it."""
+    pages = re.findall(r"high_max: +(\d+)", zone_info.read_text()) if zone_info.exists() else []
+    return min(max(map(int, pages), default=0) * mmap.PAGESIZE, free_memory() // 4)
 
 
 def allow_many_files(count: int) -> None:
