@@ -495,14 +495,21 @@ class RealDisk:
 
     def open(self, path: str, *, create: bool = False) -> RealFile:
         """Return a handle for the file. It must exist unless `create`; an existing file is never truncated."""
-        try:
-            return RealFile(self, path, os.stat(path).st_size)
-        except FileNotFoundError:
-            if not create:
-                raise
+        if create:
+            try:
+                return self._open_or_create(path)
+            except NotOpened:
+                if not self.exists(path):  # else it needs a descriptor only when it is used
+                    raise
+        return RealFile(self, path, os.stat(path).st_size)
+
+    def _open_or_create(self, path: str) -> RealFile:
         file = RealFile(self, path, 0)
-        self._open_and_pin(file, os.O_CREAT)
-        file._unpin()
+        fd = self._open_and_pin(file, os.O_CREAT)
+        try:
+            file.size = file._synced_size = os.lseek(fd, 0, os.SEEK_END)
+        finally:
+            file._unpin()
         return file
 
     def exists(self, path: str) -> bool:
