@@ -9,6 +9,7 @@ from kbroker.admin.partition_metrics import PARTITION_ITEMS
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import SeriesTable, label_value, render
 from kbroker.replication.tier_status import tier_status
+from kbroker.retention.survey import sealed_bytes
 from kbroker.server.services import Services
 
 
@@ -30,10 +31,10 @@ def _partitions(services: Services) -> Parts:
         if partition.tier is None:
             yield 1
             continue
-        topic, archive = partition.tp.topic, partition.tier.archive
-        status = tier_status(partition, archive, services.clock.wall_ms())
-        evictable += status.evictable_bytes
+        evictable += sealed_bytes(partition)
         if partition.is_leader:
+            topic, archive = partition.tp.topic, partition.tier.archive
+            status = tier_status(partition, archive, services.clock.wall_ms())
             archived[topic] += archive.size
             unsealed[topic] += status.unsealed_bytes
             ages_ms[topic] = max(ages_ms[topic], status.unsealed_ms)

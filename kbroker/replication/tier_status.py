@@ -19,7 +19,7 @@ from kbroker.storage.segments.segment import Segment
 class TierStatus(NamedTuple):
     """One replica at one moment. A segment that is partly sealed counts as unsealed."""
 
-    evictable_bytes: int  # of local segments whose records the archive has
+    archived_bytes: int  # of local segments whose records the archive has; a loss can keep them on the disk
     unsealed_bytes: int = 0  # of closed segments that wait for a seal
     unsealed_ms: int = 0  # since the first of those was closed
     unsealed_end: int = 0  # the offset after that segment
@@ -27,15 +27,15 @@ class TierStatus(NamedTuple):
 
 def tier_status(partition: Partition, archive: Archive, now_ms: int) -> TierStatus:
     """Return the status of a replica. Sends no request to the bucket."""
-    log, evictable = partition.log, 0
+    log, archived = partition.log, 0
     sealed_to = max(archive.end, log.start)
     for segment, following in pairwise(log.segments):
         if following.base <= sealed_to:
-            evictable += segment.size
+            archived += segment.size
         elif not partition.config.remote_log_copy_disable:
             age_ms = max(now_ms - (_closed_ms(segment, following) or now_ms), 0)
-            return TierStatus(evictable, log.size - evictable - log.segments[-1].size, age_ms, following.base)
-    return TierStatus(evictable)
+            return TierStatus(archived, log.size - archived - log.segments[-1].size, age_ms, following.base)
+    return TierStatus(archived)
 
 
 def _closed_ms(segment: Segment, following: Segment) -> int | None:

@@ -10,7 +10,7 @@ from kbroker.retention.survey import sealed_end
 from tests.sim.backups import RARELY, SWEEPING, ask, backed_up, status, write
 from tests.sim.borrowing import SECOND, restart, restore
 from tests.sim.checks.points import point_in
-from tests.sim.tiered import archive_of, archived, numbered, offloaded, partition_of, store_of, tiered
+from tests.sim.tiered import archive_of, archived, metric, numbered, offloaded, partition_of, store_of, tiered
 
 KEPT = {"local.retention.bytes": "-1"}
 SIZES = [1, pytest.param(3, marks=pytest.mark.slow)]
@@ -111,6 +111,7 @@ def test_local_records_of_a_loss_stay_on_the_disk_until_the_object_is_back(kind)
         keep_locally(sim, 1)
 
         assert (3, 0) == (partition_of(sim).log.start, sealed_end(partition_of(sim)))
+        assert 0 == metric(sim[0], "evictable_bytes")
         sim.store.objects[name] = lost
         sealed(sim, [])
         assert 9 == partition_of(sim).log.start

@@ -1,9 +1,8 @@
 """Rule T24: a closed segment that is not sealed shows as a stall, whatever the cause."""
 
-from kbroker.admin.tier_metrics import tier_metrics
 from kbroker.protocol.messages.own import DescribeTiersRequest
 from tests.sim.backups import write
-from tests.sim.tiered import archive_of, numbered, offloaded, partition_of, tiered
+from tests.sim.tiered import archive_of, metric, numbered, offloaded, partition_of, tiered
 from tests.sim.transactional import SimProducer
 from tests.support.acls import AUTHORIZER, allow, creating
 
@@ -11,13 +10,6 @@ from tests.support.acls import AUTHORIZER, allow, creating
 def tiers(sim):
     response = sim.wait(sim.client.ask(sim.leader_of("t", 0), DescribeTiersRequest(topics=None)))
     return response.topics[0].partitions[0]
-
-
-def metric(broker, name):
-    page = b"".join(each for each in tier_metrics(broker.node.services) if isinstance(each, bytes)).decode()
-    return sum(
-        float(line.split()[1]) for line in page.splitlines() if line.startswith(f"kbroker_tiered_{name}")
-    )
 
 
 def test_an_idle_active_segment_is_no_stall():

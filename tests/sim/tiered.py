@@ -2,6 +2,7 @@
 
 from contextlib import contextmanager
 
+from kbroker.admin.tier_metrics import tier_metrics
 from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.cluster.archive import Archive
 from tests.sim.backups import backed_up, write
@@ -78,3 +79,10 @@ def archived(sim, topic="t", partition=0):
     store, archive = store_of(sim.store.objects), archive_of(sim, topic, partition)
     data = b"".join(map(store.read_block, store.blocks_of(archive)))
     return [each.value for each in records_in(data, archive.start)]
+
+
+def metric(broker, name):
+    page = b"".join(each for each in tier_metrics(broker.node.services) if isinstance(each, bytes)).decode()
+    return sum(
+        float(line.split()[1]) for line in page.splitlines() if line.startswith(f"kbroker_tiered_{name}")
+    )

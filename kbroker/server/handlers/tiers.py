@@ -52,7 +52,7 @@ def _tiers_of(services: Services, call: Call, topic: Topic, index: int) -> Parti
     if (partition := services.partitions.if_open(topic.name, index)) is not None:
         status = tier_status(partition, archive, services.clock.wall_ms())
         tiers.local_start, tiers.local_bytes = max(partition.start, partition.log.start), partition.log.size
-        tiers.evictable_bytes = status.evictable_bytes
+        tiers.evictable_bytes = status.archived_bytes
         tiers.unsealed_bytes, tiers.unsealed_ms = status.unsealed_bytes, status.unsealed_ms
         tiers.is_stalled = status.unsealed_ms > STALL_INTERVALS * services.settings.kbroker_bucket_interval_ms
         if tiers.is_stalled and call.holds(Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME):
