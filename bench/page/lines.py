@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from bench.metrics import BY_KEY, Metric
-from bench.page.plan import KAFKA
+from bench.page.plan import KAFKA, KBROKER
 from bench.page.result import Result
 
 # Medians that differ by less are level, however steady their rounds are.
@@ -146,14 +146,21 @@ CONTROLLED = (
 DISK = (Line("synced appends of 64 KiB", "bare_produce"),)
 
 README = (
-    Line("produce in batches of 64 KiB", "produce"),
-    Line("fetch", "fetch"),
-    Line("small requests on 16 connections", "sync16"),
-    Line("records with keys in 100 partitions", "keyed1_full"),
-    Line("the same for a minute", "keyed1_minute"),
-    Line("with keys, TLS, a login, ACLs and a group", "deployed1_full"),
-    Line("the same at 10,000 records/s: median latency", "deployed1_10k_p50"),
-    Line("the same: 99th percentile", "deployed1_10k_p99"),
     Line("start to the first acknowledged record", "start"),
     Line("memory after the start", "idle"),
+    Line("records with keys in 100 partitions", "keyed1_full"),
+    Line("small requests on 16 connections", "sync16"),
+    Line("small requests on one connection", "sync1"),
 )
+
+
+def of_readme(result: Result) -> tuple[Line, ...]:
+    """Return README's rows. They include the row of all tables in which kbroker does worst."""
+    losses = {
+        Line(f"{title[0].lower()}{title[1:]}, {line.name}", line.key): verdict.times
+        for title, rows in COMPARED.values()
+        for line in rows
+        if (verdict := line.verdict(result, KBROKER)) and verdict.word == "worse"
+    }
+    worst = max(losses, key=losses.__getitem__, default=None)
+    return README if worst is None or any(line.key == worst.key for line in README) else (*README, worst)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from bench.page import lines, sizing
 from bench.page.lines import Line
@@ -36,9 +36,9 @@ def block_names(page: str) -> list[str]:
 def blocks(result: Result) -> dict[str, str]:
     """Return the text of each block, by its name."""
     return {
-        **{name: _compared(rows, result) for name, (_, rows) in lines.COMPARED.items()},
+        **{name: _compared(rows, result, figure=_figure) for name, (_, rows) in lines.COMPARED.items()},
         **{name: _alone(rows, result) for name, rows in lines.ALONE.items()},
-        "readme": _warning(result) + _compared(lines.README, result),
+        "readme": _warning(result) + _compared(lines.of_readme(result), result, figure=_median),
         "summary": _warning(result) + _summary(result),
         "capacities": _capacities(result),
         "costs": _costs(result),
@@ -49,14 +49,14 @@ def blocks(result: Result) -> dict[str, str]:
     }
 
 
-def _compared(rows: Sequence[Line], result: Result) -> str:
+def _compared(rows: Sequence[Line], result: Result, *, figure: Callable[[Line, Result, str], str]) -> str:
     """Return a table beside Kafka. A row or a column that the run has not attempted is left out."""
     kafka = "Apache Kafka " + result.method.kafka.rpartition(".")[0]
     table = []
     for line in rows:
-        cells = [_figure(line, result, each) + _verdict(line.verdict(result, each)) for each in COLUMNS]
+        cells = [figure(line, result, each) + _verdict(line.verdict(result, each)) for each in COLUMNS]
         if any(cells):
-            table.append([line.name, line.metric.unit, _figure(line, result, KAFKA), *cells])
+            table.append([line.name, line.metric.unit, figure(line, result, KAFKA), *cells])
     return _table(["", "unit", kafka, *COLUMNS.values()], table, words=2)
 
 
@@ -171,6 +171,10 @@ def _figure(line: Line, result: Result, broker: str, key: str | None = None) -> 
     if rounds and lines.spread(rounds) > SHOWN_SPREAD:
         return f"{median} <sub>{_number(line, min(rounds))}-{_number(line, max(rounds))}</sub>"
     return median
+
+
+def _median(line: Line, result: Result, broker: str) -> str:
+    return _number(line, result.median(broker, line.key))
 
 
 def _number(line: Line, value: float | str | None) -> str:

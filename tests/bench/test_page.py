@@ -65,9 +65,7 @@ def test_the_steps_measure_each_row_of_the_pages():
     alone = [*(line for some in lines.ALONE.values() for line in some), *sizing.CAPACITIES, *lines.DISK]
 
     assert [] == [line for line in COMPARED if line.verdict(WHOLE, "kbroker") is None]
-    assert ["keyed1_minute"] == [
-        line.key for line in lines.README if line.verdict(WHOLE, "uncompiled") is None
-    ]
+    assert [] == [line.key for line in lines.README if line.verdict(WHOLE, "uncompiled") is None]
     assert [] == [line for line in alone if WHOLE.median("kbroker", line.key) != 3.0]
     for block, wanted in {
         "costs": sizing.COSTS,
@@ -279,6 +277,22 @@ def test_a_disk_of_gke_is_as_large_as_its_throughput_or_its_writes_need(full, wr
     )
 
     assert [f"| {full // 2} MB/s, likewise | 2 and 4 GiB | {cells} |"] == rows(result, "gke")
+
+
+def test_the_readme_adds_the_worst_row_of_all_tables_and_shows_no_ranges():
+    kafka = {"sync1": [80, 100, 120], "produce": 300, "keyed1_lz4": 400, "fetch": 1}
+    result = result_with(kafka, {"sync1": [30, 50, 50], "produce": 100, "keyed1_lz4": 100, "fetch": 100})
+
+    assert [
+        "| small requests on one connection | requests/s | 100 | 50 (2.0x worse) |",
+        "| keys and many partitions, lz4 | MB/s | 400 | 100 (4.0x worse) |",
+    ] == rows(result, "readme")
+
+
+def test_the_readme_does_not_repeat_a_row_of_its_own_that_is_the_worst():
+    result = result_with({"sync1": 400, "produce": 300}, {"sync1": 100, "produce": 100})
+
+    assert lines.of_readme(result) == lines.README
 
 
 def test_a_trial_is_marked_in_readme_page_and_chart():
