@@ -119,8 +119,6 @@ def _gke(result: Result) -> str:
 def _method(result: Result) -> str:
     m = result.method
     keyed_bytes = f" and {m.keyed_bytes_min >> 20} MiB" if m.keyed_bytes_min else ""
-    # Only a result of kbroker 0.13.0 has such rows.
-    has_single_rounds = len(result.rounds(KBROKER, "keyed3_10k_p99")) == 1 < m.rounds
     facts = {
         "Run": f"{m.date}: kbroker {m.version} at revision {m.revision} on {m.python}; "
         f"Apache Kafka {m.kafka} on {m.java}.",
@@ -135,9 +133,7 @@ def _method(result: Result) -> str:
         ),
         "Lengths": f"A figure is the median of {_rounds(m.rounds)}. A round of latency lasts {m.latency_s:g} s, one "
         f"with keys at least {m.keyed_s_min:g} s{keyed_bytes}, and the others at most {m.seconds:g} s. There are "
-        f"{m.kills} kills and {m.silences} SIGSTOPs."
-        + " Latency on three brokers is measured once, as are the rows of 10,000 partitions."
-        * has_single_rounds,
+        f"{m.kills} kills and {m.silences} SIGSTOPs.",
         "Warming": f"Kafka gets {m.kafka_warm_s:g} s of load first, and {m.kafka_keyed_warm_s:g} s before rows with "
         f"keys. It may still gain after that. kbroker gets at most {m.kbroker_warm_s:g} s.",
     }

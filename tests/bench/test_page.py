@@ -86,14 +86,6 @@ def test_each_latency_of_three_brokers_has_its_control():
     assert all(row.endswith("| 3.0 | 3.0 |") for row in rows(WHOLE, "control"))
 
 
-@pytest.mark.parametrize("rounds, admitted", [([9], True), ([9, 8, 7], False)])
-def test_the_method_mentions_single_rounds_only_if_the_result_has_them(rounds, admitted):
-    result = result_with({}, {"keyed3_10k_p99": rounds})
-    result.method.rounds = 3
-
-    assert admitted == ("measured once" in text.blocks(result)["method"])
-
-
 def test_the_command_line_narrows_the_steps():
     asked = options(["--page", "--only=deployed,silence", "--rows=10k", "--setups=one,one-fsync"])
 
