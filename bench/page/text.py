@@ -94,7 +94,7 @@ def _costs(result: Result) -> str:
     table = []
     for name, key in sizing.COSTS.items():
         costs = [Line(name, f"{key}_{figure}") for figure in ("cpu", "writes", "disk_bytes")]
-        if any(cells := [_number(line, result.median(KBROKER, line.key)) for line in costs]):
+        if any(cells := [_median(line, result, KBROKER) for line in costs]):
             table.append([name, *cells])
     headings = [
         "records with keys",
