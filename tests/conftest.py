@@ -17,14 +17,13 @@ from hypothesis import HealthCheck, settings
 
 import kbroker
 from tests.support import clients
-from tests.support.times import FileTimes
-from tools.stages import TIMES_VARIABLE
 
 pytest_plugins = [
     "tests.support.no_cloud",
     "tests.support.no_profiles",
     "tests.support.first_collector",
     "tests.support.slow_files",
+    "tests.support.times",
 ]
 
 settings.register_profile(
@@ -60,8 +59,6 @@ def pytest_configure(config: pytest.Config) -> None:
     """Tell the helpers what was asked for."""
     keep_bytecode()
     raise_limit_of_open_files()
-    if path := os.environ.pop(TIMES_VARIABLE, None):  # workers report to this process, and must not write too
-        config.pluginmanager.register(FileTimes(Path(path)))
     clients.required = bool(config.getoption("--require-clients"))
     wanted = os.environ.get("KBROKER_TESTS_ON", "source")
     if (wanted == "compiled") != kbroker.is_compiled():

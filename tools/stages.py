@@ -3,7 +3,8 @@
 Stages run in the order given. `a,b+c` runs two lanes side by side: a and then b, beside c. The output of the first lane is
 printed at once, and that of the others when all have ended. A target runs once: if it ends two lanes, the lane that is
 free first takes it.
-The seconds of each test file are kept in .cache/times/STAGE.tsv, and the slowest files are printed at the end.
+The elapsed and the CPU seconds of each test file are kept in .cache/times/STAGE.tsv. The files that took the most CPU
+are printed at the end.
 """
 
 # ruff: noqa: T201, TID251 -- a command line
@@ -22,8 +23,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 TIMES = Path(".cache/times")
-TIMES_VARIABLE = "TEST_FILE_TIMES"  # names the file to which tests/conftest.py appends
-SLOWEST_SHOWN = 20
+TIMES_VARIABLE = "TEST_FILE_TIMES"  # names the file to which tests/support/times.py appends
+FILES_SHOWN = 20
 CLAIMED: set[str] = set()
 CLAIMING = threading.Lock()
 
@@ -53,21 +54,22 @@ def main() -> int:
         results += run_side_by_side(*stage.split("+"), keep_going=arguments.keep_going)
         if not (arguments.keep_going or all(result.passed for result in results)):
             break
-    print_slowest_files([result.target for result in results])
+    print_costliest_files([result.target for result in results])
     print("", *results, f"{time.monotonic() - began:.0f} s in all", sep="\n")
     return 0 if all(result.passed for result in results) else 1
 
 
-def print_slowest_files(targets: list[str]) -> None:
+def print_costliest_files(targets: list[str]) -> None:
     rows = [
-        (float(seconds), name, target)
+        (float(cpu_seconds), float(seconds), name, target)
         for target in targets
-        for seconds, name in (line.split("\t") for line in times_of(target).read_text().splitlines())
+        for line in times_of(target).read_text().splitlines()
+        for seconds, cpu_seconds, name in [line.split("\t")]
     ]
     if rows:
-        print(f"\nThe slowest test files (all are in {TIMES}):")
-    for seconds, name, target in sorted(rows, reverse=True)[:SLOWEST_SHOWN]:
-        print(f"{seconds:6.1f} s  {name} ({target})")
+        print(f"\nThe test files that took the most CPU (all are in {TIMES}):")
+    for cpu_seconds, seconds, name, target in sorted(rows, reverse=True)[:FILES_SHOWN]:
+        print(f"{cpu_seconds:6.1f} s of CPU in {seconds:5.1f} s  {name} ({target})")
 
 
 def times_of(target: str) -> Path:

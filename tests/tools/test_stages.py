@@ -77,6 +77,8 @@ def test_a_target_of_two_lanes_runs_once_in_the_lane_that_is_free_first(run):
 def test_the_time_of_each_test_file_is_kept_once_and_printed(run, tmp_path):
     status, _, output = run("tests")
 
-    kept = [line.split("\t")[1] for line in (tmp_path / ".cache/times/tests.tsv").read_text().splitlines()]
+    kept = [line.split("\t")[2] for line in (tmp_path / ".cache/times/tests.tsv").read_text().splitlines()]
     assert (0, ["tests/test_model.py", "tests/test_racks.py"]) == (status, sorted(kept))
-    assert re.search(r"^ +\d+\.\d s  tests/test_racks.py \(tests\)$", output, re.MULTILINE)
+    assert re.search(
+        r"^ +\d+\.\d s of CPU in +\d+\.\d s  tests/test_racks.py \(tests\)$", output, re.MULTILINE
+    )
