@@ -6,7 +6,7 @@ import random
 import select
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -150,3 +150,16 @@ def test_a_system_without_such_writes_says_why_and_nothing_stays_open(
         RealDisk().async_writer(loop, [path])
 
     assert ([], None) == (descriptors_of(path), loop.watched)
+
+
+@pytest.mark.parametrize(
+    ("kind", "version", "is_used"),
+    [("EXT4", [5, 4], False), ("EXT4", [5, 5], True), ("XFS", [4, 14], True)],
+)
+def test_ext4_needs_a_newer_kernel_than_xfs(writer, path, loop, monkeypatch, kind, version, is_used):
+    writer.close()
+    monkeypatch.setattr(page_cache, "file_system_type", lambda _: getattr(page_cache, kind))
+    monkeypatch.setattr(page_cache, "linux_version", lambda: version)
+
+    with nullcontext() if is_used else pytest.raises(OSError, match=r"on ext4 it needs Linux 5\.5"):
+        RealDisk().async_writer(loop, [path]).close()

@@ -7,7 +7,8 @@ one write at a time, and container runtimes forbid it.
 With the flag `RWF_DSYNC` a write ends only when the device has it durably, as after `fdatasync`.
 
 On ext4 a write also has `RWF_NOWAIT`, so that it fails where it would be done within `io_submit`, such as under
-`data=journal`. With that flag xfs refuses each write that changes the file's timestamp, which nearly all do.
+`data=journal`. With that flag xfs refuses each write that changes the file's timestamp, which nearly all do. Before Linux
+5.5, ext4 passes the flag on to the device, and reports the refusal of LVM, LUKS or md as EIO. So it needs 5.5.
 
 No flag keeps `io_submit` from waiting for a frozen file system, for room in the device's queue, or for the commit of
 ext4 that holds the file's timestamp. The loop's own writes to segments wait for the first and the last too.
@@ -44,6 +45,7 @@ RWF_DSYNC, RWF_NOWAIT = 0x2, 0x8
 _BLOCK_BYTES: Final = 4096
 # Before 4.14 a request has no flags. gVisor calls itself 4.4.
 _LINUX_VERSION_MIN: Final = [4, 14]
+_EXT4_LINUX_VERSION_MIN: Final = [5, 5]
 # The numbers of io_setup, io_destroy, io_submit and io_getevents.
 _CALLS: Final = {"x86_64": (206, 207, 209, 208), "aarch64": (0, 1, 2, 4)}
 # struct iocb: the write's flags, opcode, descriptor, address, size, position, the request's flags, eventfd
@@ -170,6 +172,8 @@ def _write_flags(fd: int) -> int:
     kind = page_cache.file_system_type(fd)
     if kind not in (page_cache.EXT4, page_cache.XFS):
         raise OSError(errno.ENOTSUP, "the file system is neither ext4 nor xfs")
+    if kind == page_cache.EXT4 and page_cache.linux_version() < _EXT4_LINUX_VERSION_MIN:
+        raise OSError(errno.ENOSYS, "on ext4 it needs Linux 5.5 or newer")
     if os.fstatvfs(fd).f_bsize > _BLOCK_BYTES:
         raise OSError(errno.ENOTSUP, "the file system's blocks are larger than 4 KiB")
     return RWF_DSYNC | (RWF_NOWAIT if kind == page_cache.EXT4 else 0)

@@ -80,6 +80,7 @@ class JournalFiles:
         self._released = False
         self._async: AsyncWriter | None = None
         self._async_number = -1  # the file of its last write
+        self._has_async_groups = False  # until then its writes were probes, whose failure loses nothing
 
     def begin(self, first: int) -> None:
         """Open or create the files, durably and without live groups. The next group is `first`."""
@@ -135,16 +136,24 @@ class JournalFiles:
         self._check_held()
         self._async = open_writer(self.paths)
 
-    def begin_write(self, group: GroupWrite, done: Callable[[OSError | None], None]) -> bool:
-        """Have the kernel write and sync a group. After False or an OSError the group needs `write`."""
+    def begin_write(
+        self, group: GroupWrite, done: Callable[[OSError | None], None], *, is_probe: bool
+    ) -> bool:
+        """Have the kernel write and sync a group. After False or an OSError the group needs `write`.
+
+        A probe writes only zeros, into the group's first block: no header and no live group is there.
+        """
         writer, number, lock = self._async, group.number, self._locks[group.number]
         if writer is None or group.end - group.at > writer.bytes_max or not lock.acquire(False):
             return False
         try:
-            if group.end > self._files[number].size:
+            if group.end > self._files[number].size or group.sequence < self._first:
                 return False
-            writer.begin(self.paths[number], self._encode(group), group.at, done)
-            self._async_number, self._newest[number] = number, (group.sequence, group.end)
+            blocks = [bytes(BLOCK_BYTES)] if is_probe else self._encode(group)
+            writer.begin(self.paths[number], blocks, group.at, done)
+            self._async_number = number
+            if not is_probe:
+                self._has_async_groups, self._newest[number] = True, (group.sequence, group.end)
         finally:
             lock.release()
         return True
@@ -213,7 +222,7 @@ class JournalFiles:
         writer = self._async
         error = writer.wait() if writer is not None and number == self._async_number else None
         self._check_held()
-        if error is not None and not is_repeatable(error):
+        if error is not None and self._has_async_groups and not is_repeatable(error):
             raise OSError(error.errno, error.strerror, error.filename)
 
     def _check_held(self) -> None:

@@ -10,7 +10,14 @@ the system has an `AsyncWriter`, the loop hands a group to the kernel and is tol
 - all groups for a moment after a slow one. The kernel makes the loop wait if the device's queue is full, and beside a
   slow disk the thread's delay does not count. The same holds after several refusals in a row, each of which costs a copy.
 
-Invariant: `done` gets no error only if the group is durable, or void.
+An I/O error of a group's write ends the broker, and some systems report a write that they do not support in that way. So
+the kernel's first write is a probe, a block of zeros. If that fails, the thread writes all groups, and its first one shows
+whether the disk is broken. A probe that is only refused is repeated before a later group.
+
+Invariants
+----------
+- `done` gets no error only if the group is durable, or void.
+- The kernel gets no group before it has written a probe.
 """
 
 from __future__ import annotations
@@ -45,6 +52,7 @@ class GroupWriter:
         self._threads = threads.pool("journal-sync", 1)
         self._open_async = open_async
         self._has_chosen = False
+        self._needs_probe = True
         self._thread_until = 0.0
         self._refusals = 0  # in a row
         self.async_writes = 0  # that went well, since the start
@@ -56,8 +64,10 @@ class GroupWriter:
         if not self._has_chosen and now >= self._thread_until:
             self._choose(files, now)
         if files.is_async and now >= self._thread_until:
+            is_probe = self._needs_probe
+            ended = self._probe_ended if is_probe else self._async_ended
             try:
-                if files.begin_write(group, partial(self._async_ended, files, group, done, now)):
+                if files.begin_write(group, partial(ended, files, group, done, now), is_probe=is_probe):
                     return
             except OSError as error:
                 self._note_refusal(files, error)
@@ -75,6 +85,21 @@ class GroupWriter:
                 return
             _log_thread(error.strerror)
         self._has_chosen = True
+
+    def _probe_ended(
+        self, files: JournalFiles, group: GroupWrite, done: Written, began: float, error: OSError | None
+    ) -> None:
+        if error is None:
+            self._needs_probe = False
+            self._note_duration(began, self._monotonic())
+            self.write(files, group, done)
+            return
+        if is_repeatable(error):
+            self._note_refusal(files, error)
+        else:
+            files.close_async()
+            _log_thread(f"a test write has failed: {error.strerror}")
+        self._write_in_thread(files, group, done)
 
     def _async_ended(
         self, files: JournalFiles, group: GroupWrite, done: Written, began: float, error: OSError | None
@@ -108,9 +133,13 @@ class GroupWriter:
         return began, self._monotonic()
 
     def _ended(self, done: Written, times: tuple[float, float] | None, error: BaseException | None) -> None:
-        if times is not None and times[1] - times[0] >= SLOW_SECONDS:
-            self._thread_until = times[1] + THREAD_SECONDS
+        if times is not None:
+            self._note_duration(times[0], times[1])
         done(times, error)
+
+    def _note_duration(self, began: float, ended: float) -> None:
+        if ended - began >= SLOW_SECONDS:
+            self._thread_until = ended + THREAD_SECONDS
 
 
 def _log_thread(reason: str | None) -> None:

@@ -22,6 +22,14 @@ def logs() -> Logs:
     return logs
 
 
+@pytest.fixture
+def unprobed() -> Logs:
+    """Logs whose journal has one group, which the thread has written, and room for the next two."""
+    logs = Logs().start(journal_bytes=1 << 30)
+    assert "thread" == written_by(logs)
+    return logs
+
+
 def written_by(logs: Logs, **record) -> str:
     syncs, async_writes = logs.journal.syncs, logs.journal.writer.async_writes
     logs.write(**record)
@@ -86,6 +94,81 @@ def test_the_log_does_not_announce_asynchronous_writes_that_the_file_system_refu
 
     assert ["thread"] * 3 == [written_by(logs) for _ in range(3)]
     assert (1, 1) == (caplog.text.count("journal uses"), caplog.text.count("journal uses a thread"))
+
+
+def test_the_kernel_writes_a_block_of_zeros_behind_the_live_groups_before_its_first_group(unprobed):
+    logs, writes, begin = unprobed, [], MemoryAsyncWriter.begin
+
+    def recorded(writer, path, parts, at, done):
+        writes.append((at, b"".join(parts) == bytes(4096)))
+        begin(writer, path, parts, at, done)
+
+    with patch.object(MemoryAsyncWriter, "begin", recorded):
+        assert ["kernel"] * 2 == [written_by(logs) for _ in range(2)]
+
+    assert [(8192, True), (8192, False), (12288, False)] == writes
+
+
+def test_the_thread_writes_all_groups_where_asynchronous_writes_end_with_an_io_error(unprobed, caplog):
+    caplog.set_level("INFO")
+    logs = unprobed
+    logs.disk.async_refusals = repeat(errno.EIO)
+
+    assert ["thread"] * 4 == [written_by(logs) for _ in range(4)]
+    assert (None, 1) == (logs.directory.health.failed, caplog.text.count('reason="a test write has failed'))
+    logs.power_cut()
+    logs.check()
+
+
+def test_a_refused_probe_is_repeated_before_the_kernel_gets_a_group(unprobed):
+    logs = unprobed
+    logs.disk.async_refusals = iter([errno.EAGAIN, errno.EIO])
+
+    assert ["thread"] * 4 == [written_by(logs) for _ in range(4)]
+    assert logs.directory.health.failed is None
+
+
+def test_the_kernel_writes_once_a_probe_is_no_longer_refused(unprobed):
+    unprobed.disk.async_refusals = iter([errno.EAGAIN])
+
+    assert ["thread", "kernel"] == [written_by(unprobed) for _ in range(2)]
+
+
+@pytest.mark.parametrize("operation", ["write", "sync"])
+def test_a_disk_that_fails_the_probe_and_the_thread_fails_the_directory(unprobed, operation):
+    logs, before = unprobed, unprobed.acknowledged[0]
+    logs.disk.fail = lambda what, path: errno.EIO if what == operation and path in JOURNAL_FILES else None
+
+    logs.write(0)
+
+    assert (before, True) == (logs.acknowledged[0], logs.directory.health.failed is not None)
+    logs.power_cut("torn")
+    logs.check()
+
+
+def test_the_first_group_after_a_good_probe_is_not_repeated(unprobed):
+    logs, before = unprobed, unprobed.acknowledged[0]
+    logs.disk.async_refusals = iter([None, errno.EIO])
+
+    logs.write(0)
+
+    assert (before, True) == (logs.acknowledged[0], logs.directory.health.failed is not None)
+
+
+@pytest.mark.parametrize("erase", [False, True])
+@pytest.mark.parametrize("code", [None, errno.EIO])
+def test_a_retirement_may_overtake_a_probe_whatever_its_result(unprobed, code, erase):
+    logs = unprobed
+    logs.disk.async_refusals = iter([code])
+    begin_group(logs)
+
+    logs.journal.retire_now(erase=erase)
+    logs.settle()
+
+    assert (None, logs.logs[0].end) == (logs.directory.health.failed, logs.acknowledged[0])
+    logs.write()
+    logs.power_cut()
+    logs.check()
 
 
 def test_the_thread_writes_a_group_that_is_too_large_for_the_kernel(logs, monkeypatch):
