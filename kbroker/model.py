@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import base64
-import binascii
 from dataclasses import dataclass
 from typing import NamedTuple, NewType
 from uuid import UUID
 
+from kbroker import base64url
 from kbroker.seams import Random
 
 BrokerId = NewType("BrokerId", int)
@@ -93,9 +93,9 @@ def same_cluster_id(one: str, other: str) -> bool:
 def uuid_of(text: str) -> UUID:
     """Return the UUID that `uuid_text` has written; ValueError for any other text."""
     try:
-        raw = base64.b64decode(text + "==", altchars=b"-_", validate=True)
-    except binascii.Error as error:
+        raw = base64url.decode(text)
+    except ValueError as error:
         raise ValueError(f"{text!r} is no base64 uuid") from error
-    if len(raw) != 16:
+    if len(text) != 22 or len(raw) != 16:
         raise ValueError(f"{text!r} is no base64 uuid")
     return UUID(bytes=raw)

@@ -13,13 +13,14 @@ import json
 import re
 import secrets
 import time
-from base64 import b64decode, urlsafe_b64decode
+from base64 import b64decode
 from collections.abc import AsyncIterator, Iterable
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, Protocol, TypeVar
 
+from kbroker import base64url
 from kbroker.client.cluster import TOPIC_IDS_FROM, Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import Cause, ClientError, LoginRefused, raise_error
@@ -279,7 +280,7 @@ class _SentToken:
     def claim(self, name: str) -> Any:
         """Return a claim of a JWT; None if it has none. The brokers have checked its signature."""
         try:
-            return json.loads(urlsafe_b64decode(self.text.split(".")[1] + "=="))[name]
+            return json.loads(base64url.decode(self.text.split(".")[1]))[name]
         except (ValueError, LookupError, TypeError):
             return None
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from kbroker import nesting
 from kbroker.registry.guids import guid_in, guid_of, guid_with
 from kbroker.registry.model import NUMBER_MAX, Content, Document, Version, canonical
 from kbroker.schemas import AVRO, Reference
@@ -82,7 +83,7 @@ _FAULTS = (msgspec.MsgspecError, ValueError, RecursionError, OverflowError)
 def decode_key(data: bytes) -> Key:
     """Read a key, whatever the order of its fields and its white space."""
     try:
-        key = _KEY.decode(data)
+        key = _KEY.decode(nesting.checked(data))
     except _FAULTS as error:
         raise Unreadable(f"its key is none of a registry: {error}") from None
     if key.keytype == SCHEMA and key.subject is None:
@@ -93,7 +94,7 @@ def decode_key(data: bytes) -> Key:
 def decode_version(key: Key, data: bytes) -> Version:
     """Read the value of a SCHEMA record. The schema itself is not parsed."""
     try:
-        value = _VERSION.decode(data)
+        value = _VERSION.decode(nesting.checked(data))
         content = Content(
             value.schema_type or AVRO,
             value.schema,
@@ -127,7 +128,7 @@ def _guids_of(value: _Version, content: Content) -> list[str]:
 def decode_document(data: bytes) -> Document:
     """Read the value of another record, without its subject and its null fields."""
     try:
-        fields = _DOCUMENT.decode(data)
+        fields = _DOCUMENT.decode(nesting.checked(data))
     except _FAULTS as error:
         raise Unreadable(f"its value is no JSON object: {error}") from None
     return {name: value for name, value in fields.items() if value is not None and name != "subject"}

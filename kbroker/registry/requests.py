@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from kbroker import nesting
 from kbroker.registry.errors import Code, Refusal, invalid_schema
 from kbroker.registry.model import (
     LATEST,
@@ -209,7 +210,8 @@ class Request:
 
     def _decode(self, kind: type[T], code: Code, words: str) -> T:
         try:
-            return msgspec.json.decode(self.body.removeprefix(b"\xef\xbb\xbf"), type=kind, strict=False)
+            body = nesting.checked(self.body.removeprefix(b"\xef\xbb\xbf"))
+            return msgspec.json.decode(body, type=kind, strict=False)
         except msgspec.ValidationError as error:
             hint = (
                 "; the schema is a string, so its quotes need escapes" if "`$.schema`" in str(error) else ""

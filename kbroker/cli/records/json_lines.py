@@ -10,6 +10,7 @@ from typing import Annotated
 
 import msgspec
 
+from kbroker import nesting
 from kbroker.cli.output import did_you_mean
 from kbroker.cli.records import kcat_lines
 from kbroker.cli.records.sources import Encoder, encoded, now_ms, send_records
@@ -92,7 +93,11 @@ class JsonSource:
 
     def _read(self, text: bytes, number: int, now: int) -> tuple[Record, int | None]:
         try:
-            key, value, headers, timestamp, partition = self._fields(text, number)
+            key, value, headers, timestamp, partition = self._fields(nesting.checked(text), number)
+        except RecursionError:
+            raise BadLine(
+                number, f"is nested deeper than {nesting.LEVELS_MAX} levels: give the value as a string"
+            ) from None
         except (msgspec.DecodeError, NotBase64, TextAndBase64, UnicodeError, kcat_lines.NotStored) as error:
             raise BadLine(number, f"is not a record in JSON: {why_not(text, error)}") from None
         if timestamp is None:

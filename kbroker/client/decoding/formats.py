@@ -11,6 +11,7 @@ from uuid import UUID
 
 import msgspec
 
+from kbroker import nesting
 from kbroker.client.decoding import json_text
 from kbroker.client.decoding.decoded import Decoded, Form, Undecodable
 from kbroker.client.decoding.json_text import PARSED_BYTES_MAX
@@ -105,7 +106,8 @@ def as_msgpack(data: bytes) -> Decoded:
     check_parsed_size(data)
     try:
         _skip_msgpack(data)  # builds nothing, so a length that the bytes do not have takes no memory
-        return json_of(msgspec.msgpack.decode(data)).inside("msgpack")
+        nesting.check_value(value := msgspec.msgpack.decode(data))
+        return json_of(value).inside("msgpack")
     except RecursionError:
         raise Undecodable(TOO_DEEP) from None
     except (msgspec.DecodeError, ValueError, TypeError, OverflowError):

@@ -8,6 +8,8 @@ from typing import Any
 
 import msgspec
 
+from kbroker import nesting
+
 # MessagePack, records of internal topics and JSON beyond the standard become objects, which can take 60 times their bytes.
 PARSED_BYTES_MAX = 1 << 20
 
@@ -24,7 +26,7 @@ class TooLong(ValueError):
 def check(data: bytes) -> None:
     """Raise ValueError unless UTF-8 is JSON, and RecursionError if it is nested too deeply."""
     try:
-        _skip(data)
+        _skip(nesting.checked(data))
     except msgspec.DecodeError as error:
         if not _BEYOND_THE_STANDARD.search(data):
             raise ValueError(str(error)) from None
@@ -34,7 +36,7 @@ def check(data: bytes) -> None:
 def parsed(data: bytes) -> Any:
     """Return the value of JSON. Raises as `check` does."""
     try:
-        return msgspec.json.decode(data)
+        return msgspec.json.decode(nesting.checked(data))
     except msgspec.DecodeError:
         return _parsed_by_python(data)
 

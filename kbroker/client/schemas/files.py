@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 from typing import Any
 
+from kbroker import nesting
 from kbroker.client.errors import ClientError
 from kbroker.config.text import decode_text
 from kbroker.schemas.json_advice import advice, without_comments
@@ -44,7 +45,7 @@ def schema_in(data: bytes, name: str, given_type: str | None) -> tuple[str, str 
 
 def _json_in(text: str, name: str) -> Any:
     try:
-        return json.loads(text)
+        return json.loads(nesting.checked(text))
     except json.JSONDecodeError as error:
         place = f"line {error.lineno}, column {error.colno}"
         raise ClientError(f"{name} is not JSON at {place}: {advice(error)}") from None

@@ -8,6 +8,7 @@ import struct
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol
 
+from kbroker import nesting
 from kbroker.schemas.json_advice import advice
 
 # A larger key or value is not decoded: it becomes objects, which can take 60 times its bytes.
@@ -93,7 +94,7 @@ def parsed(
     """Return the value of JSON that a person or a program wrote. A bare NaN is the string, as both formats want it."""
     try:
         return json.loads(
-            text,
+            nesting.checked(text),
             parse_float=parse_float,
             parse_int=parse_int,
             parse_constant=parse_constant,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import urllib.request
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 from collections.abc import Callable, Sequence
 from functools import partial
 from http.client import HTTPException
@@ -18,6 +18,7 @@ from urllib.parse import unquote
 from joserfc.errors import JoseError
 from joserfc.jwk import Key, import_key
 
+from kbroker import base64url, nesting
 from kbroker.config.sasl import KeySource
 from kbroker.config.sasl_users import no_warning
 from kbroker.config.text import decode_text, read_text
@@ -136,7 +137,7 @@ def parse_keys(data: bytes, on_left_out: Callable[[str], None] = no_warning) -> 
         raise ValueError(f"larger than {JWKS_BYTES_MAX >> 20} MiB: {cure}")
     text = decode_text(data)
     try:
-        document = json.loads(text)
+        document = json.loads(nesting.checked(text))
     except (ValueError, RecursionError) as error:
         raise ValueError(f"not JSON ({error}): {cure}") from None
     entries = document.get("keys") if isinstance(document, dict) else None
@@ -166,9 +167,10 @@ def _signing_key(entry: Any) -> Key:
     if entry.get("kty") not in ("RSA", "EC") and (entry.get("kty"), entry.get("crv")) != ("OKP", "Ed25519"):
         raise ValueError("it is neither RSA, EC nor Ed25519")
     # Some providers write padding, or base64 with + and /.
-    numbers = {
-        name: urlsafe_b64decode(entry[name] + "==") for name in ("n", "e", "x", "y") if entry.get(name)
-    }
+    texts = {name: entry[name] for name in ("n", "e", "x", "y") if entry.get(name)}
+    if not all(isinstance(each, str) for each in texts.values()):
+        raise ValueError("its numbers are no strings of base64")
+    numbers = {name: base64url.decode(each) for name, each in texts.items()}
     if entry["kty"] == "RSA" and len(numbers.get("n", b"").lstrip(b"\0")) < RSA_BITS_MIN // 8:
         raise ValueError(f"it has fewer than {RSA_BITS_MIN} bits")
     members = {name: entry[name] for name in ("kty", "kid", "alg", "crv") if entry.get(name)}

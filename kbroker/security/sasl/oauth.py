@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from base64 import urlsafe_b64decode
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
@@ -12,6 +11,7 @@ from joserfc import jws
 from joserfc.errors import JoseError
 from joserfc.jwk import Key
 
+from kbroker import base64url, nesting
 from kbroker.config.sasl import OAuthOptions
 from kbroker.security.sasl.exchange import (
     OTHER_AUTHZID,
@@ -158,14 +158,14 @@ def _is_signed(token: re.Match[str], algorithm_name: str, key: Key) -> bool:
     algorithm = jws.JWSRegistry.algorithms[algorithm_name]
     try:
         algorithm.check_key(key)
-        return algorithm.verify(f"{token[1]}.{token[2]}".encode(), urlsafe_b64decode(token[3] + "=="), key)
+        return algorithm.verify(f"{token[1]}.{token[2]}".encode(), base64url.decode(token[3]), key)
     except (JoseError, ValueError):
         return False
 
 
 def _decode(part: str, kind: type[Any]) -> Any:
     try:
-        return msgspec.json.decode(urlsafe_b64decode(part + "=="), type=kind)
+        return msgspec.json.decode(nesting.checked(base64url.decode(part)), type=kind)
     except (ValueError, msgspec.DecodeError, RecursionError):
         return None
 

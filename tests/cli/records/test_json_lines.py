@@ -120,6 +120,7 @@ def test_json_is_read_as_editors_save_it(cli, broker, topic, encoding):
     ("stdin", "said"),
     [
         (b'{"value": "x"}\n{"value": \n', "line 2 is not a record in JSON"),
+        pytest.param(b'{"value": ' + b"[" * 800 + b"]" * 800 + b"}", "nested deeper than 800", id="deep"),
         (b'{"value_base64": "!"}\n', "line 1 is not a record in JSON"),
         (b'{"key": "k", "valeu": "x"}\n', "there is no field 'valeu': did you mean value?"),
         (b'{"\x1b[2J": "x"}\n', "is not a record in JSON"),

@@ -2,7 +2,7 @@
 
 import json
 import ssl
-from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
+from base64 import b64decode, b64encode, urlsafe_b64encode
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -125,6 +125,13 @@ def test_a_deeply_nested_header_is_refused():
     assert "not a signed JWT" in outcome(bearer(f"{header}.e30.")).why
 
 
+@pytest.mark.parametrize(("levels", "is_accepted"), [(700, True), (801, False)])
+def test_the_nesting_of_claims_has_the_same_limit_on_every_python(levels, is_accepted):
+    claim = json.loads("[" * levels + "]" * levels)
+
+    assert is_accepted == isinstance(outcome(signed(other=claim)), Accepted)
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_keys_that_cannot_sign_are_left_out(encoding):
     good = KEY.as_dict(private=False)
@@ -237,7 +244,7 @@ def test_keys_are_read_from_a_provider_like_kubernetes_with_a_java_truststore(tm
 def test_keys_in_the_loose_forms_that_kafka_takes_verify_tokens():
     key = RSAKey.generate_key(2048, {"kid": "k", "alg": "RS256"})
     entry = key.as_dict(private=False)
-    modulus = urlsafe_b64decode(entry["n"] + "==")
+    modulus = b64decode(entry["n"] + "==", altchars=b"-_")
     for change in (
         {"n": b64encode(modulus).decode()},
         {"n": urlsafe_b64encode(b"\0" + modulus).decode()},
