@@ -29,7 +29,7 @@ VERSION_0_9 = "955dba7a"
 VERSION_0_11 = "427a4603"
 VERSION_0_12 = "581a0119"
 VERSION_0_13 = "f48455ae"
-LAST_RELEASE = "4e71691d"
+LAST_RELEASE = "727a56bb"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
     LAST_RELEASE,
     pytest.param(VERSION_0_13, marks=pytest.mark.long),

@@ -1,7 +1,7 @@
 """Run these tests on a released version, which must pass all of them; or let it make its tables or its data.
 
-python -m tests.released.against 581a0119
-python -m tests.released.against 581a0119 --tables
+python -m tests.released.against 727a56bb
+python -m tests.released.against 727a56bb --tables
 python -m tests.released.against 581a0119 --write test_level_16
 """
 

@@ -2,7 +2,7 @@
 
 The released version makes them:
 
-    python -m tests.released.against 581a0119 --tables
+    python -m tests.released.against 727a56bb --tables
 """
 
 from __future__ import annotations
