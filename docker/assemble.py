@@ -140,14 +140,14 @@ def add_system(image: Image) -> None:
 def add_standard_library(image: Image) -> None:
     unused = shutil.ignore_patterns(*UNUSED_STDLIB.split())
     shutil.copytree(STDLIB, image.at(STDLIB), ignore=unused, copy_function=lambda path, _: image.copy(path))
-    keep_only_bytecode(image, STDLIB)
+    keep_only_bytecode(image, STDLIB, optimize=2)  # without docstrings it is 1 MB smaller
 
 
 def add_packages(image: Image, packages: Path) -> None:
     shutil.copytree(packages, image.at(SITE), ignore=shutil.ignore_patterns(*UNUSED_PACKAGES))
     for extension in image.at(SITE).glob("kbroker/**/*.so"):  # Python imports it in place of its source
         extension.with_name(f"{extension.name.partition('.')[0]}.py").unlink()
-    keep_only_bytecode(image, SITE)
+    keep_only_bytecode(image, SITE, optimize=0)  # the broker needs its assertions, and --help its docstrings
     for pattern in (
         "kbroker*.so",
         "kbroker/**/*.so",
@@ -163,12 +163,13 @@ def add_packages(image: Image, packages: Path) -> None:
             output("strip", "--strip-unneeded", extension)
 
 
-def keep_only_bytecode(image: Image, folder: Path) -> None:
+def keep_only_bytecode(image: Image, folder: Path, *, optimize: int) -> None:
     """Compile a folder's modules: the image's user could not write their bytecode at the start."""
     if not compileall.compile_dir(
         image.at(folder),
         ddir=str(folder),
         legacy=True,
+        optimize=optimize,
         quiet=1,
         invalidation_mode=PycInvalidationMode.UNCHECKED_HASH,
     ):
