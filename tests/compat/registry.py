@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -240,6 +241,7 @@ CLIENTS = {
     "kafka-python": Spec(
         _python("kafka_python_driver.py", "kafka", "kafka-python python-snappy lz4 zstandard"),
         can=EVERYTHING - {"null headers"} | RESTART | TRANSACTIONS | GROUPS - {"many members", "reads on"},
+        codecs=tuple(each for each in ALL_CODECS if each != "lz4" or find_spec("lz4")),
         versions={"Produce": {9}, "Fetch": {12}, "Metadata": {13}},
         group_versions=_group_versions(8, 8, 6, 7, 4, 5, 5),
     ),

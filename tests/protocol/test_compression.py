@@ -8,7 +8,6 @@ import sys
 import zlib
 
 import cramjam
-import lz4.frame
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -28,6 +27,7 @@ from kbroker.protocol.compression import (
     decompress,
     decompressed,
 )
+from tests.support.clients import imported
 from tests.support.long import more_examples
 
 REAL_CODECS = [pytest.param(codec, id=name) for name, codec in CODECS.items() if codec]
@@ -131,7 +131,7 @@ def test_concatenated_frames_stay_within_the_decompression_limit(codec):
     if codec == SNAPPY:
         packed = xerial(*[bytes(cramjam.snappy.compress_raw(b"x" * 1000))] * 5000)
     elif codec == LZ4:  # one frame of so many blocks, each as it lies in a frame of its own
-        frame = lz4.frame.compress(b"x" * 1000, block_linked=False, store_size=False)
+        frame = imported("lz4.frame").compress(b"x" * 1000, block_linked=False, store_size=False)
         packed = frame[:7] + frame[7:-4] * 5000 + frame[-4:]
     else:
         packed = compress(codec, b"x" * 1000) * 5000
@@ -263,7 +263,7 @@ def test_lz4_flags_that_java_does_not_know_are_refused(flags):
 @pytest.mark.parametrize("store_size", [False, True])
 def test_lz4_frames_of_other_libraries_are_read(size, block_checksum, content_checksum, store_size):
     data = random.Random(size).randbytes(size // 2) + bytes(size - size // 2)
-    frame = lz4.frame.compress(
+    frame = imported("lz4.frame").compress(
         data,
         block_linked=False,
         block_checksum=block_checksum,

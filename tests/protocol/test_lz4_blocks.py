@@ -10,7 +10,6 @@ from collections import Counter
 from struct import pack
 
 import cramjam
-import lz4.block
 import pytest
 from xxhash import xxh32_intdigest
 
@@ -18,6 +17,9 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.compression import LZ4, decompress
 from tests.security.test_fuzz import ROUNDS, SEED, mutated
+from tests.support.clients import imported
+
+lz4_block = imported("lz4.block")
 
 KIB, MIB = 1 << 10, 1 << 20
 PLAIN, CONTENT_CHECKSUM, SIZED, BLOCK_CHECKSUM = 0x60, 0x04, 0x08, 0x10
@@ -32,7 +34,7 @@ CLIENTS = {
 
 
 def block_of(content):
-    return lz4.block.compress(content, store_size=False)
+    return lz4_block.compress(content, store_size=False)
 
 
 def frame_of(content, flags, descriptor, *, block=None, stored=False, size=None, blocks=1):
@@ -66,7 +68,7 @@ def test_a_batch_of_a_stock_client_needs_no_decoder_of_frames(client, stored, mo
 @pytest.mark.parametrize(
     "frame",
     [
-        frame_of(CONTENT, PLAIN, 0x40, block=lz4.block.compress(CONTENT, store_size=True)),
+        frame_of(CONTENT, PLAIN, 0x40, block=lz4_block.compress(CONTENT, store_size=True)),
         frame_of(bytes(64 * KIB + 1), PLAIN, 0x40),
         frame_of(bytes(64 * KIB + 1), PLAIN, 0x40, stored=True),
         frame_of(CONTENT, PLAIN | SIZED, 0x40, size=len(CONTENT) + 1),

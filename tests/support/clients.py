@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import shutil
+from types import ModuleType
 from typing import NoReturn
 
 import pytest
@@ -25,12 +26,19 @@ def require(name: str, install_hint: str, *, found: bool | None = None) -> str:
     return program or name
 
 
+def imported(module: str) -> ModuleType:
+    """Return a module whose package has no wheel for some Pythons, or end this test or file as `require` does."""
+    package = module.partition(".")[0]
+    require(package, f"pip install {package}, which may need a C compiler", found=_is_module(package))
+    return importlib.import_module(module)
+
+
 def missing(name: str, install_hint: str) -> NoReturn:
     """End this test because `name` is not installed."""
     sentence = f"{name} is not installed; to run this test: {install_hint}"
     if required:
         pytest.fail(sentence, pytrace=False)
-    pytest.skip(sentence)
+    pytest.skip(sentence, allow_module_level=True)
 
 
 def _is_module(name: str) -> bool:

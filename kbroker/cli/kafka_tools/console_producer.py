@@ -146,7 +146,7 @@ class _Source:
     async def send(self, lines: list[bytes], first: int) -> None:
         now, records = now_ms(), []
         try:
-            for number, line in enumerate(lines, first):
-                records.append((number, self._reader.record(line, number, now), None))
+            for place, line in enumerate(lines, first):
+                records.append((place, self._reader.record(line, place, now), None))
         finally:
             await send_records(self._producer, records)
