@@ -1,7 +1,7 @@
 """A pytest plug-in that keeps the elapsed time and the CPU time of each test file, for `tools/stages.py`.
 
-On a loaded machine, elapsed time does not show which file uses the CPU. A child process counts when it has been waited
-for, so a broker that several files share counts for the last of them. Containers do not count.
+On a loaded machine, elapsed time does not show which file uses the CPU. Child processes count too. Outside Linux they
+count only when they have ended, so a broker that several files share counts for the last. Containers do not count.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Generator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -23,7 +24,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 class CpuMeter:
-    """Adds to each report the CPU time since the one before. It runs in the process that runs the tests."""
+    """Adds to the last report of each test the CPU time since the test before, in the process that runs them."""
 
     def __init__(self) -> None:
         self._reported = 0.0
@@ -34,8 +35,9 @@ class CpuMeter:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         report = yield
-        used = _cpu_seconds()
-        report.cpu_seconds, self._reported = used - self._reported, used
+        if report.when == "teardown":
+            used = _cpu_seconds()
+            report.cpu_seconds, self._reported = used - self._reported, used
         return report
 
 
@@ -50,7 +52,7 @@ class FileTimes:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         name = report.nodeid.partition("::")[0]
         self._seconds[name] += report.duration
-        self._cpu_seconds[name] += getattr(report, "cpu_seconds", 0)  # xdist reports a crashed worker itself
+        self._cpu_seconds[name] += getattr(report, "cpu_seconds", 0)
 
     def pytest_sessionfinish(self) -> None:
         with self._path.open("a") as file:
@@ -60,4 +62,15 @@ class FileTimes:
 
 def _cpu_seconds() -> float:
     times = os.times()
-    return times.user + times.system + times.children_user + times.children_system
+    ended = times.user + times.system + times.children_user + times.children_system
+    return ended + _ticks_below(str(os.getpid())) / os.sysconf("SC_CLK_TCK")
+
+
+def _ticks_below(pid: str) -> int:
+    """Return the CPU time of a process's running descendants, with that of the children they have waited for."""
+    ticks = 0
+    with suppress(OSError):  # the process has ended, or there is no /proc
+        for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+            fields = Path(f"/proc/{child}/stat").read_text(errors="replace").rpartition(")")[2].split()
+            ticks += sum(map(int, fields[11:15])) + _ticks_below(child)
+    return ticks
