@@ -29,7 +29,7 @@ class _Inode:
 
     def __init__(self) -> None:
         self.data = bytearray()
-        self.stable = b""  # at the last sync
+        self.stable: bytes | bytearray = b""  # at the last sync
         self.dirty_bytes = 0  # written since
         self.unwritten: list[tuple[int, int]] = []  # ranges of a failed sync, which count as clean
         self.changed = 0
@@ -264,7 +264,9 @@ class MemoryAsyncWriter:
         except OSError:
             inode.unwritten = [*inode.unwritten, (at, end)]
             raise
-        inode.stable = inode.stable[:at] + raw + inode.stable[end:]
+        if not isinstance(inode.stable, bytearray):  # a journal has megabytes, which no write should copy
+            inode.stable = bytearray(inode.stable)
+        inode.stable[at:end] = raw
         disk.in_cache.pop(inode, None)
         disk.synced_bytes += len(raw) + PAGE
 
@@ -554,7 +556,7 @@ class MemoryDisk:
             node = node.stable.get(name)
             if not isinstance(node, _Folder):
                 return {}
-        return {name: each.stable for name, each in node.stable.items() if isinstance(each, _Inode)}
+        return {name: bytes(each.stable) for name, each in node.stable.items() if isinstance(each, _Inode)}
 
     def write_back_first(self, size: int, path: str) -> None:
         """Put a file's first `size` bytes on the disk, as the kernel may at any time. The rest stays as it was synced."""
@@ -706,8 +708,8 @@ def copy_tree(node: _Folder | _Inode, copies: dict[object, _Folder | _Inode]) ->
         other = copies[node] = type(node)()
         other.changed = node.changed
         if isinstance(node, _Inode):
-            other.data, other.stable, other.unwritten = bytearray(node.data), node.stable, node.unwritten
-            other.modified_ms = node.modified_ms
+            other.data, other.stable = bytearray(node.data), bytes(node.stable)
+            other.unwritten, other.modified_ms = node.unwritten, node.modified_ms
         else:
             other.names = {name: copy_tree(each, copies) for name, each in node.names.items()}
             other.stable = {name: copy_tree(each, copies) for name, each in node.stable.items()}
@@ -724,7 +726,10 @@ def _contents(node: _Inode | _Folder) -> Iterator[tuple[_Inode | _Folder, object
 
 
 def _used(folder: _Folder) -> int:
-    return sum(len(node.data) if isinstance(node, _Inode) else _used(node) for node in folder.names.values())
+    size = 0
+    for node in folder.names.values():
+        size += len(node.data) if type(node) is _Inode else _used(node)
+    return size
 
 
 def _survive(folder: _Folder, keep: str, rng: random.Random) -> None:
