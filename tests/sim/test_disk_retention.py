@@ -17,6 +17,7 @@ from tests.sim.cluster import SimCluster
 from tests.sim.runs.retention import run_seed
 from tests.sim.test_replication import create, replica, set_for_brokers, until_in_sync, view, write
 from tests.sim.world.bucket import URL
+from tests.support.long import long_except
 
 PERCENT, MIN_AGE = "kbroker.retention.disk.percent", "kbroker.retention.disk.min.age.ms"
 VALUE = bytes(200_000)  # a segment
@@ -463,7 +464,7 @@ def test_a_removal_tells_what_it_deletes_and_makes_that_room():
         assert 0 <= sim[2].disk.capacity // 2 - sim[2].disk.used() < len(VALUE)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", long_except(range(2), 1))
 def test_a_random_run_deletes_only_what_is_needed_and_may_go(seed):
     assert run_seed(seed).failure is None
 

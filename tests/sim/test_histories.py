@@ -19,6 +19,7 @@ from tests.sim.cluster import SimCluster
 from tests.sim.defects import planted
 from tests.sim.runs import histories
 from tests.sim.world.bucket import URL
+from tests.support.long import long_except
 
 REPLACED = (
     "`kbroker recover` has replaced. If this broker's id has been started on a new disk since, "
@@ -314,7 +315,7 @@ def test_a_cluster_that_is_founded_with_the_same_id_replaces_nothing():
 # -- random runs
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", long_except(range(6), 0, 1))
 def test_old_disks_return_in_a_random_run(seed):
     assert None is histories.run_seed(seed).failure
 
@@ -322,11 +323,11 @@ def test_old_disks_return_in_a_random_run(seed):
 @pytest.mark.parametrize(
     "defect, harm",
     [
-        ("L1", "offset acknowledged for two records"),
+        pytest.param("L1", "offset acknowledged for two records", marks=pytest.mark.long),
         ("L3", "later history ended"),
         pytest.param("L4", "acknowledged", marks=pytest.mark.long),
         pytest.param("L2", "stopped by a restore", marks=pytest.mark.long),
-        ("restore-ignores-its-own-bucket", "record lost"),
+        pytest.param("restore-ignores-its-own-bucket", "record lost", marks=pytest.mark.long),
         pytest.param("T10", "record lost", marks=pytest.mark.long),
         pytest.param("T11", "KAFKA_STORAGE_ERROR", marks=pytest.mark.long),
     ],

@@ -19,14 +19,16 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
 @pytest.mark.parametrize(
     "defect, harm",
     [
-        ("vote-before-fsync", "sent before its fsync: Vote"),
-        ("answer-before-fsync", "not on a majority of disks"),
+        pytest.param("vote-before-fsync", "sent before its fsync: Vote", marks=pytest.mark.long),
+        pytest.param("answer-before-fsync", "not on a majority of disks", marks=pytest.mark.long),
         ("answer-before-the-kernels-write", "not on a majority of disks"),
-        ("tail-never-written", "not on a majority of disks|record lost"),
-        ("retirement-ends-with-its-pace", "not on a majority of disks|record lost"),
-        ("election-outside-the-set", "record lost"),
-        ("marker-before-decision", "marker before its decision"),
-        ("acceptance-not-stored", "delivered after its acceptance"),
+        pytest.param("tail-never-written", "not on a majority of disks|record lost", marks=pytest.mark.long),
+        pytest.param(
+            "retirement-ends-with-its-pace", "not on a majority of disks|record lost", marks=pytest.mark.long
+        ),
+        pytest.param("election-outside-the-set", "record lost", marks=pytest.mark.long),
+        pytest.param("marker-before-decision", "marker before its decision", marks=pytest.mark.long),
+        pytest.param("acceptance-not-stored", "delivered after its acceptance", marks=pytest.mark.long),
         pytest.param("released-records-dropped", "shared record forgotten", marks=pytest.mark.long),
         pytest.param("added-partitions-begin-at-the-end", "job without acceptance", marks=pytest.mark.long),
         pytest.param("paused-records-dropped", "job without acceptance", marks=pytest.mark.long),
@@ -61,7 +63,7 @@ def test_faults_are_chosen_by_kind_and_by_group():
 
 def test_a_seed_gives_the_same_traffic_in_another_process_with_other_hashes():
     other = subprocess.run(
-        [sys.executable, "-m", "tests.sim", "--seed", "7"],
+        [sys.executable, "-m", "tests.sim", "--seed", "7", "--seconds", "3"],
         cwd=Path(__file__).parents[2],
         env=os.environ | {"PYTHONHASHSEED": "12345"},
         capture_output=True,
@@ -70,8 +72,8 @@ def test_a_seed_gives_the_same_traffic_in_another_process_with_other_hashes():
         check=False,
     )
 
-    assert run_seed(11).digest not in other.stdout
-    assert run_seed(7).digest in other.stdout, other.stderr
+    assert run_seed(11, fault_seconds=3).digest not in other.stdout
+    assert run_seed(7, fault_seconds=3).digest in other.stdout, other.stderr
 
 
 def test_runs_fail_if_one_kind_of_fault_never_took_effect(capsys):

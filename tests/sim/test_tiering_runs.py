@@ -18,10 +18,10 @@ def test_a_seed_passes_twice_with_the_same_traffic():
     "rule, harm",
     [
         ("T1", "kept: .* starts at"),
-        ("T3", "(isolated|restorable): .* the undecided"),
-        ("T4", "kept: .* the archive has"),
+        pytest.param("T3", "(isolated|restorable): .* the undecided", marks=pytest.mark.long),
+        pytest.param("T4", "kept: .* the archive has", marks=pytest.mark.long),
         pytest.param("T5", "kept: .* leads with the end", marks=pytest.mark.long),
-        ("T8", "restorable: .* sweeps"),
+        pytest.param("T8", "restorable: .* sweeps", marks=pytest.mark.long),
     ],
 )
 def test_a_rule_that_is_taken_out_is_found_within_40_seeds(rule, harm):
