@@ -79,6 +79,7 @@ def test_batches_that_a_thread_has_written_go_through_the_journal_too(logs, monk
         logs.broker.clock.now_ms += round(2000 * log_writer.SLOW_WRITE_SECONDS)
         append(file, parts)
 
+    logs.write()  # the kernel's first write is a probe
     monkeypatch.setattr(MemoryFile, "append", append_slowly)
     logs.write()
     before = logs.disk.operations
