@@ -200,10 +200,11 @@ def test_a_start_leaves_heavy_packages_out(tmp_path):
     """In a process of its own: a broker that serves, and then looks at what it has loaded."""
     code = (
         "import os, signal, sys\n"
+        f"absent = [name for name in {KEPT_OUT!r} if name not in sys.modules]\n"  # Python 3.15 loads pathlib itself
         "from kbroker.cli import main\n"
         "import kbroker.cli.start as start\n"
         "def look(serving):\n"
-        f"    print('loaded:', [name for name in {KEPT_OUT!r} if name in sys.modules])\n"
+        "    print('loaded:', [name for name in absent if name in sys.modules])\n"
         "    os.kill(os.getpid(), signal.SIGTERM)\n"
         "start.announce = look\n"
         f"main(['start', '--port', '0', '--data-dir', {str(tmp_path / 'data')!r}])\n"
