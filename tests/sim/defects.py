@@ -97,9 +97,11 @@ def _returns(defect: str, owner: object, name: str, value: object) -> None:
 
 
 @_wraps("answer-before-the-kernels-write", JournalFiles, "begin_write")
-def _report_an_asynchronous_write_at_once(begin_write, files, group, done):
+def _report_an_asynchronous_write_at_once(begin_write, files, group, done, *, is_probe):
+    if is_probe:
+        return begin_write(files, group, done, is_probe=True)
     is_free = files._async._done is None  # else the thread writes
-    if has_begun := is_free and begin_write(files, group, lambda error: None):
+    if has_begun := is_free and begin_write(files, group, lambda error: None, is_probe=False):
         asyncio.get_running_loop().call_soon(done, None)
     return has_begun
 
