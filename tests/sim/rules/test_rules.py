@@ -7,8 +7,11 @@ from tests.sim.rules.scene import new_scene
 from tests.sim.rules.schedules import SCHEDULES
 from tests.sim.spec.rules import RULES
 from tests.sim.world.scheduler import Violation
+from tests.support.long import long_except
 
-each_rule = pytest.mark.parametrize("rule", RULES, ids=lambda rule: f"{rule}-{SCHEDULES[rule][0].__name__}")
+
+def name_of(rule):
+    return f"{rule}-{SCHEDULES[rule][0].__name__}"
 
 
 def play(scene, rule):
@@ -16,13 +19,14 @@ def play(scene, rule):
     scene.heal_and_verify()
 
 
-@each_rule
+@pytest.mark.parametrize("rule", RULES, ids=name_of)
 def test_the_promise_holds_when(rule):
     with new_scene() as scene:
         play(scene, rule)
 
 
-@each_rule
+# This tests the schedules and the checks, so CI takes out one rule.
+@pytest.mark.parametrize("rule", long_except(RULES, "1a"), ids=name_of)
 def test_without_the_rule_the_promise_breaks_when(rule):
     with new_scene() as scene, planted(rule), pytest.raises(Violation, match=SCHEDULES[rule][1]):
         play(scene, rule)
