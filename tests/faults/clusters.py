@@ -19,7 +19,7 @@ from tests.support import waiting
 WAIT_SECONDS = 90
 
 
-eventually = partial(waiting.eventually, limit_s=WAIT_SECONDS, pause_s=0.05)
+eventually = partial(waiting.eventually, limit_s=WAIT_SECONDS, pause_s=0.1)
 
 
 def known_to_releases(options: dict[str, str]) -> dict[str, str]:

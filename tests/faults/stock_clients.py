@@ -15,10 +15,11 @@ import time
 from functools import partial
 from pathlib import Path
 
-PAUSE_SECONDS = 0.01
+# Between two records of a partition. Brokers spend most of a test's CPU time on these requests, so CI sends fewer.
+PAUSE_MS = 30 if os.environ.get("SHORT") == "yes" else 10
 FLUSH_SECONDS = 80
 # Segments of the smallest size roll every few seconds.
-PADDING = [("padding", bytes(1000))]
+PADDING = [("padding", bytes(100 * PAUSE_MS))]
 
 PARENT = os.getppid()
 signals = []
@@ -39,7 +40,7 @@ def from_file():
 def to_send(name, partitions):
     for number in itertools.takewhile(lambda _: running(), itertools.count()):
         yield from ((partition, f"{name}:{number}") for partition in range(partitions))
-        time.sleep(PAUSE_SECONDS)
+        time.sleep(PAUSE_MS / 1000)
 
 
 def librdkafka(name, topic, partitions, options):

@@ -13,10 +13,10 @@ import pytest
 
 from tests.support.broker_process import CLEAN_MARKER, BrokerProcess
 from tests.support.histories import Load, end_of
-from tests.support.long import long_except
+from tests.support.long import amount, long_except
 
-KILLS = int(os.environ.get("KBROKER_FAULT_KILLS", "100"))
-KILLS_PER_HISTORY = 20
+KILLS = int(os.environ.get("KBROKER_FAULT_KILLS", amount(100, short=50)))
+KILLS_PER_HISTORY = amount(20, short=10)
 HISTORIES = max(1, KILLS // KILLS_PER_HISTORY)
 SEED = int(os.environ.get("KBROKER_FAULT_SEED", "1"))
 PARTITIONS = 3

@@ -11,11 +11,12 @@ import pytest
 
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from tests.support.broker_process import BrokerProcess
+from tests.support.long import amount
 from tests.support.raw_client import RawClient, fetch_request, produce_request
 from tests.support.waiting import eventually
 
 SEED = int(os.environ.get("KBROKER_FAULT_SEED", "1"))
-KILLS = max(1, int(os.environ.get("KBROKER_FAULT_KILLS", "100")) // 10)
+KILLS = max(1, int(os.environ.get("KBROKER_FAULT_KILLS", amount(100, short=50))) // 10)
 BATCHES, RECORDS, KEYS = 60, 50, 400  # 6 MB between two kills
 RUN_S = (0.0, 0.8)
 COMPACTED = {"cleanup_policy": "compact", "segment_bytes": "1048576", "min_cleanable_dirty_ratio": "0.01"}

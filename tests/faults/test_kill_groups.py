@@ -15,9 +15,10 @@ import pytest
 
 from tests.support import raw_groups
 from tests.support.broker_process import BrokerProcess
+from tests.support.long import amount
 from tests.support.raw_client import RawClient
 
-KILLS = max(1, int(os.environ.get("KBROKER_FAULT_KILLS", "100")) // 5)
+KILLS = max(1, int(os.environ.get("KBROKER_FAULT_KILLS", amount(100, short=50))) // 5)
 SEED = int(os.environ.get("KBROKER_FAULT_SEED", "1"))
 GROUPS = [f"group-{number}" for number in range(8)]
 PARTITIONS = 4

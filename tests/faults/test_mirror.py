@@ -157,7 +157,7 @@ class Run:
                 alone = run(self.new, "mirror", "status", "--topic", topic.name, "-o", "json")
                 [row] = json.loads(alone.stdout)["topics"]
             is_equal = row["lag"] == 0 and self.contents(self.old, topic) == self.contents(self.new, topic)
-            return row if is_equal or row["state"] == "stopped" else time.sleep(0.2)
+            return row if is_equal or row["state"] == "stopped" else time.sleep(0.5)
 
         row = eventually(outcome, f"a true copy of {topic.name}", despite=(KeyError, KafkaError))
         if row["state"] == "stopped":

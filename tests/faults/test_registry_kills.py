@@ -9,6 +9,7 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from kbroker.testing import Cluster
+from tests.support.long import amount
 from tests.support.registry import RegistryProcess, optional, record
 
 pytestmark = pytest.mark.faults
@@ -25,11 +26,11 @@ FORGETTING = {"producer.id.expiration.ms": 1, "log.retention.check.interval.ms":
 @pytest.mark.parametrize(
     ("schemas", "kills", "options"),
     [
-        (150, 3, {}),
+        (amount(150, short=80), 3, {}),
         pytest.param(1000, 12, {}, marks=pytest.mark.long),
         pytest.param(200, 3, FORGETTING, marks=pytest.mark.long),
     ],
-    ids=["150", "1000", "expiring"],
+    ids=["few", "1000", "expiring"],
 )
 def test_each_schema_gets_one_id_and_none_is_lost(schemas, kills, options):
     chance, deadline = random.Random(schemas), time.monotonic() + LIMIT_S

@@ -11,7 +11,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /** Does with the Java client what load.py does with librdkafka. Reads client.properties in the working directory. */
 public class Load {
     static final String NAME = "java-" + ProcessHandle.current().pid();
-    static final long PAUSE_MS = 25;
+    static final long PAUSE_MS = 50;
 
     public static void main(String[] arguments) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> System.out.println("error " + error));

@@ -41,7 +41,7 @@ def run(*command, stdin: str = "") -> str:
     return done.stdout
 
 
-eventually = partial(waiting.eventually, despite=CommandFailed, limit_s=LIMIT_S, pause_s=0.5)
+eventually = partial(waiting.eventually, despite=CommandFailed, limit_s=LIMIT_S, pause_s=1)
 
 
 class Cluster:

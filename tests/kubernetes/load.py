@@ -15,7 +15,7 @@ from functools import partial
 from confluent_kafka import Consumer, Producer
 
 NAME = f"librdkafka-{os.getpid()}"
-PAUSE_MS = 25  # between two records, each of which is a request
+PAUSE_MS = 50  # between two records, each of which is a request
 SETTINGS = {
     "bootstrap.servers": sys.argv[1],
     "security.protocol": "SSL",

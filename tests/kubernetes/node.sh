@@ -101,7 +101,8 @@ evictionHard: {memory.available: 100Mi}
 imageGCHighThresholdPercent: 100
 END
     retry kubectl get --raw /readyz
-    start kubelet --kubeconfig "$KUBECONFIG" --config /run/kubelet.yaml --node-ip "$address" \
+    # No test reads the containers' statistics, which the kubelet would collect every ten seconds.
+    start kubelet --kubeconfig "$KUBECONFIG" --config /run/kubelet.yaml --node-ip "$address" --housekeeping-interval 1m \
         --node-labels "topology.kubernetes.io/zone=zone-$number"
     # The zeros keep kube-proxy from changing the kernel's connection tracking.
     start kube-proxy --kubeconfig "$KUBECONFIG" --proxy-mode nftables --cluster-cidr 10.201.0.0/16 \

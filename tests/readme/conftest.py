@@ -30,6 +30,9 @@ class Reader:
         self.session = []  # commands whose effect on the shell lasts
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(OF_THIS_RUN)}
         own = {"ARGS": "--port 0", "XDG_DATA_HOME": str(home / ".local/share"), "TMPDIR": str(home)}
+        own["PIP_NO_COMPILE"] = (
+            "0"  # which means --no-compile: the reader imports a small part of these packages
+        )
         self.environment = inherited | own
 
     @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 
 import pytest
@@ -19,6 +20,11 @@ def long_except(values: Iterable, *kept) -> list:
         )
         for each in values
     ]
+
+
+def amount(full: int, *, short: int) -> int:
+    """Return a number of kills or records. `short` is for `make test` and CI, which set SHORT=yes."""
+    return short if os.environ.get("SHORT") == "yes" else full
 
 
 def more_examples(factor: int) -> settings:

@@ -102,7 +102,7 @@ def _running(targets: list[str], folder: Path) -> Iterator[int]:
     program = clients.require("prometheus", "apt-get install prometheus")
     rules = {"groups": [{"name": "kbroker", "rules": [rule | {"for": "0s"} for rule in RULES]}]}
     config = {
-        "global": {"scrape_interval": "250ms", "evaluation_interval": "250ms"},
+        "global": {"scrape_interval": "500ms", "evaluation_interval": "500ms"},
         "rule_files": ["rules.yaml"],
         "scrape_configs": [{"job_name": "kbroker", "static_configs": [{"targets": targets}]}],
     }
