@@ -12,7 +12,7 @@ BROWSER_STAMP := $(VENV)/.installed-browser
 DOCS_STAMP := $(VENV)/.installed-docs
 
 # The system's Python first: it is built with profile-guided optimisation, many others are not (25 % slower).
-PYTHON ?= $(shell for python in /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11; do \
+PYTHON ?= $(shell for python in /usr/bin/python3 python3 python3.15 python3.14 python3.13 python3.12 python3.11; do \
 	command -v $$python >/dev/null && $$python -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 	&& echo $$python && break; done)
 
@@ -38,12 +38,12 @@ ON ?= source
 # SHORT=yes leaves repetitions to `make everything`: the tests with the marker `long`, two thirds of a property's examples,
 # and the types for macOS. `make test` and `make integration` set it.
 SHORT ?= no
-COMPILED := .cache/compiled
+COMPILED := .cache/compiled$(BUILD_SUFFIX)
 OPTIMIZATION := 2
 ifeq ($(SHORT),yes)
 SELECTED := -m 'not long$(if $(MARKED), and $(MARKED))' --hypothesis-profile=short
 # The same generated C, built in less than half the time. The image, and so Kubernetes, has the optimised build.
-COMPILED := .cache/compiled-short
+COMPILED := .cache/compiled-short$(BUILD_SUFFIX)
 OPTIMIZATION := 0
 # Helm, kubectl, Docker and the Go clients collect their garbage less often.
 export GOGC ?= 400
@@ -168,7 +168,7 @@ screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every 
 	$(BIN)/python -m tests.browser.screenshots $(ARGS)
 
 oldest: $(DEV_STAMP)  ## the lower bounds of pyproject.toml in an environment of their own, and the wheel beside an old FastAPI
-	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(BIN)/python -m tools.oldest $(if $(SELECTED),--hypothesis-profile=short) $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(BIN)/python -m tools.oldest $(SELECTED) $(PYTEST_ARGS)
 
 readme: $(DEV_STAMP)  ## README, the tutorial and the page of the fixtures, pasted into zsh in a copy of the clone
 	$(PYTEST) tests/readme $(PYTEST_ARGS)
@@ -214,7 +214,7 @@ $(VENV)/.made:
 	@# a half-made or foreign environment is made anew, a working one is kept
 	@$(BIN)/python -m pip --version >/dev/null 2>&1 || { echo '$(PYTHON) -m venv $(VENV)'; $(PYTHON) -m venv --clear $(VENV); }
 	@# Debian's pip is older than dependency groups
-	$(BIN)/python -m pip install --quiet --upgrade pip
+	$(BIN)/python -m pip install --quiet --no-compile --upgrade pip
 	@touch $@
 
 $(RUN_STAMP): $(VENV)/.made pyproject.toml constraints.txt
@@ -237,7 +237,7 @@ $(DOCS_STAMP): $(RUN_STAMP)
 $(COMPILED_STAMP): $(DEV_STAMP) packaging/compile.py packaging/compiled-modules.txt $(shell find kbroker -name '*.py')
 	@[ -n "$(CAN_COMPILE)" ] || { echo 'the build needs a C compiler and Python headers: apt-get install gcc python3-dev' >&2; exit 1; }
 	rm -rf $(COMPILED)
-	HATCH_BUILD_HOOK_ENABLE_CUSTOM=true KBROKER_COMPILE_CACHE=$(CURDIR)/.cache/compiling-$(OPTIMIZATION) \
+	HATCH_BUILD_HOOK_ENABLE_CUSTOM=true KBROKER_COMPILE_CACHE=$(CURDIR)/.cache/compiling-$(OPTIMIZATION)$(BUILD_SUFFIX) \
 		KBROKER_COMPILE_OPTIMIZATION=$(OPTIMIZATION) $(BIN)/python -m hatchling build -t wheel -d $(COMPILED)/wheel
 	$(BIN)/python -m pip install --quiet --no-deps --target $(COMPILED)/lib $(COMPILED)/wheel/*.whl
 	@touch $@

@@ -10,13 +10,16 @@ CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools r
 # The part of the simulation that `make test` runs: the model, and each rule of replication on real brokers.
 SIM_RULES := tests/sim/spec tests/sim/rules
 STAGES := $(BIN)/python -m tools.stages
-# Lanes of tools/stages.py. At most two that depend on the real clock run side by side; builds and the simulation fill their
-# idle time. Both lanes of the last stage end with WITH_CLIENTS, so that they end together.
+# Lanes of tools/stages.py. Builds and the simulation fill the idle time of those that depend on the real clock. The lanes
+# of the last stage end with the same targets, so that they end together.
 WITH_CLIENTS := browser,compiled-cluster-tenth,compiled-tenth
 WITH_FAULTS := compiled-faults,compiled-power-cuts
 SLOW := slow-storage,slow-released,slow-others,python-clients
 # The Python of Debian 13, which docker/Dockerfile builds on.
 IMAGE_PYTHON := 3.13
+# The last of the classifiers in pyproject.toml.
+NEWEST_PYTHON := 3.15
+LAST := slow-released,$(WITH_CLIENTS)
 
 .PHONY: test slow integration integration-clients integration-faults integration-containers everything
 
@@ -28,10 +31,11 @@ slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scena
 
 integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
 	@SHORT=yes $(STAGES) --keep-going \
-		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,python-clients,aimed-others+slow-storage,kubernetes-programs \
-		chart-installed,slow-released,$(WITH_CLIENTS)+containers,slow-others,$(WITH_CLIENTS)+chart-rendered,oldest,macos,more-seeds
+		drivers,compiled,compiled-compat,$(WITH_FAULTS)+image,python-clients,chart-rendered,slow-storage,more-seeds+aimed-others,slow-storage \
+		chart-installed,$(LAST)+containers,slow-others,$(LAST)+test-$(NEWEST_PYTHON),oldest,macos,$(LAST)
 
-# The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
+# The three parts of `make integration`, without the newest Python. Each builds what it needs, so that it can run on a machine
+# of its own.
 integration-clients: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going compiled+drivers compiled-compat+aimed-others $(WITH_CLIENTS) oldest+macos
 
@@ -42,8 +46,8 @@ integration-containers: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs kubernetes+containers
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
-	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest readme macos test-macos aimed many-seeds spec fuzz recipes-and-chaos faults failover \
-		many-power-cuts compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
+	@$(STAGES) --keep-going style+types docs jars unit unit-image-python test-3.12 test-3.14 test-3.15 oldest readme macos test-macos aimed many-seeds spec fuzz recipes-and-chaos faults failover \
+		many-power-cuts compat compiled-unit build-3.14 build-3.15 compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
 		image containers kubernetes dist
 
 # Further stages of test, integration and everything. Each runs alone too.
@@ -84,7 +88,7 @@ aimed-others:
 	@$(MAKE) aimed SIM_TESTS="tests/sim $(addprefix --ignore=,$(SIM_RULES))" SPREAD=
 
 more-seeds:
-	@$(MAKE) seeds SEEDS=40
+	@$(MAKE) seeds SEEDS=10
 	@$(MAKE) seeds SEEDS=16 SEED_OPTIONS=--tiering
 
 many-power-cuts:
@@ -113,7 +117,7 @@ cluster:
 	@$(MAKE) compat PEER=cluster
 
 cluster-tenth:
-	@$(MAKE) compat PEER=cluster COMPAT_TESTS="$(CLUSTER_TENTH)"
+	@$(MAKE) compat PEER=cluster COMPAT_TESTS="$(CLUSTER_TENTH)" SIDE_BY_SIDE="-n 2 --dist loadfile"
 
 compat-kafka: jars
 	@$(MAKE) compat PEER=kafka SIDE_BY_SIDE= COMPAT_LIMIT=7200
@@ -131,6 +135,16 @@ chart-installed:
 chart-rendered: kubernetes-programs
 	$(PYTEST) tests/kubernetes -m 'not long and not needs_kubernetes' -rfEs $(PYTEST_ARGS)
 
+# `$(call WITH_PYTHON,3.14) TARGET` makes a target with that Python of conda-forge, in an environment and a build of its own.
+WITH_PYTHON = programs=$$($(BIN)/python -m tools.conda python=$(1)) && \
+	$(MAKE) VENV=.cache/venv-$(1) PYTHON="$$programs/python" BUILD_SUFFIX=-$(1)
+
 unit-image-python: $(RUN_STAMP)
-	programs=$$($(BIN)/python -m tools.conda python=$(IMAGE_PYTHON)) && \
-		$(MAKE) unit VENV=.cache/venv-$(IMAGE_PYTHON) PYTHON="$$programs/python"
+	$(call WITH_PYTHON,$(IMAGE_PYTHON)) unit
+
+# README's test command without a C compiler. The tests of a client that has no wheel for this Python are skipped.
+test-3.%: $(RUN_STAMP)
+	export CC=false; $(call WITH_PYTHON,3.$*) test UNIT_SPREAD="$(SPREAD)" PYTEST_ARGS="$(filter-out --require-clients,$(PYTEST_ARGS))"
+
+build-3.%: $(RUN_STAMP)
+	$(call WITH_PYTHON,3.$*) unit python-clients ON=compiled

@@ -1,4 +1,4 @@
-# The stages of .ci/run as jobs side by side, and `make test slow` on macOS.
+# The stages of .ci/run as jobs side by side, `make test` on the newest Python, and `make test slow` on macOS.
 name: ci
 
 on:
@@ -32,13 +32,36 @@ jobs:
       - name: Install git, without which the checkout has no history
         run: |
           apt-get update -qq
-          apt-get install -qq -y --no-install-recommends ca-certificates git
+          apt-get install -qq -y --no-install-recommends ca-certificates git zstd
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the rolling upgrade starts from earlier commits
           persist-credentials: false
+      - name: Keep Go's builds, Kafka's jars and the compiler's output
+        uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/go-build
+            ~/go/pkg/mod
+            .cache/compat
+            .cache/compiling-0
+            .cache/kafka/*libs
+          key: ${{ matrix.stages }}-${{ hashFiles('constraints.txt', 'tools/*-pom.xml', 'tests/**/go.sum') }}-${{ github.sha }}
+          restore-keys: ${{ matrix.stages }}-${{ hashFiles('constraints.txt', 'tools/*-pom.xml', 'tests/**/go.sum') }}-
       - run: .ci/run packages environment toolchain ${{ matrix.stages }}
+
+  newest-python:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - run: make test PYTHON=python CC=false
 
   # The tests' own Kubernetes needs cgroup v1, which hosted runners lack. So this job uses the runner's Docker and kind,
   # and skips the tests that crash a node or change the whole cluster (tests/kubernetes/README.md).

@@ -13,9 +13,9 @@ jobs:
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
-        python: ["3.11", "3.12", "3.13"]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 45
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
@@ -25,6 +25,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - uses: azure/setup-helm@v4
       - run: make test slow PYTHON=python
+      - run: make unit ON=compiled SHORT=yes PYTHON=python
       - run: make dist PYTHON=python ARGS="--tag $GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4
         with:
