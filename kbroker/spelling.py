@@ -1,8 +1,26 @@
-"""The hint for a mistyped name."""
+"""The hint for a mistyped name.
+
+People follow a hint without reading up on it, and keep their value. So a flag or a config that deletes is proposed only
+for a slip of the keys, and never because it merely looks most like what was typed.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+
+# The characters by which a slip differs from the name, apart from case and separators.
+SLIP_CHARACTERS_MAX = 2
+
+# Patterns, which are compiled only when a name is wrong. Configs of local retention remove only a copy.
+_DELETING_FLAG = (
+    r"--(.*-)?(delete|discard|execute|force|permanent|prune|remove|replace|reset|unclean|unset|wider|yes)\b"
+)
+_DELETING_CONFIG = (
+    r"(?!.*local\.retention)(.*\.)?"
+    r"(retention\.(ms|minutes|hours|bytes|disk\..*)|cleanup\.policy|compaction\.lag\.ms|delete\.on\.disable"
+    r"|copy\.disable|unclean\.leader\.election\.enable)$"
+)
 
 
 def did_you_mean(word: str, names: Iterable[str], *, otherwise: str | None = None) -> str:
@@ -13,6 +31,26 @@ def did_you_mean(word: str, names: Iterable[str], *, otherwise: str | None = Non
         name.lower(): name for name in names
     }  # whatever the case: Windows' users write NUM.PARTITIONS
     near = difflib.get_close_matches(word.lower(), list(by_lower), n=1)
-    if near:
+    if near and may_propose(word, near[0]):
         return f": did you mean {by_lower[near[0]]}?"
     return f": choose among {otherwise}" if otherwise else ""
+
+
+def may_propose(typed: str, name: str) -> bool:
+    """Tell whether a similar name may be a hint: it deletes nothing, or what was typed is a slip for it."""
+    if not (re.match(_DELETING_FLAG, name) or re.match(_DELETING_CONFIG, name)):
+        return True
+    typed, name = (re.sub(r"[\W_]", "", each.lower()) for each in (typed, name))
+    return (
+        abs(len(typed) - len(name)) <= SLIP_CHARACTERS_MAX and _distance(typed, name) <= SLIP_CHARACTERS_MAX
+    )
+
+
+def _distance(one: str, other: str) -> int:
+    """Return the number of characters to insert, delete or replace between two texts (Levenshtein)."""
+    row = list(range(len(other) + 1))
+    for count, character in enumerate(one, 1):
+        above, row = row, [count]
+        for at, each in enumerate(other):
+            row.append(min(above[at] + (character != each), above[at + 1] + 1, row[at] + 1))
+    return row[-1]

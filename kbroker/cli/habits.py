@@ -8,6 +8,8 @@ from difflib import SequenceMatcher
 
 import click
 
+from kbroker.spelling import may_propose
+
 _ADDRESS = "the cluster is given by -b HOST:PORT"
 _PROPERTIES = "options of clients go into a file for --command-config"
 _KEYS = "-K SEPARATOR is for keys"
@@ -86,6 +88,10 @@ ELSEWHERE = {
         "--override": "say --set NAME=VALUE",
         "--properties": "say --config FILE",
     },
+    "apply": dict.fromkeys(
+        ("--plan", "--preview", "--diff", "--dryrun", "--validate"),
+        "--dry-run shows the plan, and --check also ends with 1 if it has changes",
+    ),
     "dev": {"--override": "say --set NAME=VALUE"},
     "group reset-offsets": {
         "--all-topics": "leave --topic out, and all topics are meant",
@@ -183,6 +189,8 @@ def with_hint(error: click.UsageError) -> click.UsageError:
         return error
     if isinstance(error, click.NoSuchOption):
         hint = _hint(error.option_name, ctx)
+        similar = [each for each in error.possibilities or () if may_propose(error.option_name, each)]
+        error = click.NoSuchOption(error.option_name, error.message, possibilities=similar, ctx=ctx)
     elif isinstance(error, click.BadParameter) and error.param is not None and ctx.info_name in _OF_RECORDS:
         hint = _OF_VALUES.get((ctx.info_name, error.param.name or ""), "")
     elif ctx.parent and isinstance(ctx.command, click.Group) and (word := _NO_COMMAND.match(error.message)):
@@ -193,6 +201,8 @@ def with_hint(error: click.UsageError) -> click.UsageError:
         hint = _ADDRESS
     elif ctx.info_name == "start" and error.message.startswith("Got unexpected extra argument"):
         hint = "a file of options is given by --config FILE"
+    elif ctx.info_name == "dev" and error.message.startswith("Got unexpected extra argument"):
+        hint = "each file needs an --apply before it"
     else:
         return error
     if not hint:

@@ -381,10 +381,10 @@ def _set_by(ops: Iterable[ConfigOp]) -> list[str]:
 
 
 def _unknown(name: str) -> KafkaError:
-    """Kafka's words, then the topic's option that may have been meant: also by the name of the broker's default."""
-    defaults = {broker: row.name for row in TOPIC_OPTIONS.values() for broker, _ in row.falls_back_to}
-    near = f": did you mean {defaults[name]}?" if name in defaults else _near(name, TOPIC_OPTIONS)
-    return _invalid(f"Unknown topic config name: {name}{near}")
+    """Kafka's words, then the topic's option that may have been meant."""
+    from kbroker.config.names import nearest_of_topic
+
+    return _invalid(f"Unknown topic config name: {name}{nearest_of_topic(name)}")
 
 
 def _near(name: str, options: Iterable[str]) -> str:

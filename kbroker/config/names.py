@@ -13,6 +13,8 @@ from functools import cache
 from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.ignored_options import CLIENT_OPTIONS, KNOWN
 from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.config.units import unit_of
+from kbroker.spelling import may_propose
 
 # How alike two names are: a letter or two wrong in one of usual length, and any relation at all.
 ALIKE, RELATED = 0.85, 0.6
@@ -34,6 +36,21 @@ _DISTRIBUTIONS = (
 
 # Names from Kafka's early clients and from librdkafka, whose letters resemble another option more than the meant one.
 _FORMER_NAMES = {"compression.codec": "compression.type"}
+
+# Topic configs of other products and of earlier Kafkas. Empty: none does the same, however alike one looks.
+_OF_OTHER_PRODUCTS = {
+    "retention.local.target.ms": "local.retention.ms",
+    "retention.local.target.bytes": "local.retention.bytes",
+    "initial.retention.local.target.ms": "",
+    "initial.retention.local.target.bytes": "",
+    "redpanda.remote.write": "remote.storage.enable",
+    "redpanda.remote.read": "remote.storage.enable",
+    "confluent.tier.enable": "remote.storage.enable",
+    "confluent.tier.local.hotset.ms": "local.retention.ms",
+    "confluent.tier.local.hotset.bytes": "local.retention.bytes",
+    "remote.log.msk.disable.policy": "",
+    "message.timestamp.difference.max.ms": "message.timestamp.before.max.ms and message.timestamp.after.max.ms",
+}
 
 _HUMP = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 
@@ -58,10 +75,23 @@ def nearest(name: str) -> str:
     if name in CLIENT_OPTIONS:
         return ": it is an option of producers or consumers, set it there"
     near = _mistyped(name) or next(iter(get_close_matches(name, _known(), 1, RELATED)), "")
-    if near:
+    if near and may_propose(name, near):
         return f": did you mean {near}?"
     own = ", ".join(each for each in BROKER_OPTIONS if each.startswith("kbroker."))
     return f": give those of Kafka's server.properties (its broker configs), or kbroker's own ({own})"
+
+
+def nearest_of_topic(name: str) -> str:
+    """A hint at the topic config that a wrong name may have meant: also by the name of the brokers' default for it."""
+    for row in TOPIC_OPTIONS.values():
+        if (factor := dict(row.falls_back_to).get(name)) is not None:
+            unit = unit_of(row.name)  # 168 hours must not become 168 ms
+            return f": did you mean {row.name}?" + (f" It is in {unit.words}" if unit and factor != 1 else "")
+    near = _OF_OTHER_PRODUCTS.get(name)
+    if near is None:
+        similar = get_close_matches(name, TOPIC_OPTIONS, 1, RELATED)
+        near = next((each for each in similar if may_propose(name, each)), "")
+    return f": did you mean {near}?" if near else ""
 
 
 def _mistyped(name: str) -> str:

@@ -39,7 +39,13 @@ def test_the_overrides_of_a_new_topic_are_those_given(settings):
         ({"retention.msec": "1"}, "Unknown topic config name: retention.msec: did you mean retention.ms?"),
         (
             {"log.retention.hours": "1"},
-            "Unknown topic config name: log.retention.hours: did you mean retention.ms?",
+            "Unknown topic config name: log.retention.hours: did you mean retention.ms? It is in milliseconds",
+        ),
+        ({"retention.hours": "1"}, "Unknown topic config name: retention.hours"),
+        ({"remote.log.msk.disable.policy": "1"}, "Unknown topic config name: remote.log.msk.disable.policy"),
+        (
+            {"retention.local.target.ms": "1"},
+            "Unknown topic config name: retention.local.target.ms: did you mean local.retention.ms?",
         ),
         ({"retention.ms": "x", "bogus": "1"}, "Unknown topic config name: bogus"),
         ({"retention.ms": None}, "Null value not supported for topic configs: retention.ms"),
