@@ -242,12 +242,12 @@ class ByExpression:
             "timestamp": record.timestamp,
         }
         is_judged = True
-        unread = set()  # fields that the expression opens, and whose content is not known
+        unread = set()  # fields that the expression opens, and that are text or cannot be decoded
         for name, decode in self._parts:
             if (part := decode(record)) is None:
                 continue
             value = values[name] = self._parsed(name, part)
-            if isinstance(value, str) and name in self._opened and (part.form is Form.HEX or part.reason):
+            if isinstance(value, str) and name in self._opened:
                 unread.add(name)
             if isinstance(value, str) and (part.form is Form.HEX or name in self._opened):
                 is_judged = False

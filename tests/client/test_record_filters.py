@@ -100,6 +100,7 @@ def test_a_wrong_expression_is_refused_with_its_fix(expression, fix):
         (None, None, "value.total", False),
         (None, b"plain", "value == 'other'", False),
         (None, b"plain", "value.total", None),
+        (None, b"plain", "value.status != 'paid'", None),
         (None, b"\0\0\0\0\x07\x06Ada\x02", "value.name == 'Ada'", None),
     ],
     ids=lambda each: repr(each)[:30],
