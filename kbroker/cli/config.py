@@ -318,7 +318,9 @@ async def _resource(cluster: Cluster, kind: str, name: str) -> int:
             raise click.UsageError("a group needs a name: the defaults of all groups are configs of brokers")
         return admin.GROUP
     if name and not name.isdecimal():
-        raise click.UsageError(f"a broker is named by its id, a number: {name!r} is none")
+        raise click.UsageError(
+            f'a broker is named by its id, a number: {name!r} is none; "" names the default of all brokers'
+        )
     return admin.BROKER
 
 

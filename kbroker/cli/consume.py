@@ -11,6 +11,7 @@ import click
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, complete_topics
 from kbroker.cli.common import Session, refuse_dashes, remote
+from kbroker.cli.output import printable
 from kbroker.cli.registry_option import is_typed, registry_of, registry_option
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.isolation import LEVELS
@@ -31,7 +32,11 @@ def _not_blank(ctx: click.Context, param: click.Parameter, texts: tuple[str, ...
 def _header_conditions(
     ctx: click.Context, param: click.Parameter, given: tuple[str, ...]
 ) -> list[tuple[str, str | None]]:
-    parts = (each.partition("=") for each in _not_blank(ctx, param, given))
+    parts = [each.partition("=") for each in _not_blank(ctx, param, given)]
+    for name, equals, _ in parts:
+        if ":" in name and not equals:  # a header's name may have a colon
+            hint = f"-H {name} looks for a header of that name; for a value, write -H {name.replace(':', '=', 1)}"
+            click.echo(printable(f"warning: {hint}"), err=True)
     return [(name, value if equals else None) for name, equals, value in parts]
 
 

@@ -348,6 +348,8 @@ async def alter(
     """
     from kbroker.cli.replication_factor import change_replication_factor
     from kbroker.client import admin
+    from kbroker.client.topics import cleanup_policy
+    from kbroker.config.hints import MORE_COMPACTED_PARTITIONS
 
     only_replicas = partitions is None and not configs and not unset
     every = only_replicas and topic == "*"
@@ -364,6 +366,8 @@ async def alter(
             await change(session, cluster, admin.TOPIC, topic, configs, unset)
         if partitions is not None:
             await admin.add_partitions(cluster, topic, partitions)
+            if "compact" in (await cleanup_policy(cluster, topic) or ""):
+                click.echo(printable(f"warning: {MORE_COMPACTED_PARTITIONS.format(topic)}"), err=True)
         words = "altered all topics" if every else f"altered {topic}"
         result = {"topic": topic, "partitions": partitions, "set": configs, "unset": list(unset)}
         if replicas is not None:

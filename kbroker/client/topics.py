@@ -9,11 +9,22 @@ from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.tiers import tiers_of
 from kbroker.config.topic_state import MIRROR_SOURCE, TopicState, mirror_mark
-from kbroker.errors import KafkaError
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import uuid_text
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 
 TIER_FIELDS = ("local_start", "local_bytes", "remote_bytes")
+
+
+async def cleanup_policy(cluster: Cluster, topic: str) -> str | None:
+    """Return a topic's cleanup.policy; None if the user may not read it."""
+    try:
+        [policy] = await admin.describe_configs(cluster, admin.TOPIC, topic, ["cleanup.policy"])
+    except KafkaError as error:
+        if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise
+        return None
+    return policy.value or ""
 
 
 async def partitions_of(cluster: Cluster, topic: MetadataResponseTopic) -> list[dict[str, Any]]:

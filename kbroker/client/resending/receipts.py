@@ -30,6 +30,7 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.dead_letters import Original
 from kbroker.client.errors import ClientError, TopicError, Unreachable
 from kbroker.client.log_reader import Kind, LogReader
+from kbroker.client.topics import cleanup_policy
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.record import Record
 
@@ -111,17 +112,6 @@ async def count_partitions(cluster: Cluster, topic: str) -> int:
         if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             raise
         return 0
-
-
-async def cleanup_policy(cluster: Cluster, topic: str) -> str | None:
-    """Return a topic's cleanup.policy; None if the user may not read it."""
-    try:
-        [policy] = await admin.describe_configs(cluster, admin.TOPIC, topic, ["cleanup.policy"])
-    except KafkaError as error:
-        if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            raise
-        return None
-    return policy.value or ""
 
 
 async def open_reader(cluster: Cluster, topic: str, partitions: Iterable[int], **options: int) -> LogReader:

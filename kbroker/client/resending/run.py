@@ -45,9 +45,11 @@ from kbroker.client.resending.receipts import Key, Receipts, Sending
 from kbroker.client.resending.report import Report
 from kbroker.client.share_offsets import start_offsets
 from kbroker.client.tasks import all_of
+from kbroker.client.topics import cleanup_policy
 from kbroker.client.transactional_producer import Fenced, TransactionalProducer
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
+from kbroker.protocol.messages.own import DescribeDeadLettersRequest
 from kbroker.sizes import counted
 
 # A round ends at either limit. Its jobs are in memory, and read_committed consumers wait for its end.
@@ -174,6 +176,11 @@ class Run:
                 "see kbroker group reset-offsets"
             )
         told = await dead_letters_of(self._cluster, self._group)
+        if told is None and not (await self._cluster.any()).offers(DescribeDeadLettersRequest):
+            raise ClientError(
+                "these brokers do not tell a group's dead letters, which only kbroker does: read them from the topic "
+                f"in the errors.deadletterqueue.topic.name of {self._group}"
+            )
         if told is None or not told.topic:
             raise ClientError(
                 f"{self._group} has no dead-letter topic that you may describe: see its "
@@ -223,7 +230,7 @@ class Run:
         compacted = {
             topic
             for topic in topics
-            if counts[topic] and "compact" in (await receipts.cleanup_policy(self._cluster, topic) or "")
+            if counts[topic] and "compact" in (await cleanup_policy(self._cluster, topic) or "")
         }
         judge = Judge(self._choice, sent, compacted)
         originals, copies = Records(self._cluster), Records(self._cluster)
