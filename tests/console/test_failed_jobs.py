@@ -10,7 +10,7 @@ from confluent_kafka.admin import AdminClient
 from tests.support.console import PATIENT, Visitor, console, run_command_of
 from tests.support.failed_jobs import FailedJobs
 from tests.support.raw_share import TAKES_LETTERS, configure, letters_to
-from tests.support.waiting import LIMIT_S
+from tests.support.waiting import LIMIT_S, eventually
 
 
 @pytest.fixture
@@ -36,6 +36,20 @@ def test_only_the_previewed_letters_are_sent_and_a_repeated_form_sends_none(visi
         re.search(r"Sent \d jobs? again", each)[0] for each in told
     ]
     assert [b"previewed", b"later", b"previewed"] == queue.values()
+
+
+def test_a_groups_page_warns_of_failed_jobs_until_they_are_sent_again_and_marks_those(visitor, queue):
+    def marks():
+        page = visitor.get(f"/groups/{queue.name}")
+        return "Jobs have failed" in page.text, page.body.count(b">sent again<")
+
+    path = f"/groups/{queue.name}/resend"
+    queue.fail(b"a")
+    assert (True, 0) == marks()
+
+    visitor.post(path, **hidden_in(visitor.get(path)), confirmed=1)
+
+    eventually(lambda: marks() == (False, 1))
 
 
 def test_a_copy_is_sent_only_after_a_preview_that_shows_one_and_the_result_names_it(visitor, queue):

@@ -19,6 +19,7 @@ from kbroker.client.group_kinds import SHARE, Description
 from kbroker.client.groups import describe_group, list_groups
 from kbroker.client.lag import Progress, known_lag, lags_of, progress_of
 from kbroker.client.open_transactions import Hold, holds
+from kbroker.client.resending import receipts
 from kbroker.client.retries import Retries, retries_of
 from kbroker.client.unread import Spot, Unread, first_unread
 from kbroker.console.page import Missing, Page
@@ -94,6 +95,7 @@ class Discards(NamedTuple):
     newest: list[Letter] | None = None
     has_more: bool = True
     search: str = ""  # the expression that finds the group's letters in the topic
+    resent: Sequence[Letter] = ()  # those of `newest` whose jobs were sent again
 
 
 def _age(each: Standing | Total) -> float | None:
@@ -234,7 +236,25 @@ async def _discards(page: Page) -> Discards | None:
                 )
                 name = json.dumps(page.name, ensure_ascii=False).replace("`", "\\u0060")
                 discards = Discards(told, *found, f'to_string(headers."{GROUP_HEADER}") == `{name}`')
+                discards = discards._replace(resent=await _resent(page, told.topic, found[0]))
     return discards
+
+
+async def _resent(page: Page, topic: str, letters: Sequence[Letter]) -> list[Letter]:
+    """Return the letters that have a receipt. A later letter of the same job has none yet."""
+    of_group = receipts.topic_of(page.name)
+    if not letters or not await receipts.count_partitions(page.cluster, of_group):
+        return []
+    sent_at = {
+        key.original: sending.sent_timestamp
+        for key, sending in (await receipts.read(page.cluster, of_group)).committed.items()
+        if sending.letter_topic == topic and not sending.is_in_doubt
+    }
+    return [
+        each
+        for each in letters
+        if each.original and each.entry.record.timestamp <= sent_at.get(each.original, -1)
+    ]
 
 
 async def group_of(page: Page) -> Description:
