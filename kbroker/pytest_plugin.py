@@ -25,6 +25,7 @@ _BROKERS_ATTRIBUTE = "kbroker_cluster_brokers"
 _OWN_ATTRIBUTE = "kbroker_own_brokers"
 _EARLY_ATTRIBUTE = "kbroker_early_broker"
 _EARLY_REGISTRY_ATTRIBUTE = "kbroker_early_registry"
+_EXTERNAL_ATTRIBUTE = "kbroker_external_broker"
 CHAOS_MARKER = "kafka_chaos"
 PORT_MAX = 65535
 
@@ -34,12 +35,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     port = "port of kafka_broker on 127.0.0.1; 0, the default, is any free one"
     variables = "environment variable that gets the address of kafka_broker before conftest.py is imported"
     registry_variables = "environment variable that gets the URL of kafka_schema_registry, likewise"
-    file = "file of `kbroker apply` whose topics, configs and schemas every fixture has"
+    file = (
+        "file of `kbroker apply`, or several with commas, whose topics, configs and schemas every fixture has"
+    )
+    altering = f"let that file also change what the cluster in {BOOTSTRAP_VARIABLE} had before the run"
     group = parser.getgroup("kbroker")
     group.addoption("--kbroker-port", metavar="PORT", help=port)
     group.addoption("--kbroker-env", metavar="NAME", action="append", help=variables)
     group.addoption("--kbroker-registry-env", metavar="NAME", action="append", help=registry_variables)
     group.addoption("--kbroker-apply", metavar="FILE", help=file)
+    group.addoption("--kbroker-alter-existing", action="store_true", help=altering)
+    parser.addini("kbroker_alter_existing", altering, type="bool", default=False)
     parser.addini("kbroker_registry_env", registry_variables, type="args")
     parser.addini("kbroker_apply", file)
     parser.addini("kbroker_port", port)
@@ -83,14 +89,19 @@ def _variables(config: pytest.Config, options: Any, option: str) -> list[str]:
 
 def _apply(config: pytest.Config, options: Any, broker: Any, registry: Any = None) -> None:
     """Apply the project's file, if it names one. A path in pytest's own file begins at that file's folder."""
-    if options.kbroker_apply:
-        path = config.invocation_params.dir / options.kbroker_apply
+    if named := options.kbroker_apply:
+        folder = config.invocation_params.dir
     elif named := config.getini("kbroker_apply"):
-        path = (config.inipath.parent if config.inipath else config.rootpath) / named
+        folder = config.inipath.parent if config.inipath else config.rootpath
     else:
         return
+    from kbroker.provisioning.path_lists import paths_in
+
+    values = named if isinstance(named, list) else [named]  # pyproject.toml may have a list
     try:
-        broker.apply(path, schema_registry=registry)
+        broker.apply(
+            [path for value in values for path in paths_in(value, str(folder))], schema_registry=registry
+        )
     except ValueError as error:
         raise pytest.UsageError(f"kbroker_apply: {error}") from None
 
@@ -108,10 +119,11 @@ def _failing_plainly() -> Iterator[None]:
 def _running_registry(config: pytest.Config, options: Any, broker: Any) -> Iterator[Any]:
     """Run the registry of the whole run."""
     from kbroker.testing import SchemaRegistry, StartError
+    from kbroker.testing.ownership import TEST_REGISTRY_PREFIX
 
     # Another Kafka may have a registry of its own, and keeps its topics after the run.
     is_external = bool(os.environ.get(BOOTSTRAP_VARIABLE))
-    topic = f"_schemas-test-{os.urandom(8).hex()}" if is_external else "_schemas"  # noqa: TID251
+    topic = TEST_REGISTRY_PREFIX + os.urandom(8).hex() if is_external else "_schemas"  # noqa: TID251
     try:
         registry = SchemaRegistry(broker, topic=topic).start()
     except StartError as error:
@@ -141,7 +153,10 @@ def _start_empty_broker(config: pytest.Config, options: Any) -> Any:
     if bootstrap := os.environ.get(BOOTSTRAP_VARIABLE):
         from kbroker.testing import ExternalBroker
 
-        return ExternalBroker(bootstrap).start()
+        may_alter = options.kbroker_alter_existing or config.getini("kbroker_alter_existing")
+        external = ExternalBroker(bootstrap, alter_existing=may_alter).start()
+        setattr(config, _EXTERNAL_ATTRIBUTE, external)
+        return external
     from kbroker.testing import Broker, StartError
 
     port = _port(config, options)
@@ -177,6 +192,7 @@ def _port(config: pytest.Config, options: Any) -> int:
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the marker, and the check of faults."""
     config.pluginmanager.register(_FaultCheck(), "kbroker-faults")
+    config.pluginmanager.register(_LeftBehind(config), "kbroker-left-behind")
     _start_early(config, config.option)  # where a conftest.py loads this plug-in, there was no earlier hook
     config.addinivalue_line(
         "markers",
@@ -199,6 +215,32 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         except (TypeError, ValueError) as error:
             usage = f"write @pytest.mark.{CHAOS_MARKER}(seed=7), or (seed=7, rate=0.1)"
             raise pytest.fail.Exception(f"{error}; {usage}", pytrace=False) from None
+
+
+class _LeftBehind:
+    """A plug-in that lists the ACLs, quotas and users that the run has created on another Kafka."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+        self._lines: list[str] = []
+
+    def pytest_sessionfinish(self) -> None:
+        """Take the lines of this process. A worker of xdist hands them to its controller."""
+        if hasattr(self._config, _EXTERNAL_ATTRIBUTE):
+            self._lines += getattr(self._config, _EXTERNAL_ATTRIBUTE).left_behind()
+            getattr(self._config, "workeroutput", {})[_EXTERNAL_ATTRIBUTE] = self._lines
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_testnodedown(self, node: Any) -> None:
+        """Take the lines of a worker of xdist."""
+        self._lines += getattr(node, "workeroutput", {}).get(_EXTERNAL_ATTRIBUTE, ())
+
+    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        """Print the lines."""
+        if self._lines:
+            terminalreporter.section(f"created on the cluster in {BOOTSTRAP_VARIABLE}, and left there")
+            for line in dict.fromkeys(self._lines):
+                terminalreporter.line(line)
 
 
 class _FaultCheck:

@@ -28,7 +28,7 @@ from kbroker.config.units import amount_text
 from kbroker.errors import KafkaError
 from kbroker.provisioning.changes import ALLOW_DELETE, ALLOW_WIDER_ACCESS, Plan, pairs
 from kbroker.provisioning.definitions import REPLICAS_MAX, SECTIONS, WrongDefinition
-from kbroker.provisioning.files import File
+from kbroker.provisioning.files import STDIN, Files, name_of
 from kbroker.provisioning.plan import MIN_ISR, Choices
 from kbroker.provisioning.provisioner import Outdated, Provisioner
 from kbroker.provisioning.reading import SectionRefused
@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 
 # The wait for the other brokers of a cluster that has just been started.
 BROKERS_SECONDS, LOOK_SECONDS = 120.0, 0.2
+YES, CANNOT_ASK = "--yes", "this command cannot ask while its input or output is redirected"
+FILE = GivenPath(dir_okay=False, allow_dash=True)
 
 
 def _with_units(values: Mapping[str, str | None], _: Row) -> str | None:
@@ -73,9 +75,8 @@ def without_option(sections: Sequence[str]) -> Callable[[Any], Any]:
 
 
 def file_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the argument and the options that `apply` and `import` share."""
+    """Add the options that `apply` and `import` share."""
     parts = (
-        click.argument("file", type=GivenPath(dir_okay=False, allow_dash=True)),
         click.option(
             "--allow-low-min-isr", is_flag=True, help=f"Accept a {MIN_ISR} below a majority of the replicas."
         ),
@@ -110,11 +111,17 @@ def _print_json_schema(ctx: click.Context, param: click.Parameter, is_given: boo
 
 
 @click.command()
+@click.argument("file", nargs=-1, required=True, type=FILE)
 @click.option(
     "--check", is_flag=True, help="Only show the plan. Exit with 1 if the cluster differs from the file."
 )
+@click.option("--dry-run", is_flag=True, help="Only show the plan. Exit with 0 also if it has changes.")
 @click.option("--prune", is_flag=True, help="Delete what the file lacks, among the names with its prefixes.")
-@click.option(ALLOW_DELETE, is_flag=True, help="Allow deleting topics, records, users and schemas.")
+@click.option(
+    ALLOW_DELETE,
+    is_flag=True,
+    help="Allow deleting topics, records, users, schemas and a group's dead-letter topic.",
+)
 @click.option(
     ALLOW_WIDER_ACCESS, is_flag=True, help="Allow deleting a DENY ACL, or the last ACL of a resource."
 )
@@ -143,8 +150,9 @@ def _print_json_schema(ctx: click.Context, param: click.Parameter, is_given: boo
 @prints(CHANGES)
 async def apply(
     session: Session,
-    file: str,
+    file: tuple[str, ...],
     check: bool,
+    dry_run: bool,
     allow_delete: bool,
     allow_wider_access: bool,
     without: tuple[str, ...],
@@ -158,52 +166,60 @@ async def apply(
     FILE is YAML, or the JSON of `kbroker export`; - is stdin. The command validates all of it, shows the plan, asks on
     a terminal, and compares the result with the file. It is safe to repeat. docs/apply.md describes the file.
 
+    A later FILE, such as an environment's, adds entries, and replaces single fields and configs of the earlier ones.
+
     \b
     Examples:
       kbroker apply kafka.yaml
-      kbroker apply kafka.yaml --check
+      kbroker apply kafka.yaml prod.yaml --check
       kbroker apply kafka.yaml --prune --allow-delete
     """
     allowed = {ALLOW_DELETE: allow_delete, ALLOW_WIDER_ACCESS: allow_wider_access}
     cluster = session.cluster()
     cluster.routes = {cluster.bootstrap[0]: Address(*via)} if via else {}
-    with failing_as(f"nothing was {'compared' if check else 'applied'} from", file):
-        read = read_file(file, without)
+    is_preview = check or dry_run
+    with failing_as(f"nothing was {'compared' if is_preview else 'applied'} from", file):
+        read = read_files(file, without)
         if flags["prune"] and not read.definitions.prefixes:
             raise WrongDefinition(
                 "it claims no names, so --prune would delete nothing: add `prefixes: [PREFIX]`"
             )
         async with provisioning(session, cluster, read, schema_registry, Choices(**flags)) as provisioner:
-            if not check:
+            if not is_preview:
                 provisioner.require_passwords()
             await _await_brokers(cluster, await_brokers)
-            plan = await provisioner.plan()
+            plan = await provisioner.plan(is_preview=is_preview)
             lacking = [flag for flag in plan.needs if not allowed[flag]]
-            proceeds = bool(plan.changes) and not check and not lacking
+            if any(each.is_hard_to_undo for each in plan.changes) and session.cannot_ask_person:
+                lacking.append(YES)
+            proceeds = bool(plan.changes) and not is_preview and not lacking
             _show(session, plan, is_final=not proceeds)
             if proceeds:
                 await _confirm_and_apply(session, provisioner, plan)
-        if lacking and not check:
-            raise WrongDefinition(f"the plan needs {' and '.join(lacking)}: give that, or correct the file")
-    _conclude(session, plan, check=check)
+        if lacking and not is_preview:
+            why = f"; {CANNOT_ASK}" if YES in lacking else ""
+            raise WrongDefinition(
+                f"the plan needs {' and '.join(lacking)}: give that, or correct the file{why}"
+            )
+    _conclude(session, plan, check=check, is_preview=is_preview)
 
 
-def read_file(path: str, without: Sequence[str]) -> File:
-    """Read the file of an argument."""
-    if path != "-":
-        return File.at(path, without=without)
+def read_files(paths: Sequence[str], without: Sequence[str]) -> Files:
+    """Read the files of the arguments."""
+    if STDIN not in paths:
+        return Files.at(paths, without=without)
     with awaiting_input():
-        return File.of(sys.stdin.buffer, without=without)
+        return Files.at(paths, without=without, stdin=sys.stdin.buffer)
 
 
 @asynccontextmanager
 async def provisioning(
-    session: Session, cluster: Cluster, file: File, registry_flag: str | None, choices: Choices
+    session: Session, cluster: Cluster, files: Files, registry_flag: str | None, choices: Choices
 ) -> AsyncIterator[Provisioner]:
     """Connect to the cluster, and to the registry if the file concerns one. stderr and questions then name both."""
     async with AsyncExitStack() as stack:
         registry = origin = None
-        if file.definitions.schemas or file.definitions.prunes("schemas"):
+        if files.definitions.schemas or files.definitions.prunes("schemas"):
             registry = (registry_of if choices.dev else required_registry)(session.reach, registry_flag)
         if registry is not None:
             stack.enter_context(closing(registry))
@@ -215,7 +231,7 @@ async def provisioning(
             click.echo(printable(f"the plan is for {session.target}"), err=True)
         await stack.enter_async_context(cluster)
         yield Provisioner(
-            file,
+            files,
             cluster,
             registry,
             choices,
@@ -226,14 +242,28 @@ async def provisioning(
 
 
 @contextmanager
-def failing_as(words: str, path: str) -> Iterator[None]:
+def failing_as(words: str, paths: Sequence[str]) -> Iterator[None]:
     """Report a fault of the file in one line that begins with `words`."""
     try:
         yield
     except SectionRefused as error:
-        raise Failure(printable(f"{error}; --without {error.section} leaves them out")) from None
+        options = " ".join(f"--without {each}" for each in error.sections)
+        raise Failure(printable(f"{error}; {options} leaves them out")) from None
     except WrongDefinition as error:
-        raise Failure(printable(f"{words} {'stdin' if path == '-' else path}: {error}")) from None
+        raise Failure(printable(f"{words} {name_of(paths)}: {error}")) from None
+
+
+@contextmanager
+def warning_if_interrupted(plan: Plan) -> Iterator[None]:
+    """Say that Ctrl-C or SIGTERM may have left a plan half applied."""
+    try:
+        yield
+    except (asyncio.CancelledError, KeyboardInterrupt):
+        warn(
+            f"interrupted, so the plan of {counted(len(plan.changes), 'change')} may be applied only in part: "
+            "run the command again to complete it"
+        )
+        raise
 
 
 def warn(sentence: str) -> None:
@@ -256,7 +286,8 @@ async def _confirm_and_apply(session: Session, provisioner: Provisioner, plan: P
     if session.will_ask:
         await provisioner.require_unchanged(plan)
     try:
-        await provisioner.apply(plan)
+        with warning_if_interrupted(plan):
+            await provisioner.apply(plan)
     except Outdated:
         raise
     except (KafkaError, ClientError):
@@ -298,13 +329,14 @@ def _remaining(plan: Plan) -> list[str]:
     ]
 
 
-def _conclude(session: Session, plan: Plan, *, check: bool) -> None:
+def _conclude(session: Session, plan: Plan, *, check: bool, is_preview: bool) -> None:
     remaining = len(_remaining(plan))
-    changes = f"{counted(len(plan.changes), 'change')} {'to make' if check else 'made'}"
+    changes = f"{counted(len(plan.changes), 'change')} {'to make' if is_preview else 'made'}"
     summary = f"{changes}, and {counted(remaining, 'other difference')}" if remaining else changes
+    if is_preview and plan.needs:
+        summary += f"; the plan needs {' and '.join(plan.needs)}"
     if check and (plan.changes or remaining):
-        needs = f"; the plan needs {' and '.join(plan.needs)}" if plan.needs else ""
-        raise Failure(printable(f"{session.target} differs from the file: {summary}{needs}"))
+        raise Failure(printable(f"{session.target} differs from the file: {summary}"))
     if plan.uncompared:
         doubt = printable(f"{session.target} cannot be compared with all of the file")
         if check:

@@ -97,6 +97,13 @@ class Session:
         """Whether `confirm` asks: only on a terminal, and not after --yes."""
         return not self.yes and sys.stdin.isatty() and sys.stdout.isatty()
 
+    @property
+    def cannot_ask_person(self) -> bool:
+        """Whether a person has typed the command without --yes, and a pipe or a file keeps `confirm` from asking."""
+        from kbroker.cli.prompt import is_typed_at_prompt
+
+        return not (self.yes or self.will_ask) and is_typed_at_prompt()
+
     def confirm(self, question: str) -> None:
         """Ask before a change, if `will_ask`. Any answer but yes ends the subcommand. Needs `yes_option`."""
         self.reach.changes.require_writable()

@@ -61,10 +61,11 @@ _SET_HERE = {
 )
 @click.option(
     "--apply",
-    "file",
+    "files",
+    multiple=True,
     type=GivenPath(dir_okay=False),
     metavar="FILE",
-    help="Create the topics, configs and schemas of this file, as `kbroker apply --dev` does.",
+    help="Create the topics, configs and schemas of this file, as `kbroker apply --dev` does. Repeatable, for later files.",
 )
 @click.option(
     "--console-port",
@@ -84,7 +85,7 @@ def dev(
     port: int,
     data_dir: Path | None,
     assignments: tuple[str, ...],
-    file: str | None,
+    files: tuple[str, ...],
     console_port: int | None,
     no_console: bool,
     registry_port: int | None,
@@ -99,8 +100,7 @@ def dev(
       kbroker dev --apply kafka.yaml
     """
     given = _options_of(assignments)
-    if file is not None:
-        _check_file(file)
+    paths = _checked_paths(files) if files else []
     if data_dir is not None:
         _check_voters(data_dir, brokers)
     with ExitStack() as stack:
@@ -132,9 +132,9 @@ def dev(
                 click.echo(line, err=True)  # scripts read the one line of stdout
 
         def on_serving() -> None:
-            if file is None:
+            if not paths:
                 return announce()
-            applying = Applying(file, servers, offered.registry_url, selector, announce, supervisor.fail)
+            applying = Applying(paths, servers, offered.registry_url, selector, announce, supervisor.fail)
             stack.callback(applying.stop)
             return None
 
@@ -150,15 +150,18 @@ def dev(
             raise SystemExit(1)
 
 
-def _check_file(path: str) -> None:
-    """Refuse a malformed file before any broker starts."""
+def _checked_paths(values: Sequence[str]) -> list[str]:
+    """Return the paths in the values of --apply. Refuse a malformed file before any broker starts."""
     from kbroker.cli.apply import failing_as
-    from kbroker.provisioning.files import File
+    from kbroker.provisioning.files import Files
+    from kbroker.provisioning.path_lists import paths_in
 
-    with failing_as("nothing was applied from", path):
-        if os.path.exists(path) and not os.path.isfile(path):
+    paths = [path for value in values for path in paths_in(value)]
+    with failing_as("nothing was applied from", paths):
+        if any(os.path.exists(path) and not os.path.isfile(path) for path in paths):
             raise click.UsageError("--apply reads its file twice: name a regular file, not a pipe")
-        File.at(path)
+        Files.at(paths)
+    return paths
 
 
 def _options_of(assignments: Sequence[str]) -> dict[str, str]:

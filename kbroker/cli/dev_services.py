@@ -87,18 +87,18 @@ class Applying:
 
     def __init__(
         self,
-        file: str,
+        paths: list[str],
         servers: str,
         registry_url: str | None,
         selector: selectors.BaseSelector,
         on_success: Callable[[], None],
         on_failure: Callable[[str], None],
     ) -> None:
-        self._file, self._selector = file, selector
+        self._paths, self._selector = paths, selector
         self._on_success, self._on_failure = on_success, on_failure
         registry = [f"{FLAG}={registry_url}"] if registry_url else []
         self._process = subprocess.Popen(
-            child_command(["apply", "--dev", "--yes", "-b", servers, *registry, "--", file]),
+            child_command(["apply", "--dev", "--yes", "-b", servers, *registry, "--", *paths]),
             bufsize=0,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -126,7 +126,7 @@ class Applying:
         self._selector.unregister(self._process.stdout)
         if self._process.wait():
             fix = "correct it, or start without --apply and run `kbroker apply --dev` with further flags"
-            self._on_failure(printable(f"{self._file} is not applied: {fix}"))
+            self._on_failure(printable(f"{' with '.join(self._paths)} is not applied: {fix}"))
         else:
             self._on_success()
 

@@ -8,7 +8,18 @@ from typing import Any
 import click
 
 from kbroker.cli import GivenPath
-from kbroker.cli.apply import failing_as, file_options, provisioning, read_file, warn, without_option
+from kbroker.cli.apply import (
+    CANNOT_ASK,
+    FILE,
+    YES,
+    failing_as,
+    file_options,
+    provisioning,
+    read_files,
+    warn,
+    warning_if_interrupted,
+    without_option,
+)
 from kbroker.cli.common import Failure, Session, remote
 from kbroker.cli.config import confirm_losses
 from kbroker.cli.output import json_text, printable
@@ -17,41 +28,68 @@ from kbroker.client import acls
 from kbroker.client.errors import ClientError
 from kbroker.errors import KafkaError
 from kbroker.provisioning.changes import Plan, pairs
-from kbroker.provisioning.definitions import EXPORTED_SECTIONS, encode
+from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Definitions, WrongDefinition, encode
+from kbroker.provisioning.entries import prefix_in
+from kbroker.provisioning.exporting import read_claimed, yaml_of
 from kbroker.provisioning.plan import MIN_ISR, Choices
 from kbroker.provisioning.provisioner import Provisioner, Unconfirmed
 from kbroker.provisioning.reading import read_cluster
+from kbroker.provisioning.values import Value
+
+
+def _prefixes(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> list[str]:
+    try:
+        return [prefix_in(Value(each, ("--prefix",))) for each in dict.fromkeys(given)]
+    except WrongDefinition as error:
+        fault = str(error).replace("write a list such as [shop., pay.]", "write --prefix shop. --prefix pay.")
+        raise click.UsageError(printable(fault), ctx) from None
 
 
 @click.command()
 @click.argument("file", required=False, type=GivenPath(path_type=Path, dir_okay=False, allow_dash=True))
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
+@click.option(
+    "--prefix",
+    "prefixes",
+    multiple=True,
+    metavar="PREFIX",
+    callback=_prefixes,
+    help="Write only the names with this prefix, as YAML for `kbroker apply`. Repeatable.",
+)
 @without_option(EXPORTED_SECTIONS)
 @remote
-async def export(session: Session, file: Path | None, force: bool, without: tuple[str, ...]) -> None:
+async def export(
+    session: Session, file: Path | None, force: bool, prefixes: list[str], without: tuple[str, ...]
+) -> None:
     """Write a cluster's topics, ACLs and quotas to a file.
 
     FILE [default: stdout] is JSON for `kbroker import` and `kbroker apply`. It has the configs that were set on topics
     and groups, and the names of SCRAM users, but no passwords, records or offsets. Log in as a super user, because a
     cluster hides topics from other users.
 
+    With --prefix, FILE is a team's YAML. It lacks schemas, and each section that this login cannot read completely.
+
     \b
     Examples:
       kbroker export cluster.json
+      kbroker export kafka.yaml --prefix shop.
       kbroker export --without acls --without users
     """
     sections = [each for each in EXPORTED_SECTIONS if each not in without]
+    if prefixes:
+        async with session.cluster() as cluster:
+            claimed, warnings = await read_claimed(cluster, prefixes, sections)
+        read = [each for each in sections if each in claimed.sections]
+        _put(session, file, yaml_of(claimed).encode(), claimed, read, force=force)
+        for warning in warnings:
+            warn(warning)
+        return
     async with session.cluster() as cluster:
-        with failing_as("nothing was exported to", str(file)):
+        with failing_as("nothing was exported to", [str(file)]):
             reading = await read_cluster(cluster, sections)
         ignored = await acls.ignored(cluster, reading.definitions.acls)
     content = json_text(encode(reading.definitions)).encode()
-    if file is None or file == Path("-"):
-        click.echo(content, nl=False)
-    else:
-        _write(file, content, force=force)
-        counts = {each: len(getattr(reading.definitions, each)) for each in sections}
-        session.done(printable(f"wrote {file}: {pairs(counts)}"), {"file": str(file), **counts})
+    _put(session, file, content, reading.definitions, sections, force=force)
     if reading.lacks_authorizer:
         warn("the cluster has no authorizer, so the file has no ACLs")
     if reading.missing_groups:
@@ -64,6 +102,7 @@ async def export(session: Session, file: Path | None, force: bool, without: tupl
 
 
 @click.command("import")
+@click.argument("file", type=FILE)
 @click.option(
     "--dry-run", is_flag=True, help="Validate the file and preview the changes without applying them."
 )
@@ -97,19 +136,40 @@ async def import_(
       kbroker import cluster.json --alter-existing
     """
     choices = Choices(only_adds=True, **flags)
-    with failing_as("nothing was imported from", file):
-        read = read_file(file, without)
+    with failing_as("nothing was imported from", [file]):
+        read = read_files([file], without)
         async with provisioning(session, session.cluster(), read, schema_registry, choices) as provisioner:
             if not dry_run:
                 provisioner.require_passwords()
-            plan = await provisioner.plan()
+            plan = await provisioner.plan(is_preview=dry_run)
             if dry_run:
                 plan.warnings.extend(plan.losses)
             else:
+                if plan.losses and session.cannot_ask_person:
+                    raise WrongDefinition(
+                        f"{'; '.join(plan.losses)}; {CANNOT_ASK}, so give {YES} to accept that"
+                    )
                 if plan.losses and not session.yes:
                     confirm_losses(session, plan.losses)
                 await _apply(provisioner, plan)
     _report(session, plan, dry_run=dry_run)
+
+
+def _put(
+    session: Session,
+    file: Path | None,
+    content: bytes,
+    found: Definitions,
+    sections: list[str],
+    *,
+    force: bool,
+) -> None:
+    if file is None or file == Path("-"):
+        click.echo(content, nl=False)
+        return
+    _write(file, content, force=force)
+    counts = {each: len(getattr(found, each)) for each in sections}
+    session.done(printable(f"wrote {file}: {pairs(counts)}"), {"file": str(file), **counts})
 
 
 def _write(file: Path, content: bytes, *, force: bool) -> None:
@@ -125,7 +185,8 @@ def _write(file: Path, content: bytes, *, force: bool) -> None:
 
 async def _apply(provisioner: Provisioner, plan: Plan) -> None:
     try:
-        await provisioner.apply(plan)
+        with warning_if_interrupted(plan):
+            await provisioner.apply(plan)
     except Unconfirmed as error:  # the imported ACLs may hide the result from this login
         plan.warnings.append(str(error))
     except (KafkaError, ClientError):

@@ -41,7 +41,7 @@ def _long(fields: dict[str, Value]) -> Acl:
         Resource[fields["resource_type"].choice("resource", Resource.__members__)],
         fields["resource"].text(),
         Pattern[fields["pattern"].choice("pattern", Pattern.__members__)],
-        _principal(fields["principal"]),
+        principal_in(fields["principal"]),
         fields["host"].text(may_be_empty=True),
         Operation[fields["operation"].choice("operation", Operation.__members__)],
         Permission[fields["permission"].choice("permission", Permission.__members__)],
@@ -68,7 +68,7 @@ def _short(value: Value, fields: dict[str, Value]) -> Iterator[Acl]:
         raise value.wrong("it names no resource: add topic, group, transactional_id, or cluster: true")
     operations = _operations(fields["operations"], {kind for kind, _, _ in resources})
     hosts = [_host(each) for each in _some(fields["host"])] if "host" in fields else [WILDCARD]
-    principal = _principal(fields["principal"])
+    principal = principal_in(fields["principal"])
     permission = Permission.DENY if "deny" in flags else Permission.ALLOW
     for resource in resources:
         for operation in operations[resource[0]]:
@@ -81,7 +81,8 @@ def _some(value: Value) -> list[Value]:
     return found
 
 
-def _principal(value: Value) -> str:
+def principal_in(value: Value) -> str:
+    """Return a principal, which has a type before its name."""
     if ":" not in (principal := value.text()):
         raise value.wrong(f"the principal has no type: write User:{principal}")
     return principal

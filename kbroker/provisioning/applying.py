@@ -7,7 +7,7 @@ error here, and the provisioner's comparison tells whether the result is right.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -15,12 +15,14 @@ from kbroker.client import acls, admin, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import TooOld, error_of, raise_error
 from kbroker.client.replication_factor import begin_moves
+from kbroker.config.hints import with_cure
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages import configs, quotas, topics
 from kbroker.protocol.wire import Message
 from kbroker.provisioning.changes import Change, Step
-from kbroker.provisioning.definitions import Quota, Topic, WrongDefinition, label_of
+from kbroker.provisioning.definitions import Group, Quota, Topic, WrongDefinition, label_of
 from kbroker.provisioning.reading import BATCH_MAX, batches
+from kbroker.provisioning.rights import DENIALS
 from kbroker.provisioning.state import State
 from kbroker.security.acls import Acl
 from kbroker.security.sasl.scram import BY_NAME as MECHANISMS
@@ -31,18 +33,26 @@ PARTITIONS_MAX = 5_000
 _FIXES = {
     ErrorCode.INVALID_CONFIG: "correct the entry, or give --skip-config NAME",
     ErrorCode.INVALID_REPLICATION_FACTOR: "start more brokers, or give --replication-factor {brokers}",
-    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "log in as a super user",
-    ErrorCode.GROUP_AUTHORIZATION_FAILED: "log in as a super user",
-    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "log in as a super user",
+}
+# Other tools' files have these among a topic's configs. Skipping one would lose its number.
+_FIELDS = {
+    "partitions": "partitions",
+    "num.partitions": "partitions",
+    "replication.factor": "replication_factor",
+    "replication_factor": "replication_factor",
+    "default.replication.factor": "replication_factor",
 }
 
+# A change with the brokers' error for it.
+Refusal = tuple[Change, KafkaError]
 
-class _Refused(KafkaError):
-    """The brokers' error for one entry."""
 
-    def __init__(self, error: KafkaError, label: str) -> None:
-        super().__init__(error.code, f"{label} is refused: {(error.message or error.code.name).rstrip('.')}")
-        self.label = label
+class Denied(KafkaError):
+    """The login lacks a right for a change."""
+
+    def __init__(self, change: Change, code: ErrorCode) -> None:
+        super().__init__(code)
+        self.change = change
 
 
 async def read_defaults(cluster: Cluster, name: str, state: State) -> None:
@@ -57,38 +67,73 @@ async def read_defaults(cluster: Cluster, name: str, state: State) -> None:
             )
 
 
-async def validate(cluster: Cluster, step: Step, changes: Sequence[Change]) -> None:
-    """Let the brokers check changes of one kind, where they can. WrongDefinition for the first that they refuse."""
-    try:
-        await _send(cluster, step, changes, validate_only=True)
-    except _Refused as error:
-        if error.code.retriable:
-            raise
-        fix = _FIXES.get(error.code, "correct or remove the entry").format(brokers=len(cluster.brokers))
-        raise WrongDefinition(f"{error.message}; {fix}", error.label) from None
+async def validate(cluster: Cluster, step: Step, changes: Sequence[Change]) -> list[Refusal]:
+    """Let the brokers check changes of one kind, where they can, and return those that the login may not try.
+
+    WrongDefinition for the first that they refuse for another reason.
+    """
+    denied = []
+    for batch in _by_partitions(changes) if changes[0].type in ("topic", "group", "quota") else ():
+        for change, error in await cluster.retry(partial(_send, cluster, step, batch, validate_only=True)):
+            if error.code not in DENIALS:
+                raise WrongDefinition(_with_fix(change, error, len(cluster.brokers)), label_of(change.entry))
+            denied.append((change, error))
+    return denied
 
 
 async def apply(
     cluster: Cluster, step: Step, changes: Sequence[Change], state: State, passwords: Mapping[str, str]
 ) -> None:
-    """Make changes of one kind. Each request is sent only after all before it have succeeded."""
+    """Make changes of one kind. Each request is sent only after all before it have succeeded. Raises Denied."""
     if isinstance(changes[0].entry, Acl):
-        for batch in batches([each.entry for each in changes if isinstance(each.entry, Acl)]):
-            await (acls.delete if step.deletes else acls.create)(cluster, batch)
-    elif step in (Step.CREATE_USER, Step.SET_PASSWORD):
-        for change in changes:
-            await _set_password(cluster, change.name, passwords[change.name], state)
-    elif step is Step.DELETE_USER:
-        for change in changes:
-            for mechanism in state.iterations[change.name]:
-                await users.delete_credential(cluster, change.name, mechanism)
-    elif step is Step.DELETE_TOPIC:
-        for change in changes:
-            await _delete_topic(cluster, change)
+        with _naming_denial(changes[0]):
+            for some in batches([each.entry for each in changes if isinstance(each.entry, Acl)]):
+                await (acls.delete if step.deletes else acls.create)(cluster, some)
     elif step is Step.ADD_REPLICAS:
-        await _add_replicas(cluster, changes)
+        with _naming_denial(changes[0]):
+            await _add_replicas(cluster, changes)
+    elif changes[0].type == "user" or step is Step.DELETE_TOPIC:
+        for change in changes:
+            with _naming_denial(change):
+                await _apply_one(cluster, change, state, passwords)
     else:
-        await _send(cluster, step, changes, validate_only=False)
+        for batch in _by_partitions(changes):
+            for change, error in await cluster.retry(
+                partial(_send, cluster, step, batch, validate_only=False)
+            ):
+                with _naming_denial(change):
+                    raise error
+
+
+@contextmanager
+def _naming_denial(change: Change) -> Iterator[None]:
+    try:
+        yield
+    except KafkaError as error:
+        if error.code in DENIALS:
+            raise Denied(change, error.code) from None
+        raise
+
+
+def _with_fix(change: Change, error: KafkaError, brokers: int) -> str:
+    configs = change.entry.configs if isinstance(change.entry, Topic | Group) else {}
+    if error.code is ErrorCode.INVALID_CONFIG and change.type == "topic":
+        for name in sorted(configs.keys() & _FIELDS):
+            return (
+                f"{change.entry} has {name} among its configs: write it beside `name`, as `{_FIELDS[name]}`"
+            )
+    fix = _FIXES.get(error.code, "correct or remove the entry").format(brokers=brokers)
+    return f"{with_cure(error, configs, clearing='leave {} out for its default').message}; {fix}"
+
+
+async def _apply_one(cluster: Cluster, change: Change, state: State, passwords: Mapping[str, str]) -> None:
+    if change.step is Step.DELETE_TOPIC:
+        await _delete_topic(cluster, change)
+    elif change.step is Step.DELETE_USER:
+        for mechanism in state.iterations[change.name]:
+            await users.delete_credential(cluster, change.name, mechanism)
+    else:
+        await _set_password(cluster, change.name, passwords[change.name], state)
 
 
 async def _set_password(cluster: Cluster, user: str, password: str, state: State) -> None:
@@ -116,37 +161,37 @@ async def _add_replicas(cluster: Cluster, changes: Sequence[Change]) -> None:
         await begin_moves(cluster, told, told.topics, factor)
 
 
-async def _send(cluster: Cluster, step: Step, changes: Sequence[Change], *, validate_only: bool) -> None:
-    async def send(batch: Sequence[Change]) -> None:
-        controller = await cluster.controller()
-        if step is Step.CREATE_TOPIC:
-            for result in (await controller.ask(_creation(batch, validate_only), oldest=1)).topics:
-                _check(f"topic {result.name}", result, unless=ErrorCode.TOPIC_ALREADY_EXISTS)
-        elif step is Step.ADD_PARTITIONS:
-            for result in (await controller.ask(_growth(batch, validate_only))).results:
-                _check(
-                    f"topic {result.name}",
-                    result,
-                    unless=None if validate_only else ErrorCode.INVALID_PARTITIONS,
-                )
-        elif step in (Step.CONFIGURE_TOPIC, Step.CONFIGURE_GROUP):
-            for result in (await controller.ask(_configuration(batch, validate_only))).responses:
-                _check(f"{batch[0].type} {result.resource_name}", result)
-        elif step in (Step.SET_QUOTA, Step.DELETE_QUOTA):
-            for result in (await controller.ask(_quotas(batch, validate_only))).entries:
-                _check(
-                    label_of(Quota({each.entity_type: each.entity_name for each in result.entity}, {})),
-                    result,
-                )
-
-    if changes[0].type in ("topic", "group", "quota"):
-        for batch in _by_partitions(changes):
-            await cluster.retry(partial(send, batch))
-
-
-def _check(label: str, result: Any, *, unless: ErrorCode | None = None) -> None:
-    if (error := error_of(result)) and error.code != unless:
-        raise _Refused(error, label)
+async def _send(
+    cluster: Cluster, step: Step, batch: Sequence[Change], *, validate_only: bool
+) -> list[Refusal]:
+    """Send one request, if the step has one with a trial run, and return its refusals. Raise those that may pass."""
+    controller = await cluster.controller()
+    results: dict[str, Any] = {}  # by the name of the change
+    harmless = None
+    if step is Step.CREATE_TOPIC:
+        response = await controller.ask(_creation(batch, validate_only), oldest=1)
+        results, harmless = {each.name: each for each in response.topics}, ErrorCode.TOPIC_ALREADY_EXISTS
+    elif step is Step.ADD_PARTITIONS:
+        results = {each.name: each for each in (await controller.ask(_growth(batch, validate_only))).results}
+        harmless = None if validate_only else ErrorCode.INVALID_PARTITIONS
+    elif step in (Step.CONFIGURE_TOPIC, Step.CONFIGURE_GROUP):
+        response = await controller.ask(_configuration(batch, validate_only))
+        results = {each.resource_name: each for each in response.responses}
+    elif step in (Step.SET_QUOTA, Step.DELETE_QUOTA):
+        results = {
+            Quota({part.entity_type: part.entity_name for part in each.entity}, {}).name: each
+            for each in (await controller.ask(_quotas(batch, validate_only))).entries
+        }
+    refusals, by_name = [], {change.name: change for change in batch}
+    for name, result in results.items():
+        if (error := error_of(result)) and error.code != harmless:
+            words = (error.message or error.code.name).rstrip(".")
+            change = by_name.get(name, batch[0])  # Kafka may spell an address in another way
+            error = KafkaError(error.code, f"{label_of(change.entry)} is refused: {words}")
+            if error.code.retriable:
+                raise error
+            refusals.append((change, error))
+    return refusals
 
 
 def _by_partitions(changes: Sequence[Change]) -> Iterator[Sequence[Change]]:

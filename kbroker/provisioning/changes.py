@@ -65,6 +65,12 @@ class Change:
         return "delete" if self.step.deletes else "create" if is_new or self.step in _CREATING else "alter"
 
     @property
+    def is_hard_to_undo(self) -> bool:
+        """Whether it deletes an entry, a value or records, or adds partitions."""
+        deletes = self.step.deletes or self.needs is not None or None in self.values.values()
+        return deletes or self.step is Step.ADD_PARTITIONS
+
+    @property
     def type(self) -> str:
         """The kind of the entry."""
         return _TYPES[type(self.entry)]

@@ -2,6 +2,7 @@
 
 Brokers accept any name as a group's dead-letter topic. While that topic takes no letters, the failed jobs wait, and the
 group stalls behind them. If the name is then unset, the jobs are archived without letters, so nothing can send them again.
+The same happens to each later failed job of a group that still runs, such as one that a file has renamed.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections.abc import Sequence
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.dead_letters import dead_letters_of
+from kbroker.client.groups import describe_group
 from kbroker.config.options import DEAD_LETTER_TOPIC
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.provisioning.changes import Change, Step
@@ -19,7 +21,7 @@ from kbroker.sizes import counted
 
 
 async def stalls(cluster: Cluster, changes: Sequence[Change]) -> list[str]:
-    """Return a warning for each change after which dead letters cannot be written."""
+    """Return a warning for each change after which dead letters cannot be written or found."""
     warnings, takes_letters = [], {}
     for change in changes:
         if change.step is Step.CREATE_TOPIC or TAKES_DEAD_LETTERS in change.values:
@@ -31,6 +33,11 @@ async def stalls(cluster: Cluster, changes: Sequence[Change]) -> list[str]:
                 )
     for change in changes:
         if topic := change.values.get(DEAD_LETTER_TOPIC):
+            if former := change.before.get(DEAD_LETTER_TOPIC):
+                warnings.append(
+                    f"{change.entry} gets another dead-letter topic, so `kbroker group resend` will not find its "
+                    f"letters in {former}: send those first"
+                )
             if topic not in takes_letters:
                 takes_letters[topic] = await _may_take_letters(cluster, topic)
             if not takes_letters[topic]:
@@ -50,21 +57,31 @@ async def _may_take_letters(cluster: Cluster, topic: str) -> bool:
 
 
 async def losses(cluster: Cluster, changes: Sequence[Change]) -> dict[str, str]:
-    """Return a sentence for each group that loses its dead-letter topic while failed jobs may wait for it."""
+    """Return a sentence for each group that loses its dead-letter topic, unless it is known not to exist."""
     sentences = {}
     for change in changes:
-        if not change.before.get(DEAD_LETTER_TOPIC) or change.values[DEAD_LETTER_TOPIC]:
-            continue
-        try:
-            told = await dead_letters_of(cluster, change.name)
-        except KafkaError:
-            jobs = "an unknown number of failed jobs"
-        else:
-            if told is None or not told.waiting:
-                continue
-            jobs = counted(told.waiting_count, "failed job")
-        sentences[change.name] = (
-            f"{change.entry}: {jobs} will be given up without a dead letter; "
-            "`kbroker group describe` tells why letters cannot be written"
-        )
+        topic = change.before.get(DEAD_LETTER_TOPIC)
+        if (
+            topic
+            and not change.values[DEAD_LETTER_TOPIC]
+            and (loss := await _loss(cluster, change.name, topic))
+        ):
+            sentences[change.name] = f"{change.entry}: {loss}"
     return sentences
+
+
+async def _loss(cluster: Cluster, group: str, topic: str) -> str | None:
+    consequence = f"without its dead-letter topic {topic}, failed jobs get no letter and cannot be sent again"
+    try:
+        await describe_group(cluster, group)
+        told = await dead_letters_of(cluster, group)
+    except KafkaError as error:
+        if error.code is ErrorCode.GROUP_ID_NOT_FOUND:
+            return None
+        return f"it may still exist ({error.code.name}), and {consequence}"
+    if told is None or not told.waiting:
+        return f"it still exists, and {consequence}"
+    return (
+        f"{counted(told.waiting_count, 'failed job')} will be given up without a dead letter; "
+        "`kbroker group describe` tells why letters cannot be written"
+    )

@@ -14,6 +14,14 @@ FORMAT = 1
 REPLICAS_MAX, PARTITIONS_MAX = 2**15 - 1, 2**31 - 1
 EXPORTED_SECTIONS = ("topics", "acls", "quotas", "users", "groups")
 SECTIONS = (*EXPORTED_SECTIONS, "schemas")
+ENTITY_TYPES = ("user", "client-id", "ip")
+LIMITS = {
+    "producer_byte_rate": "Bytes per second, such as 10MiB.",
+    "consumer_byte_rate": "Bytes per second, such as 10MiB.",
+    "request_percentage": "Percent of one thread's time.",
+    "controller_mutation_rate": "Partitions created or deleted per second.",
+    "connection_creation_rate": "Connections per second; only for an IP address.",
+}
 
 # The keys and indexes that lead from the top of a file to a value.
 Place = tuple[str | int, ...]
@@ -34,6 +42,11 @@ class Topic(msgspec.Struct, frozen=True, omit_defaults=True):
     partitions: int | None = None
     replication_factor: int | None = None
     configs: dict[str, str] = {}
+
+    @property
+    def key(self) -> str:
+        """The name as Kafka compares it: two that differ only in . and _ collide."""
+        return self.name.replace(".", "_")
 
     def __str__(self) -> str:
         return f"topic {self.name}"
@@ -74,6 +87,11 @@ class User(msgspec.Struct, frozen=True):
     password_env: str | None = None
     password_file: str | None = None
 
+    @property
+    def has_source(self) -> bool:
+        """Whether the entry names a password."""
+        return bool(self.password_env or self.password_file)
+
     def __str__(self) -> str:
         return f"user {self.name}"
 
@@ -95,6 +113,9 @@ class Subject(msgspec.Struct, frozen=True):
     type: str | None = None
     references: tuple[Import, ...] = ()
     compatibility: str | None = None
+    # A later file's entry replaces only the fields that it has, also with an empty value.
+    has_source: bool = True
+    lists_references: bool = False
 
     def __str__(self) -> str:
         return f"schema {self.name}"
@@ -114,6 +135,8 @@ class Definitions:
     groups: list[Group] = field(default_factory=list)
     schemas: list[Subject] = field(default_factory=list)  # each behind those that it refers to
     prefixes: tuple[str, ...] = ()  # of the names that the file claims
+    # The principals whose ACLs the file manages; one that ends with * is a prefix. None: all.
+    principals: tuple[str, ...] | None = None
     # The sections that the file has, also empty ones. Only these are pruned.
     sections: frozenset[str] = field(default=frozenset(), compare=False)
     places: Mapping[str, Place] = field(default_factory=dict, compare=False)  # by the label of each entry
@@ -121,6 +144,13 @@ class Definitions:
     def claims(self, name: str) -> bool:
         """Tell whether a name begins with one of the prefixes."""
         return name.startswith(self.prefixes)
+
+    def manages(self, principal: str) -> bool:
+        """Tell whether the file lists all ACLs that a principal has on the names with the prefixes."""
+        return self.principals is None or any(
+            principal.startswith(each[:-1]) if each.endswith("*") else principal == each
+            for each in self.principals
+        )
 
     def prunes(self, section: str) -> bool:
         """Tell whether a section lists all entries with the prefixes."""

@@ -13,7 +13,7 @@ from kbroker.config.groups import GROUP_OPTIONS
 from kbroker.config.options import BOOLEAN, Option
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.config.units import is_ambiguous, number_of, unit_of, without_units
-from kbroker.provisioning.acl_entries import acls_in
+from kbroker.provisioning.acl_entries import acls_in, principal_in
 from kbroker.provisioning.definitions import (
     FORMAT,
     PARTITIONS_MAX,
@@ -31,7 +31,7 @@ from kbroker.provisioning.definitions import (
     WrongDefinition,
     label_of,
 )
-from kbroker.provisioning.values import BLANK, FLAGS, Value
+from kbroker.provisioning.values import BLANK, FLAGS, Value, hint_for_indentation
 from kbroker.schemas.model import SCHEMA_TYPES
 from kbroker.spelling import did_you_mean
 
@@ -40,7 +40,7 @@ E = TypeVar("E", bound=Entry)
 # About as many as the largest export holds. Lists of operations and resources multiply.
 ENTRIES_MAX = 500_000
 LEVELS = ("NONE", *(each + how for each in ("BACKWARD", "FORWARD", "FULL") for how in ("", "_TRANSITIVE")))
-KEYS = ("format", "prefixes", *SECTIONS)
+KEYS = ("format", "prefixes", "principals", *SECTIONS)
 FIELDS = {
     "topics": ("name", "partitions", "replication_factor", "configs"),
     "groups": ("name", "configs"),
@@ -50,8 +50,8 @@ FIELDS = {
 }
 
 
-def definitions_in(root: Any) -> Definitions:
-    """Return the entries of a document. WrongDefinition names the first fault."""
+def definitions_in(root: Any, earlier: Definitions | None = None) -> Definitions:
+    """Return the entries of a document, which may add to `earlier` ones. WrongDefinition names the first fault."""
     if not isinstance(root, dict):
         raise WrongDefinition(
             f"it has no sections: begin it with `topics:`, or another of {', '.join(SECTIONS)}"
@@ -63,18 +63,21 @@ def definitions_in(root: Any) -> Definitions:
         )
     for name in root:
         if name not in KEYS and name != "$schema" and not name.startswith("x-"):  # x-: a place for anchors
-            hint = did_you_mean(name, KEYS, otherwise=", ".join(KEYS))
+            hint = hint_for_indentation(name, ("configs", "limits")) or did_you_mean(
+                name, KEYS, otherwise=", ".join(KEYS)
+            )
             raise WrongDefinition(f"{name[:60]!r} is no section{hint}", (name,))
-    file = _Sections(root)
+    file = _Sections(root, has_prefixes=bool(root.get("prefixes") or (earlier and earlier.prefixes)))
+    is_later = earlier is not None
     return Definitions(
-        # Kafka takes names for one that differ only in . and _
-        topics=file.read("topics", lambda each: [_topic(each)], lambda topic: topic.name.replace(".", "_")),
+        topics=file.read("topics", lambda each: [_topic(each)], lambda topic: topic.key),
         acls=list(dict.fromkeys(file.read("acls", acls_in))),
         quotas=file.read("quotas", lambda each: [_quota(each)], lambda quota: quota.key),
         users=list(dict.fromkeys(file.read("users", lambda each: [_user(each)], _user_key))),
         groups=file.read("groups", lambda each: [_group(each)], str),
-        schemas=_referenced_first(file.read("schemas", lambda each: [_subject(each)], str)),
-        prefixes=tuple(map(_prefix, Value(root.get("prefixes"), ("prefixes",)).items())),
+        schemas=referenced_first(file.read("schemas", lambda each: [_subject(each, is_later=is_later)], str)),
+        prefixes=tuple(map(prefix_in, Value(root.get("prefixes"), ("prefixes",)).items())),
+        principals=_principals(Value(root["principals"], ("principals",))) if "principals" in root else None,
         sections=frozenset(root.keys() & SECTIONS),
         places=file.places,
     )
@@ -83,8 +86,8 @@ def definitions_in(root: Any) -> Definitions:
 class _Sections:
     """Reads the sections of a file, and notes the place of each entry."""
 
-    def __init__(self, root: Mapping[str, Any]) -> None:
-        self._root = root
+    def __init__(self, root: Mapping[str, Any], *, has_prefixes: bool) -> None:
+        self._root, self._has_prefixes = root, has_prefixes
         self.places: dict[str, Place] = {}
 
     def read(
@@ -121,11 +124,11 @@ class _Sections:
 
     def _refuse_bare_keys(self, entry: Value) -> None:
         """Refuse a mapping that may have been cut short, in a file whose pruning would unset all its values."""
-        if self._root.get("prefixes") and isinstance(entry.raw, dict):
+        if self._has_prefixes and isinstance(entry.raw, dict):
             for key in ("configs", "limits"):
                 if entry.raw.get(key, {}) in (None, ""):
                     raise entry.mapping()[key].wrong(
-                        f"`{key}` has no values: write `{key}: {{}}` if there shall be none"
+                        f"`{key}` has no values: write `{key}: {{}}` if there shall be none, or indent them below it"
                     )
 
 
@@ -135,7 +138,8 @@ def _named(value: Value) -> str:
     return f" ({name[:60]!r})" if isinstance(name, str) else ""
 
 
-def _prefix(value: Value) -> str:
+def prefix_in(value: Value) -> str:
+    """Return a prefix that a file may claim."""
     prefix = value.text()
     if re.search(r"[*,\s]", prefix):
         raise value.wrong(
@@ -144,6 +148,24 @@ def _prefix(value: Value) -> str:
     if prefix.startswith("_"):
         raise value.wrong(f"the prefix {prefix[:60]!r} would claim internal topics: remove it")
     return prefix
+
+
+def _principals(value: Value) -> tuple[str, ...]:
+    if value.raw in (None, ""):
+        raise value.wrong(
+            "`principals` has no entries: write `principals: []` for none, or remove the line for all"
+        )
+    for each in value.items():
+        kind, _, name = principal_in(each).partition(":")
+        if kind != "User" and kind.lower() == "user":
+            raise each.wrong(f"the principal's type is {kind}: write User:{name}")
+        if name == "*":
+            raise each.wrong(f"{kind}:* would claim every team's ACLs: name a prefix, as in User:shop.*")
+        if "*" in name[:-1] or not name or name != name.strip() or re.search(r"[,\s]User:", name):
+            raise each.wrong(
+                f"{each.text()[:60]!r} is no principal or prefix: write a list such as [User:ann, User:shop.*]"
+            )
+    return tuple(each.text() for each in value.items())
 
 
 def _topic(value: Value) -> Topic:
@@ -233,12 +255,13 @@ def _user(value: Value) -> User:
 
 def _user_key(user: User) -> Hashable:
     """Let bare names repeat, as files for `kbroker import` always could."""
-    return user.name if user.password_env or user.password_file else object()
+    return user.name if user.has_source else object()
 
 
-def _subject(value: Value) -> Subject:
+def _subject(value: Value, *, is_later: bool) -> Subject:
     fields = value.fields(FIELDS["schemas"], "subject")
-    if ("file" in fields) == ("schema" in fields):
+    sources = len(fields.keys() & {"file", "schema"})
+    if sources > 1 or not (sources or is_later):
         raise value.wrong("it needs either `file` with a path, or `schema` with the text")
     if "schema" in fields and not isinstance(fields["schema"].raw, str):
         raise fields["schema"].wrong(
@@ -251,6 +274,8 @@ def _subject(value: Value) -> Subject:
         type=fields["type"].choice("type", SCHEMA_TYPES) if "type" in fields else None,
         references=tuple(map(_import, fields["references"].items())) if "references" in fields else (),
         compatibility=fields["compatibility"].choice("level", LEVELS) if "compatibility" in fields else None,
+        has_source=bool(sources),
+        lists_references="references" in fields,
     )
 
 
@@ -260,7 +285,8 @@ def _import(value: Value) -> Import:
     return Import(fields["name"].text(), fields["subject"].text(), version)
 
 
-def _referenced_first(subjects: list[Subject]) -> list[Subject]:
+def referenced_first(subjects: list[Subject]) -> list[Subject]:
+    """Return the subjects, each behind those that it refers to."""
     by_name = {subject.name: subject for subject in subjects}
     needs = {
         name: [

@@ -10,20 +10,12 @@ from kbroker.config.options import Option
 from kbroker.config.topic_state import MARKS
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.provisioning.acl_entries import LONG_FIELDS, OPERATIONS
-from kbroker.provisioning.definitions import FORMAT, PARTITIONS_MAX, REPLICAS_MAX
+from kbroker.provisioning.definitions import ENTITY_TYPES, FORMAT, LIMITS, PARTITIONS_MAX, REPLICAS_MAX
 from kbroker.provisioning.entries import LEVELS
 from kbroker.schemas.model import SCHEMA_TYPES
 from kbroker.security.acls import Operation, Pattern, Permission, Resource
 
 Schema = dict[str, Any]
-
-_LIMITS = {
-    "producer_byte_rate": "Bytes per second, such as 10MiB.",
-    "consumer_byte_rate": "Bytes per second, such as 10MiB.",
-    "request_percentage": "Percent of one thread's time.",
-    "controller_mutation_rate": "Partitions created or deleted per second.",
-    "connection_creation_rate": "Connections per second; only for an IP address.",
-}
 
 
 def json_schema() -> Schema:
@@ -33,6 +25,7 @@ def json_schema() -> Schema:
             "$schema": _text("The path of this schema, in a JSON file."),
             "format": {"const": FORMAT},
             "prefixes": _one_or_more(_text("The beginning of the names that this file claims, for --prune.")),
+            "principals": _one_or_more(_text("User:NAME or User:PREFIX*. --prune leaves all others' ACLs.")),
             "topics": _list("Topics, with their configs.", _topic()),
             "groups": _list("Configs of consumer, share and streams groups.", _group()),
             "users": _list("SCRAM users.", {"anyOf": [_user(), _text("A user that must exist.")]}),
@@ -94,8 +87,8 @@ def _long_acl() -> Schema:
 
 def _quota() -> Schema:
     name = {"type": ["string", "number", "null"], "description": "A name, or null for the default."}
-    limits = {key: {"type": ["number", "string"], "description": words} for key, words in _LIMITS.items()}
-    entity = _object(dict.fromkeys(("user", "client-id", "ip"), name))
+    limits = {key: {"type": ["number", "string"], "description": words} for key, words in LIMITS.items()}
+    entity = _object(dict.fromkeys(ENTITY_TYPES, name))
     return _object({"entity": entity, "limits": _object(limits)}, "entity", "limits")
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 
-from kbroker.provisioning.acl_commands import command_for
+from kbroker.provisioning.commands import command_for
 from kbroker.provisioning.definitions import Definitions, WrongDefinition
 from kbroker.provisioning.state import Login
 from kbroker.security.acl_index import AclIndex
@@ -52,6 +52,8 @@ def check(login: Login, wanted: Definitions, present: Sequence[Acl], added: Sequ
         is_final = acl.resource == Resource.CLUSTER and acl.permission == Permission.DENY
         after.add(acl._replace(host=WILDCARD) if is_final else acl)
     for principal in sorted(own_principals(login, present)):
+        if not _allows(before, principal, Resource.CLUSTER, CLUSTER_NAME, Operation.ALTER):
+            continue  # it cannot create ACLs, so it only looks at a plan that another login applies
         for resource, name in _resources(wanted):
             for operation in _NEEDED[resource]:
                 right = principal, resource, name, operation

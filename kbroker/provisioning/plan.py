@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -17,12 +18,13 @@ from ipaddress import ip_address
 from msgspec.structs import replace
 
 from kbroker.config.groups import GROUP_OPTIONS
+from kbroker.config.hints import MORE_COMPACTED_PARTITIONS
 from kbroker.config.options import BadValue, Option
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, is_tiered
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
 from kbroker.provisioning import lockout, pruning
-from kbroker.provisioning.acl_commands import command_for
 from kbroker.provisioning.changes import Change, Plan, Step, limit_texts, pairs, some_names
+from kbroker.provisioning.commands import command_for, command_to_unset
 from kbroker.provisioning.definitions import (
     SECTIONS,
     Definitions,
@@ -36,10 +38,12 @@ from kbroker.provisioning.definitions import (
 )
 from kbroker.provisioning.state import State
 from kbroker.security.acl_hosts import network_of
-from kbroker.security.acls import WILDCARD, Acl, Pattern, Permission, Resource
+from kbroker.security.acls import EVERYBODY, WILDCARD, Acl, Pattern, Permission, Resource
 from kbroker.security.sasl.scram import BY_NAME as MECHANISMS
 
 MIN_ISR = "min.insync.replicas"
+# ACLs of one principal that stay, and get a warning each. More of them share one.
+STAYING_ACLS_MAX = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +101,8 @@ class _Planner:
         self._note_hidden_entries()
         if self._choices.prune and (absent := [each for each in SECTIONS if each not in wanted.sections]):
             self._plan.warnings.append(
-                f"sections that the file lacks are not pruned: {', '.join(absent)}; `{absent[0]}: []` would be"
+                f"sections that the file lacks are not pruned: {', '.join(absent)}; an empty one, such as "
+                f"`{absent[0]}: []`, deletes its entries"
             )
         self._plan.changes.sort(key=lambda change: change.step)
         return self._plan
@@ -107,15 +112,13 @@ class _Planner:
         if self._wanted.prefixes and (foreign := list(dict.fromkeys(filter(None, names)))):
             self._plan.warnings.append(
                 "the plan changes what is outside the file's prefixes, so another file may undo it: "
-                f"{some_names(foreign)}; move the entries to the file with their prefix, or add that to `prefixes`"
+                f"{some_names(foreign)}; move the entries to the file with their prefix; ACLs can stay here "
+                "if that file names its `principals`"
             )
 
     def _note_hidden_entries(self) -> None:
-        if hidden := self._state.hidden_topics:
-            self._plan.uncompared.append(
-                "topics with the file's prefixes cannot be compared, since this login may not describe "
-                f"{some_names(hidden)}: allow it that, or log in as a super user"
-            )
+        if why := self._state.missing_topics:
+            self._plan.uncompared.append(f"topics with the file's prefixes cannot be compared, since {why}")
         if why := self._state.missing_groups:
             self._plan.uncompared.append(
                 f"the configs of some groups cannot be compared: {why}; --without groups leaves them out"
@@ -140,9 +143,12 @@ class _Planner:
         if is_claimed and self._choices.prune:
             return list(values)
         if values:
-            fix = ", which `kbroker apply --prune` unsets" if is_claimed else ""
-            self._plan.remaining.append(f"{entry} differs from the file: it keeps {pairs(values)}{fix}")
+            command = "`kbroker apply --prune`" if is_claimed else command_to_unset(entry, values)
+            self._keeps(entry, f"{pairs(values)}, which {command} unsets")
         return []
+
+    def _keeps(self, entry: Topic | Group | Quota, what: str) -> None:
+        self._plan.remaining.append(f"{entry} differs from the file: it keeps {what}")
 
     # -- ACLs and users
 
@@ -156,16 +162,41 @@ class _Planner:
             lockout.check(login, wanted, present, added)
         if self._choices.only_adds:  # an earlier export may have had any of them
             listed = set(wanted.acls)
-            staying = {acl: "" for acl in present if listed and acl not in listed}
-        else:
-            deleted, staying = pruning.unlisted_acls(wanted, present, self._own)
-            for change in deleted:
-                self._prune(change)
-        self._plan.warnings.extend(
-            f"the file lacks the {acl.in_a_line()}, which stays{why and f' because {why}'}: "
-            f"if it was revoked, run {command_for(acl, removes=True)} on this cluster"
-            for acl, why in staying.items()
-        )
+            self._plan.warnings.extend(_stays(acl, "") for acl in present if listed and acl not in listed)
+            return
+        deleted, staying = pruning.unlisted_acls(wanted, present, self._own)
+        for change in deleted:
+            self._prune(change)
+        self._note_staying_acls(staying)
+        if wanted.principals is None:
+            self._note_outsiders([each.entry for each in deleted if isinstance(each.entry, Acl)])
+        elif others := {acl.principal for acl in added if not wanted.manages(acl.principal)} - {EVERYBODY}:
+            self._plan.warnings.append(
+                f"`principals` lacks {some_names(sorted(others))}, so --prune will not delete their new ACLs "
+                "once the file drops them"
+            )
+
+    def _note_staying_acls(self, staying: Mapping[Acl, str]) -> None:
+        by_principal = defaultdict(list)
+        for acl in staying:
+            by_principal[acl.principal].append(acl)
+        for principal, acls in by_principal.items():
+            if len(acls) <= STAYING_ACLS_MAX:
+                self._plan.warnings.extend(_stays(acl, staying[acl]) for acl in acls)
+            else:
+                self._plan.warnings.append(
+                    f"the file lacks {len(acls):,} ACLs of {principal} that are not pruned: if some were revoked, "
+                    f"find them with `kbroker acl list {shlex.quote(principal)}`"
+                )
+
+    def _note_outsiders(self, deleted: Sequence[Acl]) -> None:
+        loses = "loses" if self._choices.prune else "would lose by --prune"
+        for principal, acls in pruning.outsiders(self._wanted, self._state.definitions.acls, deleted).items():
+            rights = ["{operation} on {resource_type} {resource}".format_map(acl.in_words()) for acl in acls]
+            self._plan.warnings.append(
+                f"{principal} {loses} {some_names(rights)}, and has other ACLs outside the file's prefixes: "
+                "if it is another team's, add its ACLs to this file, or name your own in `principals`"
+            )
 
     def _add_acl(self, acl: Acl) -> None:
         denies, label = acl.permission == Permission.DENY, acl.in_a_line()
@@ -181,7 +212,7 @@ class _Planner:
 
     def _user(self, user: User) -> None:
         stored, logins = self._state.iterations.get(user.name), self._state.logins.get(user.name, {})
-        if not (user.password_env or user.password_file):
+        if not user.has_source:
             if stored is None:
                 self._plan.users_without_password.append(user.name)
         elif fault := self._choices.password_faults.get(user.name):
@@ -232,11 +263,15 @@ class _Planner:
         if not self._choices.only_adds:
             surplus = self._unskipped(surplus)
         if RETENTION_SUSPENDED in surplus:  # it protects restored records until an operator lifts it
-            self._surplus(entry, {RETENTION_SUSPENDED: surplus.pop(RETENTION_SUSPENDED)}, is_claimed=False)
+            self._keeps(entry, f"{RETENTION_SUSPENDED}={surplus.pop(RETENTION_SUSPENDED)}")
         if is_tiered(surplus):  # a line that is missing must not delete the records in the bucket
-            self._surplus(
-                entry, {REMOTE_STORAGE_ENABLE: surplus.pop(REMOTE_STORAGE_ENABLE)}, is_claimed=False
-            )
+            self._keeps(entry, f"{REMOTE_STORAGE_ENABLE}={surplus.pop(REMOTE_STORAGE_ENABLE)}")
+        if isinstance(entry, Topic) and entry.name in self._state.mirrored:
+            # A mirror sets on a copy also the defaults that its source inherits.
+            defaults = {
+                name: TOPIC_OPTIONS[name].default_text or "" for name in surplus.keys() & TOPIC_OPTIONS
+            }
+            surplus = _lacking(surplus, defaults, TOPIC_OPTIONS)
         unset = self._surplus(entry, surplus, is_claimed=self._wanted.claims(entry.name))
         if changed := {**values, **dict.fromkeys(unset)}:
             self._add(
@@ -287,9 +322,7 @@ class _Planner:
         if partitions > present.partitions:
             self._resize(Step.ADD_PARTITIONS, topic, "partitions", present.partitions)
             if "compact" in (present.configs | topic.configs).get("cleanup.policy", ""):
-                self._plan.warnings.append(
-                    f"{topic} is compacted: with more partitions, a key's new records may not replace its old ones"
-                )
+                self._plan.warnings.append(MORE_COMPACTED_PARTITIONS.format(topic.name))
         elif partitions < present.partitions:
             if not self._choices.only_adds:
                 raise WrongDefinition(
@@ -297,17 +330,16 @@ class _Planner:
                     f"write partitions: {present.partitions}",
                     str(topic),
                 )
-            self._plan.remaining.append(
-                f"{topic} differs from the file: it keeps partitions={present.partitions}"
-            )
+            self._keeps(topic, f"partitions={present.partitions}")
         if replicas > present.replication_factor and not self._choices.only_adds:
             self._check_replicas(topic, replicas)
             self._resize(Step.ADD_REPLICAS, topic, "replication_factor", present.replication_factor)
             return
         if replicas != present.replication_factor:
-            self._plan.remaining.append(
-                f"{topic} differs from the file: it keeps replication_factor={present.replication_factor}, "
-                f"which `kbroker topic alter {topic.name} --replication-factor {replicas}` changes"
+            self._keeps(
+                topic,
+                f"replication_factor={present.replication_factor}, "
+                f"which `kbroker topic alter {topic.name} --replication-factor {replicas}` changes",
             )
         self._check_min_isr(replace(topic, configs=configs), present.replication_factor)
 
@@ -362,12 +394,19 @@ class _Planner:
             self._plan.warnings.append(f"{quota} is for the name * alone: write null for the default")
         before = limit_texts(present)
         surplus = {key: text for key, text in before.items() if key not in quota.limits}
-        is_claimed = pruning.claims_quota(self._wanted, quota)
+        is_claimed = pruning.claims(self._wanted, quota)
         unset = [] if self._choices.only_adds else self._surplus(quota, surplus, is_claimed=is_claimed)
         if unset or quota.limits.items() - present.items():
             self._add(
                 Change(Step.SET_QUOTA, quota, {**limit_texts(quota.limits), **dict.fromkeys(unset)}, before)
             )
+
+
+def _stays(acl: Acl, why: str) -> str:
+    return (
+        f"the file lacks the {acl.in_a_line()}, which stays{why and f' because {why}'}: "
+        f"if it was revoked, run {command_for(acl, removes=True)} on this cluster"
+    )
 
 
 def _why_without_effect(acl: Acl) -> str | None:

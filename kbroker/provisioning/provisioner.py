@@ -1,8 +1,9 @@
-"""`Provisioner`: one run of one file against one cluster.
+"""`Provisioner`: one run of a file, or of several merged ones, against one cluster.
 
 Stages
 ------
-1. `plan` reads the cluster, compares, and has every change validated that brokers and registry can try out.
+1. `plan` reads the cluster, compares, and has every change validated that brokers and registry can try out. That takes the
+   rights to make the change. A preview, which is never applied, does without them.
 2. The caller shows the plan, checks its flags and asks. If it has waited for an answer, `require_unchanged` plans again.
 3. `apply` makes the changes that add or alter. It reads the cluster again, until that shows them.
 4. It then makes those deletions that both the approved plan and this last reading call for, and reads once more.
@@ -32,15 +33,15 @@ from kbroker.client.schemas.registry import Registry
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, is_tiered
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import DescribeBackupRequest
-from kbroker.provisioning import acl_names, applying, dead_letters, logins, registry_check
-from kbroker.provisioning.changes import ALLOW_DELETE, Change, Plan, Step
-from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition
-from kbroker.provisioning.files import File
+from kbroker.provisioning import acl_names, applying, dead_letters, logins, registry_check, rights
+from kbroker.provisioning.changes import ALLOW_DELETE, Change, Plan, Step, some_names
+from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition, label_of
+from kbroker.provisioning.files import Files
 from kbroker.provisioning.plan import Choices, make_plan
-from kbroker.provisioning.reading import read_cluster
+from kbroker.provisioning.reading import read_cluster, undescribable, why_hidden
 from kbroker.provisioning.state import Login, State
 from kbroker.provisioning.subjects import Subjects
-from kbroker.security.acls import Acl
+from kbroker.security.acls import Acl, Operation, Resource
 from kbroker.sizes import counted
 
 # A broker may learn of a change later than the controller. After this time a difference counts as lasting.
@@ -67,7 +68,7 @@ class Provisioner:
 
     def __init__(
         self,
-        file: File,
+        files: Files,
         cluster: Cluster,
         registry: Registry | None,
         choices: Choices,
@@ -77,10 +78,11 @@ class Provisioner:
         registry_origin: registry_check.Origin | None = None,
     ) -> None:
         self._registry, self._registry_origin = registry, registry_origin
-        self._file, self._cluster, self._may_lock_out = file, cluster, may_lock_out
-        self._passwords, faults = file.passwords(environment)
-        self._choices = replace(choices, password_faults=faults)
-        self._wanted, self._state = file.definitions, State()
+        self._files, self._cluster, self._may_lock_out = files, cluster, may_lock_out
+        self._passwords = files.passwords(environment)
+        self._choices = replace(choices, password_faults=self._passwords.faults)
+        self._wanted, self._state = files.definitions, State()
+        self.made: list[Change] = []  # the changes of each step that the cluster has accepted completely
         self._subjects = None if registry is None else Subjects(registry, self._wanted)
         self._skipped: list[str] = []
         if registry is None:
@@ -88,25 +90,23 @@ class Provisioner:
 
     def require_passwords(self) -> None:
         """Raise WrongDefinition if a password cannot be read. A check, and a cluster for development, can do without."""
-        with self._file.naming_lines():
-            for name, fault in () if self._choices.dev else self._choices.password_faults.items():
-                raise WrongDefinition(f"user {name} has no password: {fault}", f"user {name}")
+        if not self._choices.dev:
+            self._files.refuse_missing(self._passwords)
 
-    async def plan(self) -> Plan:
+    async def plan(self, *, is_preview: bool = False) -> Plan:
         """Return the validated changes. Changes nothing. Raises WrongDefinition and SectionRefused."""
         await self._skip_tiering()
-        with self._file.naming_lines():
+        with self._files.naming_lines():
             plan = await self._compare(self._choices)
             if self._registry is not None and self._registry_origin is not None:
                 await registry_check.check(self._cluster, self._registry, self._registry_origin, plan)
-            for step, changes in _by_step(plan.changes):
-                await applying.validate(self._cluster, step, changes)
+            await self._validate(plan, is_preview=is_preview)
             if self._subjects is not None:
                 await self._subjects.validate(plan)
         await self._add_losses(plan)
         records = await self._records_in_deleted_topics(plan.changes)
         plan.filled_topics.update(records)
-        plan.warnings.extend([*self._skipped, *records.values()])
+        plan.warnings.extend([*self._skipped, *self._passwords.warnings, *records.values()])
         if not self._choices.only_adds:  # an export's entries have been in use
             new = [
                 each.entry for each in plan.changes if isinstance(each.entry, Acl) and not each.step.deletes
@@ -176,7 +176,7 @@ class Provisioner:
                 if has_acls
                 else Login(logins.principal_of(cluster))
             )
-        await logins.try_passwords(cluster, self._passwords, state)
+        await logins.try_passwords(cluster, self._passwords.found, state)
         for topic in self._wanted.topics:
             if topic.name not in state.topic_ids and not (topic.partitions and topic.replication_factor):
                 await applying.read_defaults(cluster, topic.name, state)
@@ -185,6 +185,37 @@ class Provisioner:
             await self._subjects.read(state)
         self._state = state
         return make_plan(self._wanted, state, choices)
+
+    async def _validate(self, plan: Plan, *, is_preview: bool) -> None:
+        """Have the brokers try all changes, so that one refusal names every right that they miss."""
+        denied = [
+            (change, rights.right_for(change, error.code))
+            for step, changes in _by_step(plan.changes)
+            for change, error in await applying.validate(self._cluster, step, changes)
+        ]
+        # A topic that the login may not describe looks like a missing one.
+        new = [change.name for change, _ in denied if change.step is Step.CREATE_TOPIC]
+        hidden = await undescribable(self._cluster, new)
+        if not is_preview and denied:
+            operations = Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS
+            to_see = [rights.Right(each, Resource.TOPIC, name) for name in hidden for each in operations]
+            first = denied[0][0]
+            raise WrongDefinition(
+                self._denial(first, [*(right for _, right in denied), *to_see]), label_of(first.entry)
+            )
+        if unseen := {(Step.CREATE_TOPIC, name) for name in hidden}:
+            plan.changes[:] = [each for each in plan.changes if (each.step, each.name) not in unseen]
+            why = why_hidden(self._cluster, self._wanted, hidden)
+            plan.uncompared.append(f"topics of the file cannot be compared, since {why}")
+        if labels := [label_of(each.entry) for each, _ in denied if (each.step, each.name) not in unseen]:
+            plan.warnings.append(
+                "the brokers have not validated the changes that this login may not make: "
+                f"{some_names(list(dict.fromkeys(labels)))}"
+            )
+
+    def _denial(self, change: Change, missing: Sequence[rights.Right]) -> str:
+        advice = rights.advice_for(missing, logins.principal_of(self._cluster), self._wanted.prefixes)
+        return f"this login may not {change.action} the {label_of(change.entry)}: {advice}"
 
     async def _skip_tiering(self) -> None:
         """Leave tiering out for a cluster for development that has no bucket."""
@@ -239,7 +270,12 @@ class Provisioner:
                 assert self._subjects is not None
                 await self._subjects.apply(step, some)
             else:
-                await applying.apply(self._cluster, step, some, self._state, self._passwords)
+                try:
+                    await applying.apply(self._cluster, step, some, self._state, self._passwords.found)
+                except applying.Denied as error:
+                    right = rights.right_for(error.change, error.code)
+                    raise ClientError(self._denial(error.change, [right])) from None
+            self.made += some
 
     async def _await_none(self, is_due: Callable[[Change], bool]) -> Plan:
         """Return a new plan, once it has no change that should have been made."""

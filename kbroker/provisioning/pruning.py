@@ -1,7 +1,8 @@
 """Decides which of a cluster's entries a file would delete. Pure.
 
 A file is the complete list only of the names with its `prefixes`, and only in the sections that it has. So several
-teams can keep files for one cluster, and a file that is cut short deletes no section.
+teams can keep files for one cluster, and a file that is cut short deletes no section. A file that names its
+`principals` is the complete list only of their ACLs, so other teams can keep their rights on its topics in their files.
 
 Invariants: nothing is pruned that concerns everybody, which are internal topics and the entries for the cluster, for `*`
 or for a default. Nothing is pruned that lets the login in, or that takes a group's dead letters. Whatever loses data or
@@ -12,6 +13,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import product
 
 from kbroker.config.options import DEAD_LETTER_TOPIC
 from kbroker.provisioning.changes import (
@@ -25,7 +27,7 @@ from kbroker.provisioning.changes import (
 )
 from kbroker.provisioning.definitions import Definitions, Entry, Quota
 from kbroker.provisioning.state import State
-from kbroker.security.acls import EVERYBODY, WILDCARD, Acl, Pattern, Permission, Resource
+from kbroker.security.acls import EVERYBODY, WILDCARD, Acl, Operation, Pattern, Permission, Resource
 
 # Kafka Streams creates these for its state, behind its application's id.
 _OF_STREAMS = (
@@ -49,7 +51,8 @@ def deletions(wanted: Definitions, state: State, own: Collection[str]) -> Iterat
     if wanted.prunes("quotas"):
         keys = {quota.key for quota in wanted.quotas}
         for quota in present.quotas:
-            if claims_quota(wanted, quota) and quota.key not in keys:
+            # One with a default in its entity stays. Its single limits are pruned while the file lists it.
+            if claims(wanted, quota) and quota.key not in keys and None not in quota.entity.values():
                 yield Change(Step.DELETE_QUOTA, quota, before=limit_texts(quota.limits))
     if wanted.prunes("users"):
         kept = {user.name for user in wanted.users}
@@ -121,26 +124,28 @@ def _dead_letter_groups(wanted: Definitions, state: State, plan: Plan) -> dict[s
     return groups
 
 
-def foreign_name(wanted: Definitions, entry: Entry) -> str | None:
-    """Name an entry, or the resource of an ACL, that the prefixes of another file could claim, and these do not."""
-    if isinstance(entry, Acl):
-        if entry.resource not in _CLAIMED_RESOURCES or entry.name == WILDCARD or wanted.claims(entry.name):
-            return None
-        return f"ACLs on {Resource(entry.resource).name.lower()} {entry.name}"
-    name = _owner_of(entry) if isinstance(entry, Quota) else entry.name
-    return None if name is None or wanted.claims(name) else str(entry)
-
-
-def claims_quota(wanted: Definitions, quota: Quota) -> bool:
-    """Tell whether a quota belongs to a claimed user, or without a user to a claimed client id."""
-    name = _owner_of(quota)
+def claims(wanted: Definitions, entry: Entry) -> bool:
+    """Tell whether an entry, or the resource of an ACL, has one of the file's prefixes."""
+    name = _claimable_name(entry)
     return name is not None and wanted.claims(name)
 
 
-def _owner_of(quota: Quota) -> str | None:
-    return (
-        None if None in quota.entity.values() else quota.entity.get("user") or quota.entity.get("client-id")
-    )
+def foreign_name(wanted: Definitions, entry: Entry) -> str | None:
+    """Name an entry, or the resource of an ACL, that the prefixes of another file could claim, and these do not."""
+    if _claimable_name(entry) is None or claims(wanted, entry):
+        return None
+    if isinstance(entry, Acl):
+        return f"ACLs on {Resource(entry.resource).name.lower()} {entry.name}"
+    return str(entry)
+
+
+def _claimable_name(entry: Entry) -> str | None:
+    """A quota belongs to its user, or without a user to its client id."""
+    if isinstance(entry, Acl):
+        return entry.name if entry.resource in _CLAIMED_RESOURCES and entry.name != WILDCARD else None
+    if isinstance(entry, Quota):
+        return entry.entity["user"] if "user" in entry.entity else entry.entity.get("client-id")
+    return entry.name
 
 
 def unlisted_acls(
@@ -149,12 +154,16 @@ def unlisted_acls(
     """Return the deletions of ACLs, and why each other one stays that may have been removed from the file."""
     listed = set(wanted.acls)
     principals = {acl.principal for acl in listed} - {EVERYBODY}
-    resources = {acl[:3] for acl in listed if acl.resource in _CLAIMED_RESOURCES and acl.name != WILDCARD}
+    resources = {acl[:3] for acl in listed if _claimable_name(acl) is not None}
     deleted, staying = [], {}
     for acl in present:
         if acl in listed:
             continue
-        if not (wanted.prunes("acls") and acl.resource in _CLAIMED_RESOURCES and wanted.claims(acl.name)):
+        is_claimed = wanted.prunes("acls") and claims(wanted, acl)
+        is_own = acl.principal in own and acl.permission == Permission.ALLOW
+        if acl.principal not in principals and (is_own or not wanted.manages(acl.principal)):
+            continue  # an administrator or another team has granted it
+        if not is_claimed:
             if (
                 acl.principal in principals
                 or acl[:3] in resources
@@ -163,19 +172,39 @@ def unlisted_acls(
                 staying[acl] = "no prefix of the file claims its resource"
         elif acl.principal == EVERYBODY:
             staying[acl] = "it is for all users"
-        elif acl.principal in own and acl.permission == Permission.ALLOW:
+        elif is_own:
             staying[acl] = "this login may need it"
-        else:
+        elif wanted.manages(acl.principal):
             deleted.append(acl)
     left = {acl[:3] for acl in listed.union(present).difference(deleted)}
     return [_deletion(acl, left) for acl in deleted], staying
+
+
+def outsiders(wanted: Definitions, present: Sequence[Acl], deleted: Collection[Acl]) -> dict[str, list[Acl]]:
+    """Return the rights that deletions take from each principal that also has ACLs outside the prefixes."""
+    outside = {acl.principal for acl in present if not claims(wanted, acl)}
+    left = {*wanted.acls, *present}.difference(deleted)
+    lost = defaultdict(list)
+    for acl in deleted:
+        if acl.principal in outside and acl.permission == Permission.ALLOW:
+            wider = product(_covering(acl), (acl.host, WILDCARD), (acl.operation, Operation.ALL))
+            if not any(
+                Acl(*resource, acl.principal, host, operation, acl.permission) in left
+                for resource, host, operation in wider
+            ):
+                lost[acl.principal].append(acl)
+    return lost
+
+
+def _covering(acl: Acl) -> list[tuple[int, str, int]]:
+    """Return the patterns that apply to every resource of an ACL."""
+    prefixes = [(acl.resource, acl.name[: end + 1], Pattern.PREFIXED) for end in range(len(acl.name))]
+    return [acl[:3], (acl.resource, WILDCARD, Pattern.LITERAL), *prefixes]
 
 
 def _deletion(acl: Acl, left: Collection[tuple[int, str, int]]) -> Change:
     """A resource without any ACL is open to everybody wherever allow.everyone.if.no.acl.found is set, now or later."""
     if acl.permission == Permission.DENY:
         return Change(Step.DELETE_DENY, acl, needs=ALLOW_WIDER_ACCESS)
-    covering = [acl[:3], (acl.resource, WILDCARD, Pattern.LITERAL)]
-    covering += [(acl.resource, acl.name[: end + 1], Pattern.PREFIXED) for end in range(len(acl.name))]
-    is_last = not any(each in left for each in covering)
+    is_last = not any(each in left for each in _covering(acl))
     return Change(Step.DELETE_ALLOW, acl, needs=ALLOW_WIDER_ACCESS if is_last else None)

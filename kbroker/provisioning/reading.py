@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -12,16 +11,19 @@ from kbroker.client import acls, admin, groups, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
 from kbroker.config.options import DEAD_LETTER_TOPIC, BadValue
-from kbroker.config.topic_state import MARKS
+from kbroker.config.topic_state import MARKS, MIRROR_SOURCE
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.protocol.messages.quotas import DescribeClientQuotasRequest
+from kbroker.provisioning.changes import some_names
 from kbroker.provisioning.definitions import Definitions, Group, Quota, Topic, User
+from kbroker.provisioning.logins import principal_of
+from kbroker.provisioning.rights import DENIALS, Right, advice_for
 from kbroker.provisioning.state import State
-from kbroker.security.acls import Acl, AclFilter, Resource
+from kbroker.security.acls import Acl, AclFilter, Operation, Resource
 
 T = TypeVar("T")
 
@@ -35,55 +37,104 @@ _PASSING = (
     "follower.replication.throttled.replicas",
     *MARKS,
 )
-_DENIED = (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.GROUP_AUTHORIZATION_FAILED)
+_TO_LIST = {
+    "acls": Right(Operation.DESCRIBE),
+    "users": Right(Operation.DESCRIBE),
+    "quotas": Right(Operation.DESCRIBE_CONFIGS),
+    "groups": Right(Operation.DESCRIBE_CONFIGS),
+}
 
 
 class SectionRefused(ClientError):
-    """The cluster does not list the entries of a section."""
+    """The cluster does not list the entries of some sections."""
 
-    def __init__(self, section: str, why: str) -> None:
-        super().__init__(f"the cluster does not list its {section}: {why}")
-        self.section = section
+    def __init__(self, sections: Sequence[str], why: str) -> None:
+        super().__init__(f"the cluster does not list its {' and '.join(sections)}: {why}")
+        self.sections, self.why = sections, why
+
+
+class _Denied(KafkaError):
+    """The login lacks rights on some topics or groups."""
+
+    def __init__(self, code: ErrorCode, rights: Sequence[Right]) -> None:
+        super().__init__(code)
+        self.rights = rights
 
 
 async def read_cluster(cluster: Cluster, sections: Collection[str], only: Definitions | None = None) -> State:
     """Read these sections. `only`: of the topics and groups, just those that it names or prunes."""
     state = State(brokers=len((await cluster.metadata([])).brokers))
-    found = state.definitions
+    denied: dict[str, Sequence[Right]] = {}
     for section in sections:
         try:
-            if section == "topics":
-                found.topics.extend(await cluster.retry(partial(_topics, cluster, only, state)))
-            elif section == "acls":
-                found.acls.extend(await _acls(cluster))
-            elif section == "quotas":
-                found.quotas.extend(await _quotas(cluster))
-            elif section == "groups":
-                names = {group.name for group in only.groups} if only else set()
-                found.groups.extend(await _groups(cluster, list(names)))
-                if only is None or only.prunes("groups"):
-                    await _other_groups(cluster, state, lambda name: only is None or only.claims(name))
-            else:
-                state.iterations = await users.describe_users(cluster)
-                found.users.extend(map(User, state.iterations))
+            await _read_section(cluster, section, only, state)
         except TooOld as error:
-            raise SectionRefused(section, str(error)) from None
+            raise SectionRefused([section], str(error)) from None
         except KafkaError as error:
-            if error.code in _DENIED:
-                raise SectionRefused(section, "this user is denied, so log in as a super user") from None
-            if error.code != ErrorCode.SECURITY_DISABLED:
+            if error.code in DENIALS:  # go on, so that one refusal names all missing rights
+                denied[section] = _rights_in(error, section)
+            elif error.code == ErrorCode.SECURITY_DISABLED:
+                state.lacks_authorizer = True
+            else:
                 raise
-            state.lacks_authorizer = True
+    if denied:
+        rights = [right for some in denied.values() for right in some]
+        raise SectionRefused(list(denied), f"this login is denied, so {_advice(cluster, only, rights)}")
     if only is not None and only.prunes("topics"):
-        state.hidden_topics = await _hidden_topics(cluster, only, state)
+        await _find_hidden_topics(cluster, only, state)
         if state.topic_ids.keys() - {topic.name for topic in only.topics}:
-            await _dead_letter_topics(cluster, state)
+            await _dead_letter_topics(cluster, only, state)
     return state
+
+
+async def undescribable(cluster: Cluster, names: Sequence[str]) -> list[str]:
+    """Return the names of topics that this login may not describe, whether they exist or not."""
+    return [
+        topic.name or ""
+        for batch in batches(names)
+        for topic in (await cluster.metadata(list(batch))).topics
+        if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    ]
+
+
+def why_hidden(cluster: Cluster, only: Definitions, names: Sequence[str]) -> str:
+    """Return the cause and the fix for topics that this login may not describe."""
+    operations = Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS
+    rights = [Right(operation, Resource.TOPIC, name) for name in names for operation in operations]
+    return (
+        f"this login may not describe {some_names(names)}: {_advice(cluster, only, rights)}, "
+        "and remove any DENY that hides them"
+    )
 
 
 def batches(entries: Sequence[T]) -> Iterator[Sequence[T]]:
     """Split entries into those of single requests."""
     return (entries[at : at + BATCH_MAX] for at in range(0, len(entries), BATCH_MAX))
+
+
+async def _read_section(cluster: Cluster, section: str, only: Definitions | None, state: State) -> None:
+    found = state.definitions
+    if section == "topics":
+        found.topics.extend(await cluster.retry(partial(_topics, cluster, only, state)))
+    elif section == "acls":
+        found.acls.extend(await _acls(cluster))
+    elif section == "quotas":
+        found.quotas.extend(await _quotas(cluster))
+    elif section == "groups":
+        found.groups.extend(await _groups(cluster, [group.name for group in only.groups] if only else []))
+        if only is None or only.prunes("groups"):
+            await _other_groups(cluster, only, state, lambda name: only is None or only.claims(name))
+    else:
+        state.iterations = await users.describe_users(cluster)
+        found.users.extend(map(User, state.iterations))
+
+
+def _rights_in(denial: KafkaError, section: str) -> Sequence[Right]:
+    return denial.rights if isinstance(denial, _Denied) else [_TO_LIST[section]]
+
+
+def _advice(cluster: Cluster, only: Definitions | None, rights: Sequence[Right]) -> str:
+    return advice_for(rights, principal_of(cluster), only.prefixes if only else ())
 
 
 async def _topics(cluster: Cluster, only: Definitions | None, state: State) -> list[Topic]:
@@ -97,6 +148,8 @@ async def _topics(cluster: Cluster, only: Definitions | None, state: State) -> l
     state.topic_ids = {each.name or "": bytes(each.topic_id) for each in chosen}
     topics = {topic.name: topic for topic in map(_topic, chosen)}
     async for name, config in _configs(cluster, admin.TOPIC, list(topics)):
+        if config.name == MIRROR_SOURCE and config.config_source == _SET_ON_TOPIC:
+            state.mirrored.add(name)
         if config.name in _PASSING and config.name not in declared.get(name, ()):
             continue
         if config.config_source == _SET_ON_TOPIC:
@@ -108,8 +161,8 @@ async def _topics(cluster: Cluster, only: Definitions | None, state: State) -> l
     return [topics[name] for name in sorted(topics)]
 
 
-async def _hidden_topics(cluster: Cluster, only: Definitions, state: State) -> list[str]:
-    """Return the claimed names that this login may not describe. Metadata omits them, and refuses them by name.
+async def _find_hidden_topics(cluster: Cluster, only: Definitions, state: State) -> None:
+    """Note the claimed names that this login may not describe. Metadata omits them, and refuses them by name.
 
     A login that may list the cluster's config resources learns every topic's name. Any other tries the prefixes
     themselves, and the names in the ACLs that it can read.
@@ -118,26 +171,26 @@ async def _hidden_topics(cluster: Cluster, only: Definitions, state: State) -> l
         names = set(await admin.config_resources(cluster, admin.TOPIC))
     except (TooOld, KafkaError):
         names = set(only.prefixes)
-        with suppress(KafkaError, ClientError):
+        try:
             found = await acls.describe(cluster, [AclFilter()])
             names.update(acl.name for acl in found if acl.resource == Resource.TOPIC)
+        except (KafkaError, ClientError) as error:
+            if isinstance(error, KafkaError) and error.code in DENIALS:
+                state.unseen_topics = f"to find those, {_advice(cluster, only, [_TO_LIST['acls']])}"
     asked = [
         name
         for name in sorted(names - state.topic_ids.keys())
         if only.claims(name) and re.fullmatch(r"[A-Za-z0-9._-]+", name)
     ]
-    return [
-        topic.name or ""
-        for batch in batches(asked)
-        for topic in (await cluster.metadata(list(batch))).topics
-        if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
-    ]
+    state.hidden_topics = await undescribable(cluster, asked)
+    if state.hidden_topics:
+        state.missing_topics = why_hidden(cluster, only, state.hidden_topics)
 
 
-async def _dead_letter_topics(cluster: Cluster, state: State) -> None:
+async def _dead_letter_topics(cluster: Cluster, only: Definitions, state: State) -> None:
     """Read the configs of all groups, because another team's group may write to a topic with the file's prefix."""
     every = State()
-    await _other_groups(cluster, every, lambda name: True)
+    await _other_groups(cluster, only, every, lambda name: True)
     state.missing_dead_letter_topics = every.missing_groups
     state.dead_letter_topics = {
         group.name: group.configs[DEAD_LETTER_TOPIC]
@@ -158,6 +211,8 @@ def _is_no_default(name: str, value: str, *, is_set: bool) -> bool:
 
 async def _configs(cluster: Cluster, kind: int, names: Sequence[str]) -> AsyncIterator[tuple[str, Any]]:
     """Yield each config with a value of these topics or groups, behind their name."""
+    resource = Resource.TOPIC if kind == admin.TOPIC else Resource.GROUP
+    denied: dict[str, ErrorCode] = {}
     for batch in batches(names):
         resources = [
             DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
@@ -165,15 +220,25 @@ async def _configs(cluster: Cluster, kind: int, names: Sequence[str]) -> AsyncIt
         ]
         response = await (await cluster.any()).ask(DescribeConfigsRequest(resources=resources), oldest=1)
         for result in response.results:
-            if error := error_of(result):
-                what = "topic" if kind == admin.TOPIC else "group"
-                raise KafkaError(error.code, f"the configs of {what} {result.resource_name} cannot be read")
+            if (error := error_of(result)) and error.code in DENIALS:
+                denied[result.resource_name] = error.code
+            elif error:
+                raise KafkaError(
+                    error.code,
+                    f"the configs of {resource.name.lower()} {result.resource_name} cannot be read",
+                )
             for config in sorted(result.configs, key=lambda config: config.name):
                 if config.value is not None:
                     yield result.resource_name, config
+    if denied:
+        raise _Denied(
+            max(denied.values()), [Right(Operation.DESCRIBE_CONFIGS, resource, name) for name in denied]
+        )
 
 
-async def _other_groups(cluster: Cluster, state: State, is_wanted: Callable[[str], bool]) -> None:
+async def _other_groups(
+    cluster: Cluster, only: Definitions | None, state: State, is_wanted: Callable[[str], bool]
+) -> None:
     """Add the groups that only a listing names. A refusal fails no export: it failed none before 0.6.0."""
     try:
         try:
@@ -190,7 +255,9 @@ async def _other_groups(cluster: Cluster, state: State, is_wanted: Callable[[str
         if error.code.retriable:
             raise
         state.missing_groups = (
-            "this user is denied, so log in as a super user" if error.code in _DENIED else str(error)
+            f"this login is denied, so {_advice(cluster, only, _rights_in(error, 'groups'))}"
+            if error.code in DENIALS
+            else str(error)
         )
 
 
@@ -215,7 +282,7 @@ async def _acls(cluster: Cluster) -> list[Acl]:
             acl.in_words()
         except ValueError as error:
             raise SectionRefused(
-                "acls", f"one of {acl.principal} is of a kind that kbroker lacks ({error})"
+                ["acls"], f"one of {acl.principal} is of a kind that kbroker lacks ({error})"
             ) from None
     return found
 

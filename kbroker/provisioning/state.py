@@ -48,3 +48,6 @@ class State:
     dead_letter_topics: dict[str, str] = field(default_factory=dict)
     missing_dead_letter_topics: str | None = None  # why some may be missing
     hidden_topics: list[str] = field(default_factory=list)  # claimed names and prefixes without DESCRIBE
+    missing_topics: str | None = None  # the same as a sentence, with its fix
+    unseen_topics: str | None = None  # why `hidden_topics` may lack some
+    mirrored: set[str] = field(default_factory=set)  # the topics that a mirror has copied

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from typing import TypeVar
@@ -17,6 +18,7 @@ from kbroker.schemas import MissingLibrary, Reference, SchemaError, parse
 T = TypeVar("T")
 
 _REFERENCED = 42206  # the error for a deletion of what another schema refers to
+_TO_ITSELF = 'a schema names its own types without a reference, and JSON Schema names itself as "#"'
 
 
 class Subjects:
@@ -30,6 +32,11 @@ class Subjects:
     async def read(self, state: State) -> None:
         """Add the file's subjects to a state, and the others that it claims."""
         for subject in self._wanted.schemas:
+            if any(each.subject == subject.name and each.version is None for each in subject.references):
+                raise WrongDefinition(
+                    f"{subject} has its own subject among its references: remove that one; {_TO_ITSELF}",
+                    str(subject),
+                )
             state.registered[subject.name] = await _about(subject, self._registered(subject))
         if self._wanted.prunes("schemas"):
             names = filter(self._wanted.claims, await self._registry.subjects())
@@ -137,7 +144,10 @@ class Subjects:
             with suppress(MissingLibrary):  # the registry has the last word anyway
                 await asyncio.to_thread(parse, subject.type, subject.schema, texts)
         except SchemaError as error:
-            raise WrongDefinition(f"{subject} is invalid: {error}", str(subject)) from None
+            why, advice, _ = str(error).partition("correct it, or add a reference")
+            if not (advice and subject.file and os.path.basename(subject.file) in why):
+                raise WrongDefinition(f"{subject} is invalid: {error}", str(subject)) from None
+            raise WrongDefinition(f"{subject} is invalid: {why}{_TO_ITSELF}", str(subject)) from None
 
     async def _delete(self, names: list[str]) -> None:
         """Delete subjects softly, so that records stay readable. One that another refers to goes in a later round."""

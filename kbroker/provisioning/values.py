@@ -6,11 +6,18 @@ import re
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from kbroker.config.groups import GROUP_OPTIONS
+from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.protocol.wire import STRING_BYTES_MAX
-from kbroker.provisioning.definitions import Place, WrongDefinition
+from kbroker.provisioning.definitions import ENTITY_TYPES, LIMITS, Place, WrongDefinition
 from kbroker.spelling import did_you_mean
 
 FLAGS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+_INNER_KEYS: dict[str, Collection[str]] = {
+    "configs": {*TOPIC_OPTIONS, *GROUP_OPTIONS},
+    "limits": LIMITS,
+    "entity": ENTITY_TYPES,
+}
 _LEADING_ZERO = re.compile(r"[-+]?0[0-9]+")
 
 
@@ -20,6 +27,14 @@ class _Blank(str):
 
 # The value of a key with nothing behind its colon. That is most likely a slip, unlike "" or null.
 BLANK = _Blank()
+
+
+def hint_for_indentation(name: str, known: Collection[str]) -> str:
+    """Return a hint for an unknown key that belongs into one of the `known` mappings beside it, or else nothing."""
+    for key, names in _INNER_KEYS.items():
+        if key in known and name in names:
+            return f": indent it below `{key}:`"
+    return ""
 
 
 class Value:
@@ -47,9 +62,10 @@ class Value:
         for name, value in found.items():
             if name not in known:
                 shown = re.sub(r"(?s)([:= ]).+", r"\1...", name)[:60]  # the rest may be a password
-                raise value.wrong(
-                    f"unknown field `{shown}`{did_you_mean(name, known, otherwise=', '.join(known))}"
+                hint = hint_for_indentation(name, known) or did_you_mean(
+                    name, known, otherwise=", ".join(known)
                 )
+                raise value.wrong(f"unknown field `{shown}`{hint}")
         for name in required:
             if name not in found:
                 raise self.wrong(f"`{name}` is missing: add it")

@@ -3,44 +3,60 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, closing
-from typing import Any
+from typing import Any, NamedTuple
 
 from kbroker.bootstrap import parse_servers
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address, Connection
 from kbroker.client.errors import ClientError
+from kbroker.client.groups import list_all_groups
 from kbroker.client.schemas.registry import Registry
 from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
 from kbroker.protocol.wire import Message
-from kbroker.provisioning.changes import Step
-from kbroker.provisioning.definitions import WrongDefinition
-from kbroker.provisioning.files import File
+from kbroker.provisioning.changes import Plan, Step, pairs
+from kbroker.provisioning.definitions import Definitions, Group, WrongDefinition
+from kbroker.provisioning.files import Files, name_of
 from kbroker.provisioning.plan import Choices
 from kbroker.provisioning.provisioner import Provisioner
+from kbroker.provisioning.reading import read_cluster
+from kbroker.testing.ownership import Ownership
+
+# Workers of xdist apply one file at the same time, so one may see an entry that another has half created.
+SECOND_LOOK_SECONDS = 1.0
 
 # Has a request of some version handled, and returns the response.
 Ask = Callable[[Message, int], Any]
 
 
+class Sharing(NamedTuple):
+    """A test run's standing on a cluster that others use too."""
+
+    created: Ownership
+    alter_existing: bool
+    owns_registry: bool
+
+
 def apply_file(
     servers: str,
-    path: str,
+    paths: Sequence[str],
     registry_url: str | None,
     environment: Mapping[str, str],
     inside: Ask | None = None,
+    *,
+    sharing: Sharing | None = None,
 ) -> list[str]:
-    """Apply a file as `kbroker apply --dev` does, and return the topics that were created. ValueError if it is refused.
+    """Apply files as `kbroker apply --dev` does, and return the topics that were created. ValueError if refused.
 
     With `inside`, the requests go there in place of a socket.
     """
 
     async def run() -> list[str]:
         addresses = tuple(Address(*each) for each in parse_servers(servers).addresses)
-        file, registry = File.at(path), None
+        files, registry = Files.at(paths), None
         async with AsyncExitStack() as stack:
             if settings := registry_settings(ClientSettings(addresses), registry_url, by="schema_registry"):
                 registry = stack.enter_context(closing(Registry(settings)))
@@ -48,11 +64,20 @@ def apply_file(
                 Cluster(addresses) if inside is None else _InsideCluster(addresses[0], inside)
             )
             provisioner = Provisioner(
-                file, cluster, registry, Choices(dev=True), environment, may_lock_out=inside is not None
+                files, cluster, registry, Choices(dev=True), environment, may_lock_out=inside is not None
             )
-            plan = await provisioner.plan()
+            if sharing is None:
+                plan = await provisioner.plan()
+            else:
+                plan, groups = await _plan_beside_others(provisioner, cluster, sharing)
+                stack.callback(sharing.created.add, provisioner.made, groups)  # also after a failure
             if plan.losses:
-                raise WrongDefinition(f"{plan.losses[0]}: delete the topic first")
+                fix = (
+                    "delete the topic first"
+                    if sharing is None
+                    else "only `kbroker apply --allow-delete` does that"
+                )
+                raise WrongDefinition(f"{plan.losses[0]}: {fix}")
             await provisioner.apply(plan)
         return [change.name for change in plan.changes if change.step is Step.CREATE_TOPIC]
 
@@ -60,9 +85,40 @@ def apply_file(
         with ThreadPoolExecutor(1, "apply") as thread:  # the caller's thread may run a loop
             return thread.submit(lambda: asyncio.run(run())).result()
     except WrongDefinition as error:
-        raise ValueError(f"nothing was applied from {path}: {error}") from None
+        raise ValueError(f"nothing was applied from {name_of(paths)}: {error}") from None
     except ClientError as error:
-        raise RuntimeError(f"{path} is not applied: {error}") from None
+        raise RuntimeError(f"{' with '.join(paths)} is not applied: {error}") from None
+
+
+async def _plan_beside_others(
+    provisioner: Provisioner, cluster: Cluster, sharing: Sharing
+) -> tuple[Plan, set[str]]:
+    """Return a plan, and its groups that are in use. WrongDefinition if it may not make some of its changes."""
+    for pause in (0, SECOND_LOOK_SECONDS):
+        await asyncio.sleep(pause)
+        plan = await provisioner.plan()
+        groups = await _groups_in_use(cluster, plan)
+        foreign = [
+            f"  {change}" + (f" (was {pairs(change.before)})" if change.before else "")
+            for change in sharing.created.foreign(plan.changes, groups)
+            if not (change.type == "schema" and sharing.owns_registry)
+        ]
+        if sharing.alter_existing or not foreign:
+            return plan, groups
+    cause = "others may use this cluster, and these changes concern what this run has not created:"
+    fix = "To allow them, give pytest --kbroker-alter-existing, or ExternalBroker alter_existing=True"
+    raise WrongDefinition("\n".join([cause, *foreign, fix]))
+
+
+async def _groups_in_use(cluster: Cluster, plan: Plan) -> set[str]:
+    """Return those groups of a plan that exist or have configs."""
+    names = [change.name for change in plan.changes if change.type == "group"]
+    if not names:
+        return set()
+    state = await read_cluster(cluster, ["groups"], Definitions(groups=[Group(name, {}) for name in names]))
+    configured = {group.name for group in state.definitions.groups}
+    listed = {group.group_id for group in await list_all_groups(cluster)}
+    return (configured | listed).intersection(names)
 
 
 class _InsideCluster(Cluster):

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
     from kbroker.node.node import Node
     from kbroker.testing.broker_thread import BrokerThread
+    from kbroker.testing.registry import SchemaRegistry
 
 T = TypeVar("T")
 
@@ -259,8 +260,8 @@ class Broker(Contents):
         self.provided_topics.create_if_expected(self, topic)
         return self._serving().lag(group, topic, partition)
 
-    def _apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
-        self._serving().apply(path, registry_url, environment)
+    def _apply(self, paths: list[str], registry: SchemaRegistry | None, environment: dict[str, str]) -> None:
+        self._serving().apply(paths, registry.url if registry else None, environment)
 
     def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
         self._serving().configure_group(group, config)

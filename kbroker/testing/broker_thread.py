@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from kbroker.client.isolation import READ_COMMITTED, aborted_batches, level_of
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config import Settings
+from kbroker.config.units import without_units
 from kbroker.errors import DiskFailed, NotLoaded
 from kbroker.model import host_port
 from kbroker.net.loop import LoopClock, new_loop
@@ -188,7 +189,9 @@ class BrokerThread:
 
     def create_topic(self, name: str, partitions: int, config: Mapping[str, str]) -> None:
         """Create a topic. KafkaError where Kafka would refuse it."""
-        configs = [CreatableTopicConfig(name=option, value=value) for option, value in config.items()]
+        configs = [
+            CreatableTopicConfig(name=option, value=value) for option, value in without_units(config).items()
+        ]
         topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=1, configs=configs)
         request = CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS)
         answer = self._ask(handle_create_topics, request, 7)
@@ -250,11 +253,11 @@ class BrokerThread:
         """Return a group's lag in a topic, or in one partition."""
         return self._client()._lag(group, topic, partition)
 
-    def apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
-        """Apply a file of `kbroker apply`."""
+    def apply(self, paths: list[str], registry_url: str | None, environment: dict[str, str]) -> None:
+        """Apply files of `kbroker apply`."""
         from kbroker.testing.applying import apply_file
 
-        apply_file(self.address()[0], path, registry_url, environment, self._client().ask)
+        apply_file(self.address()[0], paths, registry_url, environment, self._client().ask)
 
     def configure_group(self, group: str, config: dict[str, str | None]) -> None:
         """Set or unset configs of a group."""

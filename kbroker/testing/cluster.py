@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, start_command, voter_count
 from kbroker.cluster.names import GROUPS_TOPIC
@@ -31,6 +31,9 @@ from kbroker.testing.folders import make_folder, remove_folder
 from kbroker.testing.provided_topics import ProvidedTopics
 from kbroker.testing.record import Record
 from kbroker.testing.text import config_name, raise_if_refused
+
+if TYPE_CHECKING:
+    from kbroker.testing.registry import SchemaRegistry
 
 # A start is waited for in steps, which are counted: a test may have frozen the time.
 START_STEP_MS = 50
@@ -336,10 +339,11 @@ class Cluster(Contents):
         with self._client_for(topic, partition) as client:
             return client._lag(group, topic, partition)
 
-    def _apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
+    def _apply(self, paths: list[str], registry: SchemaRegistry | None, environment: dict[str, str]) -> None:
         from kbroker.testing.applying import apply_file
 
-        created = apply_file(self[self.controller()].bootstrap_servers, path, registry_url, environment)
+        servers = self[self.controller()].bootstrap_servers
+        created = apply_file(servers, paths, registry.url if registry else None, environment)
         self._wait_for(
             created, "know the file's topics", lambda view: all(each.partitions for each in view.topics)
         )

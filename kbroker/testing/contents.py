@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
     from kbroker.testing.registry import SchemaRegistry
 
+    Path = str | PathLike[str]
+
 __tracebackhide__ = True  # pytest shows a wrong argument, or a wait that failed, at the line of the test
 
 WAIT_SECONDS = 10.0
@@ -63,17 +65,26 @@ class Contents(ABC):
     def _lag(self, group: str, topic: str, partition: int | None) -> int: ...
 
     @abstractmethod
-    def _apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None: ...
+    def _apply(
+        self, paths: list[str], registry: SchemaRegistry | None, environment: dict[str, str]
+    ) -> None: ...
 
     @abstractmethod
     def _configure_group(self, group: str, config: dict[str, str | None]) -> None: ...
 
-    def apply(self, file: str | PathLike[str], *, schema_registry: SchemaRegistry | None = None) -> None:
-        """Apply a file as `kbroker apply --dev` does; its schemas only with a registry. ValueError names a wrong line."""
+    def apply(
+        self,
+        file: Path | list[Path] | tuple[Path, ...],
+        *later: Path,
+        schema_registry: SchemaRegistry | None = None,
+    ) -> None:
+        """Apply a file, or several, as `kbroker apply --dev` does; schemas only with a registry. ValueError if refused."""
         import os
 
-        url = None if schema_registry is None else schema_registry.url
-        self._apply(absolute(os.fspath(file)), url, dict(os.environ))
+        files = [*file, *later] if isinstance(file, list | tuple) else [file, *later]
+        if not files:
+            raise ValueError("apply needs a file, as in apply('kafka.yaml')")
+        self._apply([absolute(os.fspath(each)) for each in files], schema_registry, dict(os.environ))
 
     def configure_group(self, group: str, config: Mapping[str, Any]) -> None:
         """Set configs of a group, which need not exist yet. None unsets one. KafkaError where Kafka would refuse it."""

@@ -2,7 +2,7 @@
 
 Requests have versions that every Kafka since 2.4 and kbroker serve, so ApiVersions is asked only about share
 groups. On a cluster each partition's leader is asked.
-`reset` deletes only topics that were created here: others may use the same Kafka.
+`reset` deletes only topics that were created here, and `apply` changes only what was: others may use the same Kafka.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
 from kbroker.bootstrap import parse_servers
 from kbroker.client.isolation import aborted_batches, aborted_in, level_of
+from kbroker.config.units import without_units
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import host_port
 from kbroker.protocol.frames import decode_response, encode_request
@@ -34,11 +35,13 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.records import decode_records, split_batches
 from kbroker.protocol.wire import Message
 from kbroker.testing.contents import NOW, Contents, Stored
+from kbroker.testing.ownership import TEST_REGISTRY_PREFIX, Ownership
 from kbroker.testing.record import Record, in_partition
 from kbroker.testing.text import config_text, raise_if_refused
 
 if TYPE_CHECKING:
     from kbroker.testing.group_offsets import Position
+    from kbroker.testing.registry import SchemaRegistry
 
 # Every request, and every wait for the cluster to agree on a topic, ends within this time, or raises.
 ANSWER_SECONDS_MAX = 30.0
@@ -78,9 +81,12 @@ class NotYet(TimeoutError):
 
 
 class ExternalBroker(Contents):
-    """The Kafka at `bootstrap_servers` (host:port or PLAINTEXT://host:port, several with commas; plain text)."""
+    """The Kafka at `bootstrap_servers` (host:port or PLAINTEXT://host:port, several with commas; plain text).
 
-    def __init__(self, bootstrap_servers: str) -> None:
+    `alter_existing` lets `apply` also change what was not created through this object.
+    """
+
+    def __init__(self, bootstrap_servers: str, *, alter_existing: bool = False) -> None:
         servers = parse_servers(bootstrap_servers)
         if servers.protocol not in (None, "PLAINTEXT"):
             raise ValueError(
@@ -89,7 +95,7 @@ class ExternalBroker(Contents):
         self._bootstrap = servers.addresses
         self.bootstrap_servers = ",".join(host_port(*at) for at in servers.addresses)
         self._wires: dict[Address, Wire] = {}
-        self._created: list[str] = []
+        self._created, self._alter_existing = Ownership(), alter_existing
 
     # -- start and stop: of the connections alone
 
@@ -139,7 +145,7 @@ class ExternalBroker(Contents):
         """Create a topic, wait until every partition has a leader, and return its name. KafkaError where Kafka refuses."""
         request = creation_of(name, partitions, config, BROKERS_DEFAULT)
         raise_if_refused(self._ask_controller(request, CREATE_TOPICS).topics[0])
-        self._created.append(name)
+        self._created.topics.append(name)
         until(partial(self._see_led, name, partitions))
         return name
 
@@ -216,15 +222,25 @@ class ExternalBroker(Contents):
 
         return until(look)
 
-    def _apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
-        from kbroker.testing.applying import apply_file
+    def _apply(self, paths: list[str], registry: SchemaRegistry | None, environment: dict[str, str]) -> None:
+        from kbroker.testing.applying import Sharing, apply_file
 
-        self._created += apply_file(self.bootstrap_servers, path, registry_url, environment)
+        owns_registry = registry is not None and registry.topic.startswith(TEST_REGISTRY_PREFIX)
+        sharing = Sharing(self._created, self._alter_existing, owns_registry)
+        apply_file(
+            self.bootstrap_servers, paths, registry.url if registry else None, environment, sharing=sharing
+        )
+
+    def left_behind(self) -> list[str]:
+        """Return a line for each ACL, quota and user that `apply` has created. `reset` does not delete them."""
+        return list(self._created.report)
 
     def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
         from kbroker.client import admin  # with asyncio
         from kbroker.protocol.messages.configs import IncrementalAlterConfigsRequest
 
+        texts = without_units({name: text for name, text in config.items() if text is not None})
+        config = {name: texts.get(name) for name in config}
         request = IncrementalAlterConfigsRequest(
             resources=[admin.altered(admin.GROUP, group, config.items())]
         )
@@ -234,8 +250,8 @@ class ExternalBroker(Contents):
         """Delete every topic that was created through this object; others stay."""
         there = set(self.topics())
         # A topic that somebody else deleted may come again, and is not ours then.
-        self._created = [name for name in self._created if name in there]
-        self._delete(self._created)
+        self._created.keep_topics(lambda name: name in there)
+        self._delete(self._created.topics)
 
     def _delete(self, names: list[str]) -> None:
         if not names:
@@ -243,7 +259,7 @@ class ExternalBroker(Contents):
         request = DeleteTopicsRequest(topic_names=names, timeout_ms=int(ANSWER_SECONDS_MAX * 1000))
         for result in self._ask_controller(request, DELETE_TOPICS).responses:
             raise_if_refused(result)
-        self._created = [name for name in self._created if name not in names]
+        self._created.keep_topics(lambda name: name not in names)
         until(partial(self._see_gone, names))
 
     def _read(self, topic: str, index: int, leaders: Leaders, level: int) -> list[Record]:
@@ -438,9 +454,8 @@ def creation_of(
     name: str, partitions: int, config: Mapping[str, Any] | None, replication_factor: int
 ) -> CreateTopicsRequest:
     """Return the request that creates one topic."""
-    configs = [
-        CreatableTopicConfig(name=key, value=config_text(value)) for key, value in (config or {}).items()
-    ]
+    texts = without_units({key: config_text(value) for key, value in (config or {}).items()})
+    configs = [CreatableTopicConfig(name=key, value=text) for key, text in texts.items()]
     topic = CreatableTopic(
         name=name, num_partitions=partitions, replication_factor=replication_factor, configs=configs
     )

@@ -100,9 +100,9 @@ class RemoteBroker:
         found: int = self._process.ask("lag", self._name, group, topic, partition)
         return found
 
-    def apply(self, path: str, registry_url: str | None, environment: dict[str, str]) -> None:
-        """Apply a file of `kbroker apply`."""
-        self._process.ask("apply", self._name, path, registry_url, environment)
+    def apply(self, paths: list[str], registry_url: str | None, environment: dict[str, str]) -> None:
+        """Apply files of `kbroker apply`."""
+        self._process.ask("apply", self._name, paths, registry_url, environment)
 
     def configure_group(self, group: str, config: dict[str, str | None]) -> None:
         """Set or unset configs of a group."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import json
 import re
@@ -224,6 +225,9 @@ def test_the_user_who_runs_it_is_not_locked_out(applied, cli, shop, monkeypatch)
     "right, wrong, words",
     [
         ("7d", "a week", "line 3: topic shop.orders is refused"),
+        ("7d", "1y", "a duration such as 7d"),
+        ("retention.ms: 7d", "replication.factor: 1", "write it beside `name`, as `replication_factor`"),
+        ("subject: shop.id}", "subject: shop.orders-value}", "its own subject among its references"),
         ("partitions: 2", "replication_factor: 3", "--replication-factor 1"),
         ("earliest", "first", "line 6: group shop.jobs is refused"),
         ('"Id"]', '"Other"]', "line 16: schema shop.orders-value is invalid"),
@@ -369,7 +373,7 @@ def test_failed_jobs_that_wait_for_their_letters_are_given_up_only_with_the_flag
     with FailedJobs(broker, f"{shop}jobs") as queue:
         pruned = applied("prefixes: [dlq.shop.]\ntopics: [{name: dlq.shop.jobs}]", "--prune")
         assert "topic dlq.shop.jobs will take no dead letters" in pruned.err
-        assert "--allow-delete" not in applied(no_groups, "--prune", "--check", code=1).err
+        assert "group shop.jobs: it still exists" in applied(no_groups, "--prune", code=1).err
         queue.send(b"a")
         queue.member.take()
         queue.member.acknowledge((0, 0, REJECT))
@@ -379,6 +383,13 @@ def test_failed_jobs_that_wait_for_their_letters_are_given_up_only_with_the_flag
 
         assert "group shop.jobs: 1 failed job will be given up" in refused.err
         assert ["alter group shop.jobs"] == actions(applied(no_groups, "--prune", "--allow-delete"))
+
+
+def test_a_group_that_does_not_exist_loses_its_dead_letter_topic_without_the_flag(applied):
+    applied(DEAD_LETTERS)
+
+    assert "will not find its letters in dlq.shop.jobs" in applied(DEAD_LETTERS.replace("dlq.", "dlq.2.")).err
+    assert ["alter group shop.jobs"] == actions(applied("prefixes: [shop.]\ngroups: []", "--prune"))
 
 
 def test_a_topic_for_dead_letters_stays_if_the_groups_cannot_be_read(applied, broker, cli, shop):
@@ -495,6 +506,111 @@ def test_the_advised_command_removes_just_the_acl_that_stays(applied, cli, shop,
 
     assert 1 == len(cli(*shlex.split(command)).rows)
     assert ["*", "192.0.2.9"] == sorted(row[1] for row in cli("acl", "list").rows if row[0] == f"User:{user}")
+
+
+def test_a_dry_run_shows_the_plan_with_its_flags_and_ends_with_0(applied):
+    applied(FILE)
+
+    done = applied(without(FILE, "shop.old"), "--prune", "--dry-run")
+
+    assert ["delete topic shop.old"] == actions(done)
+    assert "1 change to make; the plan needs --allow-delete" in done.err
+    applied(FILE, "--check")
+
+
+def test_an_interrupted_run_says_that_its_plan_is_half_applied(applied, monkeypatch):
+    async def interrupted(*arguments):
+        raise asyncio.CancelledError
+
+    monkeypatch.setattr(applying, "apply", interrupted)
+
+    assert f"the plan of {CHANGES} changes may be applied only in part" in applied(FILE, code=143).err
+
+
+def test_a_login_that_only_reads_sees_a_match_and_drift(applied, cli, shop):
+    file = without(FILE, "schemas", "subject").replace("prefixes", "principals: User:shop.web\nprefixes")
+    applied(file)
+    applied(CI.replace("shop.ci", "drift-shop.ci"))
+    reading = "acl", "allow", f"drift-{shop}ci", "describe", "describe-configs"
+    cli(*reading, "--topic", shop, "--group", shop, "--prefixed")
+    cli(*reading, "--cluster")
+    other = (
+        file.replace("7d", "9d")
+        .replace("shop.old", "shop.new")
+        .replace("earliest", "latest")
+        .replace("1MiB", "5")
+    )
+
+    assert "matches the file" in applied(file, "--check", user="drift-shop.ci").err
+    done = applied(other, "--check", "--prune", user="drift-shop.ci", code=1)
+
+    assert actions(applied(other, "--check", "--prune", code=1)) == actions(done)
+    assert (
+        "not validated the changes that this login may not make: group shop.jobs, topic shop.new" in done.err
+    )
+
+
+def test_a_topic_that_the_login_may_not_describe_is_not_shown_as_missing(applied):
+    applied(f"topics: [{{name: shop.x}}]\n{CI}")
+
+    done = applied("topics: [{name: shop.x}]", "--check", user="shop.ci", code=1)
+
+    assert ([], True) == (done.rows, "may not describe shop.x" in done.err)
+
+
+def test_the_commands_in_the_refusals_give_a_login_all_rights_that_it_needs(applied, cli, shop):
+    file = without(FILE, "schemas", "subject").replace("users:\n", "users:\n  - shop.ci\n")
+    applied(CI)
+    commands = []
+
+    for text in (
+        file,
+        without(file, "shop.old").replace("7d", "9d").replace("partitions: 2", "partitions: 3"),
+    ):
+        while (done := applied(text, *ALL_FLAGS, user="shop.ci", code=None)).code:
+            advised = re.findall(
+                "`kbroker (acl allow .*?)`", done.err.splitlines()[-1 - ("\non " in done.err)]
+            )
+            assert (True, True) == (bool(advised), set(advised).isdisjoint(commands)), done.err
+            commands += advised
+            for command in advised:
+                cli(*shlex.split(command.replace("shop.", shop)))
+
+    assert "acl allow User:shop.ci delete --topic shop. --prefixed" in commands
+
+
+def test_an_export_by_prefix_changes_nothing_when_it_is_applied(applied, cli, shop):
+    applied(FILE)
+    applied("topics: [{name: other-shop.orders}]")
+    cli("quota", "set", "--user", f"{shop}web", "--default-client-id", "request_percentage=1.125")
+
+    text = cli("export", "--prefix", shop).out.replace(shop, "shop.")
+
+    assert ("retention.ms: 7d" in text, "other" in text, text.count("entity")) == (True, False, 2)
+    again = applied(text, "--prune", "-o", "json").json
+    assert ([], []) == (again["changes"], again["remaining"])
+
+
+def test_an_export_by_prefix_leaves_out_the_sections_that_it_cannot_read_completely(
+    applied, cli, sasl_address, shop
+):
+    applied(f"topics: [{{name: shop.a}}, {{name: shop.b}}]\n{CI}")
+    cli("acl", "allow", f"{shop}ci", "describe", "--cluster")
+    cli("acl", "allow", f"{shop}ci", "all", "--topic", f"{shop}a")
+
+    done = cli("export", "--prefix", shop, "-b", sasl_address, "--sasl-user", f"{shop}ci")
+
+    assert ["prefixes", "users", "acls"] == re.findall(r"^(\w+):", done.out, re.MULTILINE)
+    assert ["topics", "quotas", "groups"] == re.findall(r"the section (\w+) is left out", done.err)
+
+
+def test_a_later_file_replaces_single_configs_and_a_refusal_names_both_lines(applied, shop):
+    Path("prod.yaml").write_text(f"topics:\n- {{name: {shop}orders, configs: {{segment.ms: 1h}}}}")
+
+    created = "partitions=2 replication_factor=1 retention.ms=604800000 segment.ms=3600000"
+    assert created in applied(FILE, "prod.yaml", "--dry-run").out
+    refused = applied(FILE.replace("7d", "a week"), "prod.yaml", code=1).err
+    assert "kafka.yaml: line 3 and prod.yaml: line 2: topic shop.orders is refused" in refused
 
 
 def test_pruning_needs_a_prefix(applied):

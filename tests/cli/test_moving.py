@@ -30,7 +30,7 @@ OPTIONS = AUTHORIZER | {"super.users": "User:ANONYMOUS", "kbroker.audit.log": "o
 
 
 def decode(data):
-    return files.File(data).definitions
+    return files.Files(files.Source(data)).definitions
 
 
 def plan_import(wanted, present, choices, *, brokers):
@@ -261,7 +261,8 @@ def test_an_import_names_the_acls_that_its_file_lacks():
 
 @pytest.mark.parametrize("broker", [OPTIONS | {"super.users": "User:admin"}], indirect=True)
 def test_a_user_who_may_not_read_the_acls_gets_no_file_without_them(cli, tmp_path):
-    assert "log in as a super user" in cli("export", tmp_path / "cluster.json", code=1).err
+    advice = "`kbroker acl allow User:ANONYMOUS describe describe-configs --cluster`"
+    assert advice in cli("export", tmp_path / "cluster.json", code=1).err
     assert [] == list(tmp_path.iterdir())
 
 

@@ -4,7 +4,7 @@ import random
 
 from kbroker.node.takeover.metadata_log import read_metadata
 from kbroker.provisioning.definitions import WrongDefinition, encode
-from kbroker.provisioning.files import File
+from kbroker.provisioning.files import Files, Source
 from kbroker.storage.files.disk import RealDisk
 from tests.cli.test_moving import EXAMPLE
 from tests.node.takeover.test_adopted_acls import FIRST, batch, only_hr_reads
@@ -16,10 +16,10 @@ def test_an_import_file_is_refused_or_can_be_written_again():
     chance = random.Random(SEED)
     for _ in range(ROUNDS):
         try:
-            read = File(mutated(chance, EXAMPLE.encode())).definitions
+            read = Files(Source(mutated(chance, EXAMPLE.encode()))).definitions
         except WrongDefinition:
             continue
-        assert read == File(encode(read).encode()).definitions
+        assert read == Files(Source(encode(read).encode())).definitions
 
 
 def test_a_damaged_metadata_log_gives_its_acl_or_a_fault(tmp_path):

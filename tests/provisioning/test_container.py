@@ -26,11 +26,11 @@ def container(tmp_path):
     """Start the entrypoint with a file. Its only listener is advertised at a port that works only for the host."""
     processes = []
 
-    def start(text):
+    def start(text, *later):
         inside, outside = free_ports(2)
         (tmp_path / "kafka.yaml").write_text(text)
         variables = {
-            "KBROKER_APPLY": str(tmp_path / "kafka.yaml"),
+            "KBROKER_APPLY": ",".join(map(str, [tmp_path / "kafka.yaml", *later])),
             "KAFKA_LISTENERS": f"PLAINTEXT://127.0.0.1:{inside}",
             "KAFKA_ADVERTISED_LISTENERS": f"PLAINTEXT://127.0.0.1:{outside}",
             "KAFKA_LOG_DIRS": str(tmp_path / "data"),
@@ -47,13 +47,14 @@ def container(tmp_path):
             process.kill()
 
 
-def test_a_container_is_ready_once_its_file_is_applied_and_its_broker_loads_no_yaml(container):
-    process, address = container("topics: [{name: orders, replication_factor: 3}]")
+def test_a_container_is_ready_once_its_file_is_applied_and_its_broker_loads_no_yaml(container, tmp_path):
+    (tmp_path / "prod.yaml").write_text("topics: [{name: refunds}]")
+    process, address = container("topics: [{name: orders, replication_factor: 3}]", tmp_path / "prod.yaml")
 
     assert b"serving on" in line_within(process, LIMIT_S)
 
     with ExternalBroker(address) as broker:
-        assert ["orders"] == broker.topics()
+        assert ["orders", "refunds"] == broker.topics()
     process.terminate()
     assert (b"False", 0) == (process.communicate(timeout=LIMIT_S)[0].split()[-1], process.returncode)
 

@@ -1,4 +1,4 @@
-"""The one file of examples/billing serves the service's tests, `kbroker dev` and a secured cluster."""
+"""The files of examples/billing serve the service's tests, `kbroker dev` and a secured cluster."""
 
 import json
 import os
@@ -84,12 +84,14 @@ def test_the_file_serves_the_tests(shell):
     assert "1 passed" in shell.run("-m", "pytest", "-q", "-pno:cacheprovider", "-pno:hypothesispytest")
 
 
-def test_the_file_sets_up_kbroker_dev(shell):
-    said = shell.serve("dev", "--brokers=1", "--port=0", "--apply=kafka.yaml", until="schema registry at")
+def test_the_files_of_production_set_up_kbroker_dev(shell):
+    files = "--apply=kafka.yaml", "--apply=production.yaml"
+    said = shell.serve("dev", "--brokers=1", "--port=0", *files, until="schema registry at")
     [servers], [url] = re.findall(r"serving on (\S+),", said), re.findall(r"schema registry at (\S+)", said)
     shell.variables |= {"KAFKA_BOOTSTRAP_SERVERS": servers, "SCHEMA_REGISTRY_URL": url}
 
     assert "the section acls is skipped" in said
+    assert "shop.orders\tpartitions=12 replication_factor=1 retention.ms=2592000000" in said
     assert {"total_cents": 750} == shell.invoice_of_an_order("-b", servers)
 
 

@@ -11,7 +11,7 @@ import yaml
 from kbroker.client.resending import receipts
 from kbroker.provisioning import acl_entries, document, entries
 from kbroker.provisioning.definitions import SECTIONS, Group, Topic, WrongDefinition
-from kbroker.provisioning.files import File
+from kbroker.provisioning.files import Files, Source
 from kbroker.provisioning.json_schema import json_schema
 from tests.support.acls import allow, deny
 
@@ -29,7 +29,7 @@ def parser(request, monkeypatch):
 
 
 def read(text):
-    return File(text if isinstance(text, bytes) else text.encode(), str(EXAMPLE.parent)).definitions
+    return Files(Source(text if isinstance(text, bytes) else text.encode(), str(EXAMPLE.parent))).definitions
 
 
 def refusal(text):
@@ -206,7 +206,31 @@ def test_passwords_come_from_variables_and_from_files_beside_the_file(tmp_path):
     assert (
         {"a": "secret a", "b": "secret b"},
         {"c": "in C, the password is empty", "d": "the variable D is not set"},
-    ) == File.at(str(tmp_path / "f")).passwords({"A": "secret a", "C": ""})
+        [],
+    ) == Files.at([str(tmp_path / "f")]).passwords({"A": "secret a", "C": ""})
+
+
+def test_a_newline_at_the_end_of_a_variable_is_dropped_with_a_warning():
+    found, _, [warning] = Files(Source(b"users: [{name: a, password_env: A}]")).passwords({"A": "secret\n"})
+
+    assert ({"a": "secret"}, True) == (found, warning.startswith("the newline at the end of A is dropped"))
+
+
+@pytest.mark.parametrize(
+    "text, fix",
+    [
+        ("topics:\n- name: a\n  configs:\n  retention.ms: 7d", "`retention.ms`: indent it below `configs:`"),
+        ("quotas:\n- entity: {user: a}\n  producer_byte_rate: 1", "indent it below `limits:`"),
+        ("topics:\n- name: a\nretention.ms: 7d", "indent it below `configs:`"),
+        ("principals:\ntopics: []", "write `principals: []` for none"),
+        ("principals: [ann]", "write User:ann"),
+        ("principals: [user:ann]", "write User:ann"),
+        ("principals: ['User:*']", "would claim every team's ACLs"),
+        ("principals: User:a, User:b", "write a list"),
+    ],
+)
+def test_a_misplaced_key_and_a_wrong_principal_are_refused_with_their_fix(text, fix):
+    assert fix in refusal(text)
 
 
 def test_the_json_schema_admits_the_manuals_files_and_no_mistyped_field():

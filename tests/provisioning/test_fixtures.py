@@ -1,5 +1,9 @@
 """`apply` and `configure_group` of the brokers in tests."""
 
+import os
+import subprocess
+import sys
+
 import pytest
 from click.testing import CliRunner
 
@@ -52,6 +56,70 @@ def test_a_groups_configs_are_set_and_unset(kafka):
     assert "latest" == value()
     with pytest.raises(KafkaError, match="earliest"):
         kafka.configure_group("jobs", {RESET: "first"})
+
+
+def test_a_later_file_changes_what_the_run_has_created_and_configs_take_units(kafka, file, tmp_path):
+    kafka.create_topic("refunds", config={"retention.ms": "7d"})
+    kafka.configure_group("jobs", {"share.record.lock.duration.ms": "20s"})
+    (tmp_path / "b.yaml").write_text(
+        "topics: [{name: orders, partitions: 3}, {name: refunds, partitions: 3}]"
+    )
+
+    kafka.apply(file)
+    kafka.apply(file, tmp_path / "b.yaml")
+
+    assert [2, 2] == [kafka.produce(name, "one", partition=2)[0].partition for name in ("orders", "refunds")]
+
+
+SHARED = """\
+topics: [{name: orders, partitions: 2}]
+groups: [{name: jobs, configs: {share.auto.offset.reset: earliest}}]
+quotas: [{entity: {user: web}, limits: {producer_byte_rate: 2}}]
+"""
+
+
+def test_what_another_kafka_had_before_the_run_changes_only_with_the_option(file):
+    with Broker() as staging:
+        file.write_text(SHARED)
+        staging.apply(file)
+        other = SHARED.replace("2}]", "3}, {name: new}]").replace("2}}", "3}}")
+        file.write_text(
+            other.replace("share.auto.offset.reset: earliest", "share.isolation.level: read_committed")
+        )
+
+        with ExternalBroker(staging.bootstrap_servers) as external, pytest.raises(ValueError) as raised:
+            external.apply(file)
+
+        assert [
+            "  alter group jobs: share.isolation.level=read_committed",
+            "  alter topic orders: partitions=3 (was partitions=2)",
+            "  set quota of user web: producer_byte_rate=3 (was producer_byte_rate=2)",
+        ] == str(raised.value).splitlines()[1:-1]
+        assert ["orders"] == staging.topics()
+        with ExternalBroker(staging.bootstrap_servers, alter_existing=True) as external:
+            external.apply(file)
+            assert (["new", "orders"], []) == (external.topics(), external.left_behind())
+
+
+@pytest.mark.parametrize("workers", ["-n0", pytest.param("-n1", marks=pytest.mark.long)])
+def test_pytest_takes_a_list_of_files_and_lists_what_they_leave_on_another_kafka(file, tmp_path, workers):
+    file.write_text(SHARED)
+    (tmp_path / "b.yaml").write_text("users: [{name: web, password_env: PASSWORD}]")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nkbroker_apply = kafka.yaml b.yaml")
+    (tmp_path / "test_it.py").write_text("def test_it(kafka_broker): pass")
+    options = workers, "--kbroker-alter-existing", "-pno:hypothesispytest", "-pno:asyncio", "-pno:anyio"
+    with Broker() as staging:
+        staging.create_topic("orders")
+        variables = os.environ | {"KBROKER_TEST_BOOTSTRAP": staging.bootstrap_servers, "PASSWORD": "secret"}
+        command = [sys.executable, "-m", "pytest", *options]
+
+        done = subprocess.run(
+            command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=100
+        )
+
+    assert 0 == done.returncode, done.stdout + done.stderr
+    summary = done.stdout.partition("left there")[2].splitlines()[1:3]
+    assert ["user web", "quota of user web: producer_byte_rate=2"] == summary
 
 
 async def test_a_file_needs_no_rights_meets_no_fault_and_may_be_applied_inside_a_loop(file):

@@ -119,6 +119,78 @@ def test_the_logins_own_acls_are_not_pruned(login):
     assert ["User:bob"] == [change.entry.principal for change in plan.changes]
 
 
+PAYS = [allow("READ", "TOPIC", "shop.a", user="pay.x"), allow("READ", "GROUP", "pay.x", user="pay.x")]
+WEB = allow("WRITE", "TOPIC", "shop.a", user="shop.web")
+
+
+@pytest.mark.parametrize("principals", [("User:shop.*",), ("User:shop.web",)])
+def test_a_file_with_principals_prunes_only_their_acls_and_others_are_no_drift(principals):
+    plan = planned(Definitions(acls=[*PAYS, WEB]), principals=principals)
+
+    assert ([WEB], [], []) == ([change.entry for change in plan.changes], plan.remaining, plan.warnings)
+
+
+def test_a_file_without_principals_warns_of_one_that_loses_a_right_and_has_others_elsewhere():
+    plan = planned(Definitions(acls=[*PAYS, WEB]))
+
+    assert [PAYS[0], WEB] == [change.entry for change in plan.changes]
+    [warning] = plan.warnings
+    assert warning.startswith("User:pay.x loses READ on TOPIC shop.a")
+
+
+def test_a_right_that_a_wider_acl_keeps_is_not_lost():
+    wider = allow("ALL", "TOPIC", "shop.", user="pay.x", prefixed=True)
+
+    assert not any("loses" in each for each in planned(Definitions(acls=PAYS), acls=[wider]).warnings)
+
+
+def test_a_new_acl_of_a_principal_that_the_file_does_not_manage_gets_a_warning():
+    [warning] = planned(Definitions(), acls=[PAYS[0], WEB], principals=("User:shop.*",)).warnings
+
+    assert warning.startswith("`principals` lacks User:pay.x,")
+
+
+def test_a_deploying_users_acls_get_no_warning_in_its_own_run_and_one_in_anothers():
+    operations = "CREATE", "ALTER", "DESCRIBE", "ALTER_CONFIGS"
+    present = Definitions(acls=[allow(each, "CLUSTER", user="shop.ci") for each in operations])
+
+    assert [] == planned(present, login=Login("User:shop.ci", is_restricted=True)).warnings
+    [warning] = planned(present).warnings
+    assert "lacks 4 ACLs of User:shop.ci" in warning
+
+
+def test_a_denial_locks_out_no_login_that_only_reads():
+    present = Definitions(acls=[allow("DESCRIBE", "TOPIC", "shop.", prefixed=True)])
+
+    assert planned(present, login=ANNE, acls=[deny("ALL", "TOPIC", "shop.", user="*", prefixed=True)]).changes
+
+
+@pytest.mark.parametrize(
+    "user, changes, advice",
+    [
+        ("shop.a", 1, []),
+        ("pay.a", 0, ["kbroker quota remove request_percentage --user pay.a --default-client-id"]),
+    ],
+)
+def test_a_surplus_limit_for_the_default_client_id_is_pruned_or_gets_a_command(user, changes, advice):
+    entity = {"user": user, "client-id": None}
+
+    plan = planned(
+        Definitions(quotas=[Quota(entity, RATE | {"request_percentage": 5})]), quotas=[Quota(entity, RATE)]
+    )
+
+    assert (changes, advice) == (len(plan.changes), [each.split("`")[1] for each in plan.remaining])
+
+
+def test_the_defaults_that_a_mirror_has_set_on_its_copy_are_no_drift():
+    configs = {"retention.ms": "604800000", "cleanup.policy": "delete", "retention.bytes": "5"}
+    state = State(Definitions([Topic(name, 1, 1, configs) for name in "ab"]), mirrored={"a"})
+
+    copy, other = make_plan(Definitions([Topic("a"), Topic("b")]), state, Choices()).remaining
+
+    assert ("keeps retention.bytes=5, which" in copy, "retention.ms" in other) == (True, True)
+
+
 def test_the_logins_own_user_is_not_pruned():
     assert [] == planned(Definitions(users=[User("shop.ci")]), login=Login("User:shop.ci")).changes
 

@@ -1,4 +1,4 @@
-"""`FirstApply`: applies the file in KBROKER_APPLY once a container's broker serves.
+"""`FirstApply`: applies the files in KBROKER_APPLY once a container's broker serves.
 
 A child process runs `kbroker apply --dev`, so the broker imports neither a client nor YAML. The container counts as
 ready only afterwards: whoever waits for its health check or its ready lines finds the topics.
@@ -23,6 +23,7 @@ from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.model import host_port
 from kbroker.observe import logs
+from kbroker.provisioning.path_lists import paths_in
 
 logger = logs.get_logger("start")
 
@@ -34,9 +35,11 @@ class FirstApply:
     """One run of the command beside the broker of this process."""
 
     def __init__(self, settings: Settings, environment: Mapping[str, str]) -> None:
-        self._file = environment[FILE_VARIABLE]
-        if not os.path.isfile(self._file):
-            raise StartError(f"{FILE_VARIABLE}={self._file} names no file: mount one there")
+        self._paths = paths_in(value := environment[FILE_VARIABLE])
+        for path in self._paths:
+            if not os.path.isfile(path):
+                fault = "names no file" if path == value else f"lists {path}, which is no file"
+                raise StartError(f"{FILE_VARIABLE}={value} {fault}: mount one there")
         try:
             options = shlex.split(environment.get(OPTIONS_VARIABLE, ""))
         except ValueError as error:
@@ -46,7 +49,15 @@ class FirstApply:
         if not any(each.startswith(("-b", "--bootstrap-server")) for each in options):
             options += _connection_options(settings)
         voters = len(settings.cluster.voters) if settings.cluster else 0
-        self._arguments = ["apply", "--dev", "--yes", f"--await-brokers={voters}", *options, "--", self._file]
+        self._arguments = [
+            "apply",
+            "--dev",
+            "--yes",
+            f"--await-brokers={voters}",
+            *options,
+            "--",
+            *self._paths,
+        ]
         self._is_alone = settings.cluster is None or voters == 1
         self._has_failed = False
 
@@ -58,7 +69,8 @@ class FirstApply:
         """Raise StartError if the command has ended the broker."""
         if self._has_failed:
             raise StartError(
-                f"{self._file} is not applied, for the reason above: correct it, or add options to {OPTIONS_VARIABLE}"
+                f"{' with '.join(self._paths)} is not applied, for the reason above: "
+                f"correct it, or add options to {OPTIONS_VARIABLE}"
             )
 
     def _run(self, on_ready: Callable[[], None]) -> None:
@@ -73,7 +85,9 @@ class FirstApply:
             os.kill(os.getpid(), signal.SIGTERM)
             return
         if status:
-            logger.error("file not applied", file=self._file, cure="correct it, and run kbroker apply")
+            logger.error(
+                "file not applied", file=",".join(self._paths), cure="correct it, and run kbroker apply"
+            )
         on_ready()
 
 

@@ -1,9 +1,11 @@
-"""The command line for a single ACL, for the advice in messages. Pure."""
+"""The command lines for single ACLs, configs and limits, for the advice in messages. Pure."""
 
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterable
 
+from kbroker.provisioning.definitions import Group, Quota, Topic
 from kbroker.security.acls import WILDCARD, Acl, Pattern, Permission, Resource
 
 _OPTIONS = {
@@ -30,3 +32,15 @@ def command_for(acl: Acl, *, removes: bool) -> str:
     words += ["--host", acl.host] * (removes or acl.host != WILDCARD)  # `remove` takes all hosts without it
     words += ["--deny"] * (removes and denies)
     return f"`{shlex.join(words)}`"
+
+
+def command_to_unset(entry: Topic | Group | Quota, names: Iterable[str]) -> str:
+    """Return, in backticks, the command that unsets these configs or limits."""
+    if isinstance(entry, Quota):
+        words = ["quota", "remove", *names]
+        for kind, name in entry.entity.items():
+            words += [f"--default-{kind}"] if name is None else [f"--{kind}", name]
+    else:
+        words = ["config", "set", "topic" if isinstance(entry, Topic) else "group", entry.name]
+        words += [f"--unset={name}" for name in names]
+    return f"`kbroker {shlex.join(words)}`"

@@ -1,0 +1,154 @@
+"""Writes what a cluster has below some prefixes as a file for `kbroker apply`, from which a team can start.
+
+The file claims the prefixes, so `--prune` takes each of its sections for a complete list. A section that cannot be read
+completely is therefore left out, because a section that a file lacks is never pruned.
+
+Invariant: applying the file at once changes nothing. So every value is written in a form that reads back exactly.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from kbroker.client.cluster import Cluster
+from kbroker.config.units import is_ambiguous, number_of, unit_of
+from kbroker.provisioning import pruning
+from kbroker.provisioning.acl_entries import acls_in
+from kbroker.provisioning.definitions import Definitions, WrongDefinition
+from kbroker.provisioning.reading import SectionRefused, read_cluster
+from kbroker.provisioning.values import FLAGS, Value
+from kbroker.security.acls import WILDCARD, Acl, Operation, Pattern, Permission, Resource
+
+_WORD = re.compile(r"[A-Za-z][A-Za-z0-9._-]*")
+_NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?")
+_TYPED_BY_YAML = {*FLAGS, "null", "y", "n"}
+_DURATIONS, _SIZES = ("d", "h", "min", "s"), ("TiB", "GiB", "MiB", "KiB")
+
+
+async def read_claimed(
+    cluster: Cluster, prefixes: Sequence[str], sections: Sequence[str]
+) -> tuple[Definitions, list[str]]:
+    """Return the entries with the prefixes, of those sections that can be read completely, and the warnings."""
+    claimed, warnings = Definitions(prefixes=tuple(prefixes)), []
+    for section in sections:
+        try:
+            state = await read_cluster(cluster, [section], replace(claimed, sections=frozenset([section])))
+        except SectionRefused as error:
+            warnings.append(f"the section {section} is left out: {error.why}")
+            continue
+        why = "the cluster has no authorizer" if state.lacks_authorizer else state.missing_groups
+        if why := why or state.missing_topics:
+            warnings.append(f"the section {section} is left out: {why}")
+            continue
+        if state.unseen_topics:
+            warnings.append(f"the file lacks any topic that a DENY ACL hides: {state.unseen_topics}")
+        entries = [each for each in getattr(state.definitions, section) if pruning.claims(claimed, each)]
+        claimed = replace(claimed, sections=claimed.sections | {section}, **{section: entries})  # type: ignore[arg-type]
+    return claimed, warnings
+
+
+def yaml_of(definitions: Definitions) -> str:
+    """Return the text of a file with the prefixes and the sections, but for schemas."""
+    sections: dict[str, list[dict[str, str]]] = {
+        "topics": [
+            {
+                "name": _text(topic.name),
+                "partitions": str(topic.partitions),
+                "replication_factor": str(topic.replication_factor),
+                **_block("configs", topic.configs),
+            }
+            for topic in definitions.topics
+        ],
+        "groups": [
+            {"name": _text(each.name), **_block("configs", each.configs)} for each in definitions.groups
+        ],
+        "users": [{"name": _text(user.name)} for user in definitions.users],
+        "acls": [
+            {key: _flow(value) for key, value in each.items()} for each in _acl_entries(definitions.acls)
+        ],
+        "quotas": [
+            {
+                "entity": _flow(quota.entity),
+                **_block("limits", {key: _limit(limit) for key, limit in quota.limits.items()}),
+            }
+            for quota in definitions.quotas
+        ],
+    }
+    lines = [f"prefixes: {_flow(list(definitions.prefixes))}"]
+    for section, entries in sections.items():
+        if section in definitions.sections:
+            lines += ["", f"{section}:" if entries else f"{section}: []"]
+            lines += map(_entry, entries)
+    return "\n".join(lines) + "\n"
+
+
+def _entry(fields: Mapping[str, str]) -> str:
+    """Write an item of a section. The value of a field is written already, and may begin with a new line."""
+    lines = (f"{key}:{text}" if text.startswith("\n") else f"{key}: {text}" for key, text in fields.items())
+    return "  - " + "\n    ".join(lines)
+
+
+def _block(key: str, values: Mapping[str, str]) -> dict[str, str]:
+    """Return the field with configs or limits, one on each line, unless there are none."""
+    lines = "".join(f"\n      {_text(name)}: {_value(name, text)}" for name, text in values.items())
+    return {key: lines} if values else {}
+
+
+def _value(name: str, text: str) -> str:
+    """Write a number with the largest unit that is exact."""
+    if not re.fullmatch(r"-?[1-9][0-9]{0,18}", text):
+        return text if text in ("true", "false") or _NUMBER.fullmatch(text) else _text(text)
+    number, unit = int(text), unit_of(name)
+    for word in () if unit is None or number <= 0 else _DURATIONS if unit.is_duration else _SIZES:
+        if (size := number_of(name, f"1{word}")) and number % size == 0:
+            return f"{number // size}{word}"
+    return str(number)
+
+
+def _limit(limit: float) -> str:
+    text = repr(limit).removesuffix(".0")
+    return f"{text}0" if is_ambiguous(text) else text  # 1.500 may be read as a thousand and five hundred
+
+
+def _acl_entries(acls: Sequence[Acl]) -> Iterator[dict[str, Any]]:
+    """Yield an entry for each principal and resource. It has the short form, if that stands for exactly its ACLs."""
+    alike: dict[Acl, list[Acl]] = defaultdict(list)
+    for acl in sorted(acls, key=lambda acl: (acl.principal, acl)):
+        alike[acl._replace(operation=Operation.ALL)].append(acl)
+    for first, some in alike.items():
+        entry: dict[str, Any] = {
+            "principal": first.principal,
+            "operations": [Operation(acl.operation).name.lower() for acl in some],
+            Resource(first.resource).name.lower(): first.name,
+        }
+        entry |= {"host": first.host} if first.host != WILDCARD else {}
+        flags = ["prefixed"] * (first.pattern == Pattern.PREFIXED) + ["deny"] * (
+            first.permission == Permission.DENY
+        )
+        is_exact = False
+        with suppress(WrongDefinition):
+            is_exact = set(acls_in(Value(entry | dict.fromkeys(flags, "true")))) == set(some)
+        yield from [entry | dict.fromkeys(flags, True)] if is_exact else map(Acl.in_words, some)
+
+
+def _flow(value: Any) -> str:
+    """Write a text, a flag, None, or a list or mapping of these on one line."""
+    if isinstance(value, list):
+        return f"[{', '.join(map(_flow, value))}]"
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{_text(key)}: {_flow(each)}" for key, each in value.items()) + "}"
+    return _text(value) if isinstance(value, str) else json.dumps(value)
+
+
+def _text(text: str) -> str:
+    """Write a text so that every reader of YAML takes it for that text."""
+    if _WORD.fullmatch(text) and text.lower() not in _TYPED_BY_YAML:
+        return text
+    quoted = json.dumps(text, ensure_ascii=False)
+    return "".join(each if each.isprintable() else f"\\U{ord(each):08x}" for each in quoted)

@@ -1,0 +1,60 @@
+"""`Right`: an ACL that the login lacks, and the commands that grant it. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from kbroker.errors import ErrorCode
+from kbroker.provisioning.changes import Change, Step, some_names
+from kbroker.security.acls import Operation, Resource
+
+DENIALS = (
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    ErrorCode.GROUP_AUTHORIZATION_FAILED,
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+)
+_ON_ENTRY = {
+    Step.CREATE_TOPIC: Operation.CREATE,
+    Step.CONFIGURE_TOPIC: Operation.ALTER_CONFIGS,
+    Step.ADD_PARTITIONS: Operation.ALTER,
+    Step.DELETE_TOPIC: Operation.DELETE,
+    Step.CONFIGURE_GROUP: Operation.ALTER_CONFIGS,
+}
+
+
+class Right(NamedTuple):
+    """An operation on the cluster, or on the topic or group of a name."""
+
+    operation: Operation
+    resource: Resource = Resource.CLUSTER
+    name: str = ""
+
+
+def right_for(change: Change, denial: ErrorCode) -> Right:
+    """Return the right for whose lack brokers have denied a change with this code."""
+    if change.step in _ON_ENTRY and denial is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+        return Right(_ON_ENTRY[change.step], Resource[change.type.upper()], change.name)
+    return Right(Operation.ALTER_CONFIGS if change.type == "quota" else Operation.ALTER)
+
+
+def advice_for(rights: Iterable[Right], principal: str | None, prefixes: Sequence[str]) -> str:
+    """Name the commands that grant rights. A name with one of the prefixes gets the right on all of that prefix."""
+    operations: dict[tuple[str, ...], set[Operation]] = defaultdict(set)
+    for operation, resource, name in rights:
+        option = f"--{resource.name.lower()}"
+        if resource is Resource.CLUSTER:
+            operations[option,].add(operation)
+        elif prefix := next(filter(name.startswith, prefixes), None):
+            operations[option, prefix, "--prefixed"].add(operation)
+        else:
+            operations[option, name].add(operation)
+    commands = []
+    for resource_words, some in operations.items():
+        words = [each.name.lower().replace("_", "-") for each in sorted(some)]
+        commands.append(
+            f"`{shlex.join(['kbroker', 'acl', 'allow', principal or 'USER', *words, *resource_words])}`"
+        )
+    return f"have an administrator run {some_names(commands)}"
