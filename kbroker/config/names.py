@@ -85,8 +85,12 @@ def nearest_of_topic(name: str) -> str:
     """A hint at the topic config that a wrong name may have meant: also by the name of the brokers' default for it."""
     for row in TOPIC_OPTIONS.values():
         if (factor := dict(row.falls_back_to).get(name)) is not None:
-            unit = unit_of(row.name)  # 168 hours must not become 168 ms
-            return f": did you mean {row.name}?" + (f" It is in {unit.words}" if unit and factor != 1 else "")
+            unit = unit_of(row.name)
+            if factor == 1 or unit is None:  # the typed value keeps its meaning
+                return f": did you mean {row.name}?"
+            if not may_propose(name, row.name):  # 168 hours must not become 168 ms
+                return f": it is a config of brokers, and the one of topics is in {unit.words}"
+            return f": did you mean {row.name}? It is in {unit.words}"
     near = _OF_OTHER_PRODUCTS.get(name)
     if near is None:
         similar = get_close_matches(name, TOPIC_OPTIONS, 1, RELATED)

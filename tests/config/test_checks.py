@@ -39,7 +39,16 @@ def test_the_overrides_of_a_new_topic_are_those_given(settings):
         ({"retention.msec": "1"}, "Unknown topic config name: retention.msec: did you mean retention.ms?"),
         (
             {"log.retention.hours": "1"},
-            "Unknown topic config name: log.retention.hours: did you mean retention.ms? It is in milliseconds",
+            "Unknown topic config name: log.retention.hours: "
+            "it is a config of brokers, and the one of topics is in milliseconds",
+        ),
+        (
+            {"log.roll.hours": "1"},
+            "Unknown topic config name: log.roll.hours: did you mean segment.ms? It is in milliseconds",
+        ),
+        (
+            {"log.retention.ms": "1"},
+            "Unknown topic config name: log.retention.ms: did you mean retention.ms?",
         ),
         ({"retention.hours": "1"}, "Unknown topic config name: retention.hours"),
         ({"remote.log.msk.disable.policy": "1"}, "Unknown topic config name: remote.log.msk.disable.policy"),
