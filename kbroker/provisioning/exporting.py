@@ -17,6 +17,7 @@ from dataclasses import replace
 from typing import Any
 
 from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError
 from kbroker.config.units import is_ambiguous, number_of, unit_of
 from kbroker.provisioning import pruning
 from kbroker.provisioning.acl_entries import acls_in
@@ -34,7 +35,10 @@ _DURATIONS, _SIZES = ("d", "h", "min", "s"), ("TiB", "GiB", "MiB", "KiB")
 async def read_claimed(
     cluster: Cluster, prefixes: Sequence[str], sections: Sequence[str]
 ) -> tuple[Definitions, list[str]]:
-    """Return the entries with the prefixes, of those sections that can be read completely, and the warnings."""
+    """Return the entries with the prefixes, of those sections that can be read completely, and the warnings.
+
+    ClientError if no section can be read, because a file without sections would match every cluster.
+    """
     claimed, warnings = Definitions(prefixes=tuple(prefixes)), []
     for section in sections:
         try:
@@ -50,6 +54,18 @@ async def read_claimed(
             warnings.append(f"the file lacks any topic that a DENY ACL hides: {state.unseen_topics}")
         entries = [each for each in getattr(state.definitions, section) if pruning.claims(claimed, each)]
         claimed = replace(claimed, sections=claimed.sections | {section}, **{section: entries})  # type: ignore[arg-type]
+    if sections and not claimed.sections:
+        raise ClientError(f"nothing was exported: {'; '.join(warnings)}")
+    names = [
+        pruning.claimable_name(each) or ""
+        for section in claimed.sections
+        for each in getattr(claimed, section)
+    ]
+    warnings += [
+        f"nothing in the file has the prefix {prefix}: check its spelling, and the cluster's address"
+        for prefix in prefixes
+        if not any(name.startswith(prefix) for name in names)
+    ]
     return claimed, warnings
 
 

@@ -126,21 +126,21 @@ def _dead_letter_groups(wanted: Definitions, state: State, plan: Plan) -> dict[s
 
 def claims(wanted: Definitions, entry: Entry) -> bool:
     """Tell whether an entry, or the resource of an ACL, has one of the file's prefixes."""
-    name = _claimable_name(entry)
+    name = claimable_name(entry)
     return name is not None and wanted.claims(name)
 
 
 def foreign_name(wanted: Definitions, entry: Entry) -> str | None:
     """Name an entry, or the resource of an ACL, that the prefixes of another file could claim, and these do not."""
-    if _claimable_name(entry) is None or claims(wanted, entry):
+    if claimable_name(entry) is None or claims(wanted, entry):
         return None
     if isinstance(entry, Acl):
         return f"ACLs on {Resource(entry.resource).name.lower()} {entry.name}"
     return str(entry)
 
 
-def _claimable_name(entry: Entry) -> str | None:
-    """A quota belongs to its user, or without a user to its client id."""
+def claimable_name(entry: Entry) -> str | None:
+    """Return the name that a prefix is compared with. A quota has its user's, or else its client id's."""
     if isinstance(entry, Acl):
         return entry.name if entry.resource in _CLAIMED_RESOURCES and entry.name != WILDCARD else None
     if isinstance(entry, Quota):
@@ -154,7 +154,7 @@ def unlisted_acls(
     """Return the deletions of ACLs, and why each other one stays that may have been removed from the file."""
     listed = set(wanted.acls)
     principals = {acl.principal for acl in listed} - {EVERYBODY}
-    resources = {acl[:3] for acl in listed if _claimable_name(acl) is not None}
+    resources = {acl[:3] for acl in listed if claimable_name(acl) is not None}
     deleted, staying = [], {}
     for acl in present:
         if acl in listed:

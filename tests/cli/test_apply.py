@@ -604,6 +604,24 @@ def test_an_export_by_prefix_leaves_out_the_sections_that_it_cannot_read_complet
     assert ["topics", "quotas", "groups"] == re.findall(r"the section (\w+) is left out", done.err)
 
 
+def test_an_export_by_prefix_fails_if_it_can_read_no_section(applied, cli, sasl_address, shop):
+    applied(CI)
+
+    done = cli("export", "new.yaml", "--prefix", shop, "-b", sasl_address, "--sasl-user", f"{shop}ci", code=1)
+
+    assert "nothing was exported" in done.err
+    assert f"kbroker acl allow User:{shop}ci describe describe-configs --topic {shop}" in done.err
+    assert not Path("new.yaml").exists()
+
+
+def test_an_export_by_prefix_warns_of_a_prefix_that_nothing_has(applied, cli, shop):
+    applied("topics: [{name: shop.a}]")
+
+    done = cli("export", "--prefix", shop, "--prefix", "shpo.")
+
+    assert ["shpo."] == re.findall(r"nothing in the file has the prefix (\S+):", done.err)
+
+
 def test_a_later_file_replaces_single_configs_and_a_refusal_names_both_lines(applied, shop):
     Path("prod.yaml").write_text(f"topics:\n- {{name: {shop}orders, configs: {{segment.ms: 1h}}}}")
 
