@@ -177,9 +177,19 @@ class _Planner:
             )
 
     def _note_staying_acls(self, staying: Mapping[Acl, str]) -> None:
-        by_principal = defaultdict(list)
+        by_principal, guests = defaultdict(list), set()
+        resources = {acl[:3] for acl in self._wanted.acls}
         for acl in staying:
-            by_principal[acl.principal].append(acl)
+            # A command that removes such an ACL would cut off a reader to whom the file only grants a right.
+            if acl[:3] not in resources and pruning.may_be_another_teams(self._wanted, acl):
+                guests.add(acl.principal)
+            else:
+                by_principal[acl.principal].append(acl)
+        if guests:
+            self._plan.warnings.append(
+                f"the file lacks ACLs of {some_names(sorted(guests))} outside its prefixes, which stay: "
+                "they may be another team's, and `kbroker acl list PRINCIPAL` shows them"
+            )
         for principal, acls in by_principal.items():
             if len(acls) <= STAYING_ACLS_MAX:
                 self._plan.warnings.extend(_stays(acl, staying[acl]) for acl in acls)

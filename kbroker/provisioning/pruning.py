@@ -163,6 +163,8 @@ def unlisted_acls(
         is_own = acl.principal in own and acl.permission == Permission.ALLOW
         if acl.principal not in principals and (is_own or not wanted.manages(acl.principal)):
             continue  # an administrator or another team has granted it
+        if not wanted.manages(acl.principal) and may_be_another_teams(wanted, acl):
+            continue
         if not is_claimed:
             if (
                 acl.principal in principals
@@ -178,6 +180,14 @@ def unlisted_acls(
             deleted.append(acl)
     left = {acl[:3] for acl in listed.union(present).difference(deleted)}
     return [_deletion(acl, left) for acl in deleted], staying
+
+
+def may_be_another_teams(wanted: Definitions, acl: Acl) -> bool:
+    """Tell whether an ACL is on a name outside the prefixes, and for a principal that is not one of the file's users."""
+    name = acl.principal.partition(":")[2]
+    if not wanted.prefixes or foreign_name(wanted, acl) is None or wanted.claims(name):
+        return False
+    return all(user.name != name for user in wanted.users)
 
 
 def outsiders(wanted: Definitions, present: Sequence[Acl], deleted: Collection[Acl]) -> dict[str, list[Acl]]:

@@ -138,6 +138,17 @@ def test_a_file_without_principals_warns_of_one_that_loses_a_right_and_has_other
     assert warning.startswith("User:pay.x loses READ on TOPIC shop.a")
 
 
+def test_no_warning_advises_removing_another_teams_acl_from_a_reader_that_the_file_grants_a_right():
+    present = Definitions(acls=PAYS, users=[User("pay.x")])
+
+    [warning] = planned(present, acls=PAYS[:1]).warnings
+    [of_own_user] = planned(present, acls=PAYS[:1], users=[User("pay.x")]).warnings
+
+    assert ("may be another team's" in warning, "acl remove" in warning) == (True, False)
+    assert "kbroker acl remove User:pay.x read --group pay.x" in of_own_user
+    assert [] == planned(present, acls=PAYS[:1], principals=("User:shop.*",)).warnings
+
+
 def test_a_right_that_a_wider_acl_keeps_is_not_lost():
     wider = allow("ALL", "TOPIC", "shop.", user="pay.x", prefixed=True)
 
