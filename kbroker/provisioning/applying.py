@@ -72,8 +72,10 @@ async def validate(cluster: Cluster, step: Step, changes: Sequence[Change]) -> l
 
     WrongDefinition for the first that they refuse for another reason.
     """
+    if changes[0].type not in ("topic", "group", "quota") or step in (Step.ADD_REPLICAS, Step.DELETE_TOPIC):
+        return []  # their requests cannot only validate
     denied = []
-    for batch in _by_partitions(changes) if changes[0].type in ("topic", "group", "quota") else ():
+    for batch in _by_partitions(changes):
         for change, error in await cluster.retry(partial(_send, cluster, step, batch, validate_only=True)):
             if error.code not in DENIALS:
                 raise WrongDefinition(_with_fix(change, error, len(cluster.brokers)), label_of(change.entry))
@@ -98,9 +100,8 @@ async def apply(
                 await _apply_one(cluster, change, state, passwords)
     else:
         for batch in _by_partitions(changes):
-            for change, error in await cluster.retry(
-                partial(_send, cluster, step, batch, validate_only=False)
-            ):
+            if refusals := await cluster.retry(partial(_send, cluster, step, batch, validate_only=False)):
+                change, error = refusals[0]
                 with _naming_denial(change):
                     raise error
 
@@ -117,11 +118,9 @@ def _naming_denial(change: Change) -> Iterator[None]:
 
 def _with_fix(change: Change, error: KafkaError, brokers: int) -> str:
     configs = change.entry.configs if isinstance(change.entry, Topic | Group) else {}
-    if error.code is ErrorCode.INVALID_CONFIG and change.type == "topic":
-        for name in sorted(configs.keys() & _FIELDS):
-            return (
-                f"{change.entry} has {name} among its configs: write it beside `name`, as `{_FIELDS[name]}`"
-            )
+    name = min(configs.keys() & _FIELDS, default=None)
+    if name and error.code is ErrorCode.INVALID_CONFIG and change.type == "topic":
+        return f"{change.entry} has {name} among its configs: write it beside `name`, as `{_FIELDS[name]}`"
     fix = _FIXES.get(error.code, "correct or remove the entry").format(brokers=brokers)
     return f"{with_cure(error, configs, clearing='leave {} out for its default').message}; {fix}"
 
@@ -164,7 +163,7 @@ async def _add_replicas(cluster: Cluster, changes: Sequence[Change]) -> None:
 async def _send(
     cluster: Cluster, step: Step, batch: Sequence[Change], *, validate_only: bool
 ) -> list[Refusal]:
-    """Send one request, if the step has one with a trial run, and return its refusals. Raise those that may pass."""
+    """Send changes of topics, groups or quotas in one request, and return the refusals. Raise a retriable one."""
     controller = await cluster.controller()
     results: dict[str, Any] = {}  # by the name of the change
     harmless = None

@@ -61,11 +61,9 @@ async def losses(cluster: Cluster, changes: Sequence[Change]) -> dict[str, str]:
     sentences = {}
     for change in changes:
         topic = change.before.get(DEAD_LETTER_TOPIC)
-        if (
-            topic
-            and not change.values[DEAD_LETTER_TOPIC]
-            and (loss := await _loss(cluster, change.name, topic))
-        ):
+        if not topic or change.values[DEAD_LETTER_TOPIC]:
+            continue
+        if loss := await _loss(cluster, change.name, topic):
             sentences[change.name] = f"{change.entry}: {loss}"
     return sentences
 

@@ -144,9 +144,8 @@ def _acl_entries(acls: Sequence[Acl]) -> Iterator[dict[str, Any]]:
             Resource(first.resource).name.lower(): first.name,
         }
         entry |= {"host": first.host} if first.host != WILDCARD else {}
-        flags = ["prefixed"] * (first.pattern == Pattern.PREFIXED) + ["deny"] * (
-            first.permission == Permission.DENY
-        )
+        flags = ["prefixed"] if first.pattern == Pattern.PREFIXED else []
+        flags += ["deny"] if first.permission == Permission.DENY else []
         is_exact = False
         with suppress(WrongDefinition):
             is_exact = set(acls_in(Value(entry | dict.fromkeys(flags, "true")))) == set(some)

@@ -77,7 +77,7 @@ class Files:
             with later.naming_lines():
                 whole = merged(whole, later.definitions)
                 whole = replace(whole, schemas=referenced_first(whole.schemas))
-        # By label, the last file that names an entry's password or schema.
+        # The last file that names an entry's password or schema, by the entry's label.
         self._origins = {
             str(entry): file
             for file in self._files

@@ -187,7 +187,7 @@ class Provisioner:
         return make_plan(self._wanted, state, choices)
 
     async def _validate(self, plan: Plan, *, is_preview: bool) -> None:
-        """Have the brokers try all changes, so that one refusal names every right that they miss."""
+        """Validate all changes before refusing one, so that the refusal names every missing right."""
         denied = [
             (change, rights.right_for(change, error.code))
             for step, changes in _by_step(plan.changes)

@@ -34,7 +34,7 @@ class Right(NamedTuple):
 
 
 def right_for(change: Change, denial: ErrorCode) -> Right:
-    """Return the right for whose lack brokers have denied a change with this code."""
+    """Return the right that is missing if brokers deny a change with this code."""
     if change.step in _ON_ENTRY and denial is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
         return Right(_ON_ENTRY[change.step], Resource[change.type.upper()], change.name)
     return Right(Operation.ALTER_CONFIGS if change.type == "quota" else Operation.ALTER)
