@@ -95,7 +95,7 @@ def _apply(config: pytest.Config, options: Any, broker: Any, registry: Any = Non
         folder = config.inipath.parent if config.inipath else config.rootpath
     else:
         return
-    from kbroker.provisioning.path_lists import paths_in
+    from kbroker.path_lists import paths_in
 
     values = named if isinstance(named, list) else [named]  # pyproject.toml may have a list
     try:

@@ -153,8 +153,8 @@ def dev(
 def _checked_paths(values: Sequence[str]) -> list[str]:
     """Return the paths in the values of --apply. Refuse a malformed file before any broker starts."""
     from kbroker.cli.apply import failing_as
+    from kbroker.path_lists import paths_in
     from kbroker.provisioning.files import Files
-    from kbroker.provisioning.path_lists import paths_in
 
     paths = [path for value in values for path in paths_in(value)]
     with failing_as("nothing was applied from", paths):
