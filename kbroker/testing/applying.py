@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, closing, suppress
 from typing import Any, NamedTuple
 
 from kbroker.bootstrap import parse_servers
@@ -22,8 +22,8 @@ from kbroker.provisioning.definitions import Definitions, Group, WrongDefinition
 from kbroker.provisioning.files import Files, name_of
 from kbroker.provisioning.plan import Choices
 from kbroker.provisioning.provisioner import Provisioner
-from kbroker.provisioning.reading import read_cluster
-from kbroker.testing.ownership import Ownership
+from kbroker.provisioning.reading import SectionRefused, read_cluster
+from kbroker.testing.ownership import Existing, Ownership
 
 # Workers of xdist apply one file at the same time, so one may see an entry that another has half created.
 SECOND_LOOK_SECONDS = 1.0
@@ -33,11 +33,11 @@ Ask = Callable[[Message, int], Any]
 
 
 class Sharing(NamedTuple):
-    """A test run's standing on a cluster that others use too."""
+    """The limits of a test run's changes on a cluster that others use too."""
 
     created: Ownership
-    alter_existing: bool
-    owns_registry: bool
+    alter_existing: bool  # it may also change what it has not created
+    owns_registry: bool  # all subjects are the run's
 
 
 def apply_file(
@@ -69,8 +69,8 @@ def apply_file(
             if sharing is None:
                 plan = await provisioner.plan()
             else:
-                plan, groups = await _plan_beside_others(provisioner, cluster, sharing)
-                stack.callback(sharing.created.add, provisioner.made, groups)  # also after a failure
+                plan, existing = await _plan_beside_others(provisioner, cluster, sharing)
+                stack.callback(sharing.created.add, provisioner.made, existing)  # also after a failure
             if plan.losses:
                 fix = (
                     "delete the topic first"
@@ -92,22 +92,36 @@ def apply_file(
 
 async def _plan_beside_others(
     provisioner: Provisioner, cluster: Cluster, sharing: Sharing
-) -> tuple[Plan, set[str]]:
-    """Return a plan, and its groups that are in use. WrongDefinition if it may not make some of its changes."""
+) -> tuple[Plan, Existing]:
+    """Return a plan, and what the cluster has before it. WrongDefinition if the run may not make some changes."""
     for pause in (0, SECOND_LOOK_SECONDS):
         await asyncio.sleep(pause)
         plan = await provisioner.plan()
-        groups = await _groups_in_use(cluster, plan)
+        existing = await _read_existing(cluster, plan)
         foreign = [
             f"  {change}" + (f" (was {pairs(change.before)})" if change.before else "")
-            for change in sharing.created.foreign(plan.changes, groups)
+            for change in sharing.created.foreign(plan.changes, existing)
             if not (change.type == "schema" and sharing.owns_registry)
         ]
         if sharing.alter_existing or not foreign:
-            return plan, groups
+            return plan, existing
     cause = "others may use this cluster, and these changes concern what this run has not created:"
     fix = "To allow them, give pytest --kbroker-alter-existing, or ExternalBroker alter_existing=True"
     raise WrongDefinition("\n".join([cause, *foreign, fix]))
+
+
+async def _read_existing(cluster: Cluster, plan: Plan) -> Existing:
+    """Read the names that tell whether the changes of a plan concern others."""
+    types = {change.type for change in plan.changes}
+    topics: list[str] = []
+    users: list[str] = []
+    if types & {"acl", "quota"}:
+        names = (topic.name or "" for topic in (await cluster.metadata(None)).topics)
+        topics = [name for name in names if not name.startswith("_")]  # no internal topic, and no registry's
+    if "quota" in types:
+        with suppress(SectionRefused):  # Kafka before 2.7 does not list its users
+            users = list((await read_cluster(cluster, ["users"])).iterations)
+    return Existing(topics, await _groups_in_use(cluster, plan), users)
 
 
 async def _groups_in_use(cluster: Cluster, plan: Plan) -> set[str]:

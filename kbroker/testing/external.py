@@ -233,7 +233,7 @@ class ExternalBroker(Contents):
 
     def left_behind(self) -> list[str]:
         """Return a line for each ACL, quota and user that `apply` has created. `reset` does not delete them."""
-        return list(self._created.report)
+        return list(self._created.left_behind)
 
     def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
         from kbroker.client import admin  # with asyncio

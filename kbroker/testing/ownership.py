@@ -1,9 +1,14 @@
-"""`Ownership`: what a test run has created on a cluster that others use too, and may therefore change there."""
+"""`Ownership`: what a test run has created on a cluster that others use too, and may therefore change there.
+
+A change is *foreign* if it alters an entry that the run has not created. A new entry is foreign too if it restricts
+what others have: a DENY ACL on one of their topics, a quota of one of their users, or a default quota. A cluster without
+topics of others is taken for the run's own, so a default quota is allowed there.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from kbroker.provisioning.changes import Change
@@ -14,34 +19,65 @@ TEST_REGISTRY_PREFIX = "_schemas-test-"
 _REPORTED = ("acl", "quota", "user")
 
 
+class Existing(NamedTuple):
+    """The names that a cluster has before a plan is applied, as far as the plan concerns them."""
+
+    topics: Collection[str]
+    groups: Collection[str]  # that exist or have configs
+    users: Collection[str]
+
+
 class Ownership:
     """The entries that one `ExternalBroker` has created."""
 
     def __init__(self) -> None:
         self.topics: list[str] = []  # `reset` deletes them
-        self.report: list[str] = []  # a line for each created ACL, quota and user
-        self._others: set[tuple[str, str]] = set()  # by type and name
+        self.left_behind: list[str] = []  # a line for each created ACL, quota and user
+        self._entries: set[tuple[str, str]] = set()  # all but the topics, by type and name
 
-    def foreign(self, changes: Collection[Change], groups: Collection[str]) -> list[Change]:
-        """Return the changes of what the cluster had before. `groups` are those that exist or have configs."""
-        new = {(each.type, each.name) for each in changes if _creates(each, groups)}
-        own = new | self._others | {("topic", name) for name in self.topics}
-        return [each for each in changes if (each.type, each.name) not in own]
+    def foreign(self, changes: Collection[Change], existing: Existing) -> list[Change]:
+        """Return the changes that alter or restrict what the run has not created."""
+        new = {(each.type, each.name) for each in changes if _creates(each, existing)}
+        own = new | self._entries | {("topic", name) for name in self.topics}
+        own_users = {name for kind, name in own if kind == "user"}
+        of_others = existing._replace(
+            topics=set(existing.topics).difference(self.topics), users=set(existing.users) - own_users
+        )
+        return [
+            each
+            for each in changes
+            if (each.type, each.name) not in own or _restricts(each, of_others, own_users)
+        ]
 
     def keep_topics(self, is_kept: Callable[[str], bool]) -> None:
         """Forget all other topics. One that comes again after its deletion may be somebody else's."""
         self.topics = list(filter(is_kept, self.topics))
 
-    def add(self, changes: Iterable[Change], groups: Collection[str]) -> None:
+    def add(self, changes: Iterable[Change], existing: Existing) -> None:
         """Note the entries that these changes have created."""
-        for change in (each for each in changes if _creates(each, groups)):
+        for change in (each for each in changes if _creates(each, existing)):
             if change.type == "topic":
                 self.topics.append(change.name)
             else:
-                self._others.add((change.type, change.name))
+                self._entries.add((change.type, change.name))
             if change.type in _REPORTED:
-                self.report.append(str(change).partition(" ")[2])
+                self.left_behind.append(str(change).partition(" ")[2])  # without the verb
 
 
-def _creates(change: Change, groups: Collection[str]) -> bool:
-    return change.name not in groups if change.type == "group" else change.action == "create"
+def _creates(change: Change, existing: Existing) -> bool:
+    return change.name not in existing.groups if change.type == "group" else change.action == "create"
+
+
+def _restricts(change: Change, of_others: Existing, own_users: Collection[str]) -> bool:
+    """Tell whether a change is a DENY ACL or a quota that would affect the clients of others."""
+    from kbroker.provisioning.definitions import Quota  # a run without a file does without these modules
+    from kbroker.security.acls import Acl, Permission, Resource
+
+    entry = change.entry
+    if isinstance(entry, Quota):
+        is_default = not any(entry.entity.values())
+        return bool(of_others.topics) if is_default else entry.entity.get("user") in of_others.users
+    if isinstance(entry, Acl) and (entry.permission, entry.resource) == (Permission.DENY, Resource.TOPIC):
+        is_for_own_user = entry.principal.removeprefix("User:") in own_users
+        return not is_for_own_user and any(map(entry.applies_to, of_others.topics))
+    return False

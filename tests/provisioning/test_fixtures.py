@@ -101,6 +101,43 @@ def test_what_another_kafka_had_before_the_run_changes_only_with_the_option(file
             assert (["new", "orders"], []) == (external.topics(), external.left_behind())
 
 
+RESTRICTIONS = """\
+topics: [{name: new}]
+users: [{name: tester, password_env: PASSWORD}]
+acls:
+  - {principal: "User:web", operations: read, topic: [orders, new], deny: true}
+  - {principal: "User:tester", operations: read, topic: orders, deny: true}
+quotas:
+  - {entity: {user: null}, limits: {producer_byte_rate: 1MiB}}
+  - {entity: {user: web}, limits: {producer_byte_rate: 1MiB}}
+  - {entity: {user: tester}, limits: {producer_byte_rate: 1MiB}}
+"""
+
+
+def test_a_new_denial_or_quota_is_refused_only_if_it_restricts_what_another_kafka_had(file, monkeypatch):
+    monkeypatch.setenv("PASSWORD", "secret")
+    options = AUTHORIZER | {"super.users": "User:ANONYMOUS"}
+    with Broker(options) as staging, ExternalBroker(staging.bootstrap_servers) as external:
+        file.write_text("topics: [{name: orders}]\nusers: [{name: web, password_env: PASSWORD}]")
+        staging.apply(file)
+        file.write_text(RESTRICTIONS)
+
+        with pytest.raises(ValueError) as raised:
+            external.apply(file)
+
+        assert [
+            "  create ACL DENY User:web from * READ on LITERAL TOPIC orders",
+            "  set quota of user <default>: producer_byte_rate=1048576",
+            "  set quota of user web: producer_byte_rate=1048576",
+        ] == str(raised.value).splitlines()[1:-1]
+        assert ["orders"] == staging.topics()
+
+        staging.delete_topic("orders")
+        file.write_text(RESTRICTIONS.replace("{user: web}", "{user: unknown}"))
+        external.apply(file)
+        assert 7 == len(external.left_behind())
+
+
 @pytest.mark.parametrize("workers", ["-n0", pytest.param("-n1", marks=pytest.mark.long)])
 def test_pytest_takes_a_list_of_files_and_lists_what_they_leave_on_another_kafka(file, tmp_path, workers):
     file.write_text(SHARED)
