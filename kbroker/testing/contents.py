@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from kbroker.testing.registry import SchemaRegistry
 
-    Path = str | PathLike[str]
+    FilePath = str | PathLike[str]
 
 __tracebackhide__ = True  # pytest shows a wrong argument, or a wait that failed, at the line of the test
 
@@ -74,8 +74,8 @@ class Contents(ABC):
 
     def apply(
         self,
-        file: Path | list[Path] | tuple[Path, ...],
-        *later: Path,
+        file: FilePath | list[FilePath] | tuple[FilePath, ...],
+        *later: FilePath,
         schema_registry: SchemaRegistry | None = None,
     ) -> None:
         """Apply a file, or several, as `kbroker apply --dev` does; schemas only with a registry. ValueError if refused."""
