@@ -20,6 +20,7 @@ from typing import Any
 
 import yaml
 
+from kbroker import nesting
 from kbroker.config.text import decode_text
 from kbroker.provisioning.definitions import Place, WrongDefinition
 from kbroker.provisioning.values import BLANK
@@ -82,7 +83,13 @@ class Document:
 
 def _from_json(text: str) -> Any:
     try:
-        return json.loads(text, object_pairs_hook=_object, parse_int=str, parse_float=str, parse_constant=str)
+        return json.loads(
+            nesting.checked(text),
+            object_pairs_hook=_object,
+            parse_int=str,
+            parse_float=str,
+            parse_constant=str,
+        )
     except json.JSONDecodeError as error:
         raise WrongDefinition(
             f"line {error.lineno}, column {error.colno} is not JSON ({error.msg}): "
