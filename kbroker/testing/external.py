@@ -1,7 +1,7 @@
 """`ExternalBroker`: a Kafka that is already running, with the embedded broker's methods. Blocking, no event loop.
 
 Requests have versions that every Kafka since 2.4 and kbroker serve, so ApiVersions is asked only about share
-groups. On a cluster each partition's leader is asked.
+groups and topic ids. On a cluster each partition's leader is asked.
 `reset` deletes only topics that were created here, and `apply` changes only what was: others may use the same Kafka.
 """
 
@@ -11,6 +11,7 @@ import select
 import socket
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
@@ -22,6 +23,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import host_port
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import RESPONSES
+from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -56,6 +58,7 @@ CLIENT_ID = "kbroker.testing"
 # From Kafka 2.4 on; the newest without topic ids, which would need one more look-up.
 METADATA, CREATE_TOPICS, DELETE_TOPICS, LIST_OFFSETS, FETCH = 8, 5, 3, 5, 11
 PRODUCE, FIND_COORDINATOR, ALTER_CONFIGS, DESCRIBE_CONFIGS = 8, 3, 1, 2
+API_VERSIONS, METADATA_WITH_IDS = 0, 10  # the second from Kafka 2.8 on
 
 # Metadata names a leader before that broker has heard of it, and goes on naming the one that it was.
 NOT_THERE = frozenset(
@@ -145,8 +148,9 @@ class ExternalBroker(Contents):
         """Create a topic, wait until every partition has a leader, and return its name. KafkaError where Kafka refuses."""
         request = creation_of(name, partitions, config, BROKERS_DEFAULT)
         raise_if_refused(self._ask_controller(request, CREATE_TOPICS).topics[0])
-        self._created.topics.append(name)
+        self._created.topics[name] = None
         until(partial(self._see_led, name, partitions))
+        self._compare_ids([name])
         return name
 
     def delete_topic(self, name: str) -> None:
@@ -227,9 +231,25 @@ class ExternalBroker(Contents):
 
         owns_registry = registry is not None and registry.topic.startswith(TEST_REGISTRY_PREFIX)
         sharing = Sharing(self._created, self._alter_existing, owns_registry)
-        apply_file(
-            self.bootstrap_servers, paths, registry.url if registry else None, environment, sharing=sharing
-        )
+        url = registry.url if registry else None
+        self._compare_ids(list(self._created.topics))
+        try:
+            apply_file(self.bootstrap_servers, paths, url, environment, sharing=sharing)
+        finally:
+            with suppress(OSError):  # it must not hide the error of `apply_file`
+                self._compare_ids(list(self._created.topics))
+
+    def _compare_ids(self, names: list[str]) -> None:
+        """Learn the ids of these own topics, and give up those that another client has deleted or recreated."""
+        if not names:
+            return
+        served = self._any_wire().ask(ApiVersionsRequest(), API_VERSIONS).api_keys
+        newest = next(each.max_version for each in served if each.api_key == MetadataRequest.API_KEY)
+        for topic in self._metadata(names, min(newest, METADATA_WITH_IDS)).topics:
+            if not topic.error_code:
+                self._created.compare_topic(topic.name or "", bytes(topic.topic_id))
+            elif topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                self._created.compare_topic(topic.name or "", None)
 
     def left_behind(self) -> list[str]:
         """Return a line for each ACL, quota and user that `apply` has created. `reset` does not delete them."""
@@ -251,7 +271,8 @@ class ExternalBroker(Contents):
         there = set(self.topics())
         # A topic that somebody else deleted may come again, and is not ours then.
         self._created.keep_topics(lambda name: name in there)
-        self._delete(self._created.topics)
+        self._compare_ids(list(self._created.topics))
+        self._delete(list(self._created.topics))
 
     def _delete(self, names: list[str]) -> None:
         if not names:
@@ -308,10 +329,10 @@ class ExternalBroker(Contents):
 
     # -- the cluster
 
-    def _metadata(self, names: list[str] | None) -> MetadataResponse:
+    def _metadata(self, names: list[str] | None, version: int = METADATA) -> MetadataResponse:
         asked = None if names is None else [MetadataRequestTopic(name=name) for name in names]
         request = MetadataRequest(topics=asked, allow_auto_topic_creation=False)
-        answer = self._any_wire().ask(request, METADATA)
+        answer = self._any_wire().ask(request, version)
         assert isinstance(answer, MetadataResponse)
         return answer
 

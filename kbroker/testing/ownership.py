@@ -3,6 +3,9 @@
 A change is *foreign* if it alters an entry that the run has not created. A new entry is foreign too if it restricts
 what others have: a DENY ACL on one of their topics, a quota of one of their users, or a default quota. A cluster without
 topics of others is taken for the run's own, so a default quota is allowed there.
+
+A topic is known by its id, because another client may delete it and create one with the same name. Before Kafka 2.8
+all ids are zero, so the name decides.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ class Ownership:
     """The entries that one `ExternalBroker` has created."""
 
     def __init__(self) -> None:
-        self.topics: list[str] = []  # `reset` deletes them
+        self.topics: dict[str, bytes | None] = {}  # their ids, None until seen; `reset` deletes them
         self.left_behind: list[str] = []  # a line for each created ACL, quota and user
         self._entries: set[tuple[str, str]] = set()  # all but the topics, by type and name
 
@@ -51,13 +54,20 @@ class Ownership:
 
     def keep_topics(self, is_kept: Callable[[str], bool]) -> None:
         """Forget all other topics. One that comes again after its deletion may be somebody else's."""
-        self.topics = list(filter(is_kept, self.topics))
+        self.topics = {name: topic_id for name, topic_id in self.topics.items() if is_kept(name)}
+
+    def compare_topic(self, name: str, topic_id: bytes | None) -> None:
+        """Note the first id of an own topic, and forget the topic once it has another, or is gone (None)."""
+        if self.topics[name] is None:
+            self.topics[name] = topic_id
+        elif self.topics[name] != topic_id:
+            del self.topics[name]
 
     def add(self, changes: Iterable[Change], existing: Existing) -> None:
         """Note the entries that these changes have created."""
         for change in (each for each in changes if _creates(each, existing)):
             if change.type == "topic":
-                self.topics.append(change.name)
+                self.topics[change.name] = None
             else:
                 self._entries.add((change.type, change.name))
             if change.type in _REPORTED:

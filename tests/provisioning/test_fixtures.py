@@ -101,6 +101,26 @@ def test_what_another_kafka_had_before_the_run_changes_only_with_the_option(file
             assert (["new", "orders"], []) == (external.topics(), external.left_behind())
 
 
+@pytest.mark.parametrize("by_file", [True, False])
+@pytest.mark.parametrize("applies_again", [True, False])
+def test_a_topic_that_another_client_has_recreated_is_neither_altered_nor_reset(file, by_file, applies_again):
+    with Broker() as staging, ExternalBroker(staging.bootstrap_servers) as external:
+        external.create_topic("ours")
+        file.write_text("topics: [{name: orders}]")
+        external.apply(file) if by_file else external.create_topic("orders")
+        staging.delete_topic("orders")
+        staging.produce("orders", "theirs")
+
+        if applies_again:
+            file.write_text("topics: [{name: orders, partitions: 3}]")
+            with pytest.raises(ValueError, match="alter topic orders: partitions=3"):
+                external.apply(file)
+        external.reset()
+
+        assert ["orders"] == staging.topics()
+        assert [b"theirs"] == [record.value for record in staging.records("orders")]
+
+
 RESTRICTIONS = """\
 topics: [{name: new}]
 users: [{name: tester, password_env: PASSWORD}]
