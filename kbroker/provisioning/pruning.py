@@ -183,9 +183,9 @@ def unlisted_acls(
 
 
 def may_be_another_teams(wanted: Definitions, acl: Acl) -> bool:
-    """Tell whether an ACL is on a name outside the prefixes, and for a principal that is not one of the file's users."""
+    """Tell whether an ACL is outside the prefixes, and for a principal that is not one of the file's users."""
     name = acl.principal.partition(":")[2]
-    if not wanted.prefixes or foreign_name(wanted, acl) is None or wanted.claims(name):
+    if not wanted.prefixes or claims(wanted, acl) or wanted.claims(name):
         return False
     return all(user.name != name for user in wanted.users)
 

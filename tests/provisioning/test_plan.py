@@ -149,6 +149,16 @@ def test_no_warning_advises_removing_another_teams_acl_from_a_reader_that_the_fi
     assert [] == planned(present, acls=PAYS[:1], principals=("User:shop.*",)).warnings
 
 
+@pytest.mark.parametrize("resource", [("CLUSTER",), ("TOPIC", "*")])
+def test_no_warning_advises_removing_a_shared_logins_right_on_the_cluster_or_on_all_topics(resource):
+    on_prefix = allow("DESCRIBE", "TOPIC", "shop.", user="drift", prefixed=True)
+    present = Definitions(acls=[on_prefix, allow("DESCRIBE", *resource, user="drift")])
+
+    [warning] = planned(present, acls=[on_prefix]).warnings
+
+    assert ("may be another team's" in warning, "acl remove" in warning) == (True, False)
+
+
 def test_a_right_that_a_wider_acl_keeps_is_not_lost():
     wider = allow("ALL", "TOPIC", "shop.", user="pay.x", prefixed=True)
 
