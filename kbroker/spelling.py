@@ -40,6 +40,8 @@ def may_propose(typed: str, name: str) -> bool:
     """Tell whether a similar name may be a hint: it deletes nothing, or what was typed is a slip for it."""
     if not (re.match(_DELETING_FLAG, name) or re.match(_DELETING_CONFIG, name)):
         return True
+    if typed.lower().startswith("--no"):  # --no-prune asks for the opposite of --prune
+        return False
     typed, name = (re.sub(r"[\W_]", "", each.lower()) for each in (typed, name))
     return (
         abs(len(typed) - len(name)) <= SLIP_CHARACTERS_MAX and _distance(typed, name) <= SLIP_CHARACTERS_MAX

@@ -10,6 +10,7 @@ import pytest
         (["apply", "f", "--prefix"], "No such option", "--prune"),
         (["apply", "f", "--allow-create"], "No such option", "--allow-delete"),
         (["apply", "f", "--purne"], "--prune", "--allow-delete"),
+        (["apply", "f", "--no-prune"], "No such option", "'--prune"),
         (["config", "get", "broker", "0", "log.retention.days"], "has them all", "did you mean"),
         (["config", "set", "broker", "default", "a=b"], '"" names the default of all brokers', "--unset"),
     ],
