@@ -23,8 +23,8 @@ def test_a_verb_takes_each_option_by_each_of_its_names(verb):
         for name in (option, short)
         if of == verb and name and option not in ("--help", "--version")
     ]
-    # --help comes before any work, and after every name was looked up
-    assert "Usage: " in Commands()(f"{verb} {' '.join(given)} --help")
+    # --help comes before any work, and after every name was looked up. It must precede --json-schema.
+    assert "Usage: " in Commands()(f"{verb} --help {' '.join(given)}")
 
 
 def test_the_version_is_printed():
