@@ -34,7 +34,8 @@ def options(run: Commands, verb: str = "") -> Iterator[tuple[str, str, str, str]
     _, _, verbs = text.partition("\nCommands:\n")
     for name in VERB.findall(verbs):
         yield from options(run, f"{verb} {name}".strip())
-    for short, option, value in OPTION.findall(text.partition("\nCommands:\n")[0]):
+    listed = text.partition("\nOptions:\n")[2].partition("\nCommands:\n")[0]
+    for short, option, value in OPTION.findall(listed):
         yield verb, option, short, "VALUE" if value else ""
 
 
