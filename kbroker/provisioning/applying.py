@@ -85,8 +85,12 @@ async def validate(cluster: Cluster, step: Step, changes: Sequence[Change]) -> l
 
 async def apply(
     cluster: Cluster, step: Step, changes: Sequence[Change], state: State, passwords: Mapping[str, str]
-) -> None:
-    """Make changes of one kind. Each request is sent only after all before it have succeeded. Raises Denied."""
+) -> set[str]:
+    """Make changes of one kind, and return the topics that existed already. Raises Denied.
+
+    Each request is sent only after all before it have succeeded.
+    """
+    existing: set[str] = set()
     if isinstance(changes[0].entry, Acl):
         with _naming_denial(changes[0]):
             for some in batches([each.entry for each in changes if isinstance(each.entry, Acl)]):
@@ -100,10 +104,13 @@ async def apply(
                 await _apply_one(cluster, change, state, passwords)
     else:
         for batch in _by_partitions(changes):
-            if refusals := await cluster.retry(partial(_send, cluster, step, batch, validate_only=False)):
-                change, error = refusals[0]
-                with _naming_denial(change):
-                    raise error
+            send = partial(_send, cluster, step, batch, validate_only=False)
+            for change, error in await cluster.retry(send):
+                if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                    with _naming_denial(change):
+                        raise error
+                existing.add(change.name)
+    return existing
 
 
 @contextmanager
@@ -169,7 +176,8 @@ async def _send(
     harmless = None
     if step is Step.CREATE_TOPIC:
         response = await controller.ask(_creation(batch, validate_only), oldest=1)
-        results, harmless = {each.name: each for each in response.topics}, ErrorCode.TOPIC_ALREADY_EXISTS
+        results = {each.name: each for each in response.topics}
+        harmless = ErrorCode.TOPIC_ALREADY_EXISTS if validate_only else None
     elif step is Step.ADD_PARTITIONS:
         results = {each.name: each for each in (await controller.ask(_growth(batch, validate_only))).results}
         harmless = None if validate_only else ErrorCode.INVALID_PARTITIONS

@@ -266,16 +266,19 @@ class Provisioner:
 
     async def _send(self, changes: Sequence[Change]) -> None:
         for step, some in _by_step(changes):
+            existing: set[str] = set()  # topics that another client may have created since the plan
             if step in _OF_REGISTRY:
                 assert self._subjects is not None
                 await self._subjects.apply(step, some)
             else:
                 try:
-                    await applying.apply(self._cluster, step, some, self._state, self._passwords.found)
+                    existing = await applying.apply(
+                        self._cluster, step, some, self._state, self._passwords.found
+                    )
                 except applying.Denied as error:
                     right = rights.right_for(error.change, error.code)
                     raise ClientError(self._denial(error.change, [right])) from None
-            self.made += some
+            self.made += [change for change in some if change.name not in existing]
 
     async def _await_none(self, is_due: Callable[[Change], bool]) -> Plan:
         """Return a new plan, once it has no change that should have been made."""

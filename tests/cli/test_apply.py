@@ -280,8 +280,7 @@ def test_a_change_without_effect_is_a_failure_and_nothing_is_deleted_after_it(
     apply = applying.apply
 
     async def swallowing(cluster, step, *rest):
-        if step.deletes:
-            await apply(cluster, step, *rest)
+        return await apply(cluster, step, *rest) if step.deletes else set()
 
     monkeypatch.setattr(applying, "apply", swallowing)
     monkeypatch.setattr(provisioner, "SETTLE_SECONDS", 0)
@@ -325,8 +324,9 @@ def test_an_empty_topic_that_gets_records_during_the_other_changes_stays(applied
     apply = applying.apply
 
     async def producing(*arguments):
-        await apply(*arguments)
+        existing = await apply(*arguments)
         broker.produce(f"{shop}old", "a")
+        return existing
 
     monkeypatch.setattr(applying, "apply", producing)
 

@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from kbroker.cli import main
+from kbroker.provisioning import applying
 from kbroker.testing import Broker, Cluster, ExternalBroker, FaultyBroker, KafkaError
 from tests.support.acls import AUTHORIZER
 
@@ -115,6 +116,23 @@ def test_a_topic_that_another_client_has_recreated_is_neither_altered_nor_reset(
             file.write_text("topics: [{name: orders, partitions: 3}]")
             with pytest.raises(ValueError, match="alter topic orders: partitions=3"):
                 external.apply(file)
+        external.reset()
+
+        assert ["orders"] == staging.topics()
+        assert [b"theirs"] == [record.value for record in staging.records("orders")]
+
+
+def test_a_topic_that_another_client_creates_after_the_plan_is_not_reset(file, monkeypatch):
+    with Broker() as staging, ExternalBroker(staging.bootstrap_servers) as external:
+        apply = applying.apply
+
+        async def after_another_client(*arguments):
+            staging.produce("orders", "theirs")
+            return await apply(*arguments)
+
+        monkeypatch.setattr(applying, "apply", after_another_client)
+        file.write_text("topics: [{name: orders}, {name: ours}]")
+        external.apply(file)
         external.reset()
 
         assert ["orders"] == staging.topics()
