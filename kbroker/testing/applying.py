@@ -124,15 +124,15 @@ async def _read_existing(cluster: Cluster, plan: Plan) -> Existing:
     return Existing(topics, await _groups_in_use(cluster, plan), users)
 
 
-async def _groups_in_use(cluster: Cluster, plan: Plan) -> set[str]:
-    """Return those groups of a plan that exist or have configs."""
+async def _groups_in_use(cluster: Cluster, plan: Plan) -> dict[str, Mapping[str, str]]:
+    """Return the configs of those groups of a plan that exist or have some."""
     names = [change.name for change in plan.changes if change.type == "group"]
     if not names:
-        return set()
+        return {}
     state = await read_cluster(cluster, ["groups"], Definitions(groups=[Group(name, {}) for name in names]))
-    configured = {group.name for group in state.definitions.groups}
+    configured = {group.name: group.configs for group in state.definitions.groups}
     listed = {group.group_id for group in await list_all_groups(cluster)}
-    return (configured | listed).intersection(names)
+    return {name: configured.get(name, {}) for name in names if name in configured or name in listed}
 
 
 class _InsideCluster(Cluster):

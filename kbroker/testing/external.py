@@ -265,6 +265,7 @@ class ExternalBroker(Contents):
             resources=[admin.altered(admin.GROUP, group, config.items())]
         )
         raise_if_refused(self._ask_controller(request, ALTER_CONFIGS).responses[0])
+        self._created.note_group_configs(group, config)
 
     def reset(self) -> None:
         """Delete every topic that was created through this object; others stay."""

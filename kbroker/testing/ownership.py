@@ -5,12 +5,12 @@ what others have: a DENY ACL on one of their topics, a quota of one of their use
 topics of others is taken for the run's own, so a default quota is allowed there.
 
 A topic is known by its id, because another client may delete it and create one with the same name. Before Kafka 2.8
-all ids are zero, so the name decides.
+all ids are zero, so the name decides. A group has no id: it is the run's while it has the configs that the run gave it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ class Existing(NamedTuple):
     """The names that a cluster has before a plan is applied, as far as the plan concerns them."""
 
     topics: Collection[str]
-    groups: Collection[str]  # that exist or have configs
+    groups: Mapping[str, Mapping[str, str]]  # those that exist or have configs, with their configs
     users: Collection[str]
 
 
@@ -36,12 +36,14 @@ class Ownership:
     def __init__(self) -> None:
         self.topics: dict[str, bytes | None] = {}  # their ids, None until seen; `reset` deletes them
         self.left_behind: list[str] = []  # a line for each created ACL, quota and user
-        self._entries: set[tuple[str, str]] = set()  # all but the topics, by type and name
+        self._entries: set[tuple[str, str]] = set()  # all but the topics and groups, by type and name
+        self._groups: dict[str, dict[str, str]] = {}  # with the configs that the run has set
 
     def foreign(self, changes: Collection[Change], existing: Existing) -> list[Change]:
         """Return the changes that alter or restrict what the run has not created."""
         new = {(each.type, each.name) for each in changes if _creates(each, existing)}
         own = new | self._entries | {("topic", name) for name in self.topics}
+        own |= {("group", name) for name, each in self._groups.items() if each == existing.groups.get(name)}
         own_users = {name for kind, name in own if kind == "user"}
         of_others = existing._replace(
             topics=set(existing.topics).difference(self.topics), users=set(existing.users) - own_users
@@ -65,13 +67,27 @@ class Ownership:
 
     def add(self, changes: Iterable[Change], existing: Existing) -> None:
         """Note the entries that these changes have created."""
-        for change in (each for each in changes if _creates(each, existing)):
-            if change.type == "topic":
-                self.topics[change.name] = None
-            else:
-                self._entries.add((change.type, change.name))
-            if change.type in _REPORTED:
-                self.left_behind.append(str(change).partition(" ")[2])  # without the verb
+        for change in changes:
+            if _creates(change, existing):
+                self._add_created(change)
+            if change.type == "group":
+                self.note_group_configs(change.name, change.values)
+
+    def _add_created(self, change: Change) -> None:
+        if change.type == "topic":
+            self.topics[change.name] = None
+        elif change.type == "group":
+            self._groups[change.name] = {}
+        else:
+            self._entries.add((change.type, change.name))
+        if change.type in _REPORTED:
+            self.left_behind.append(str(change).partition(" ")[2])  # without the verb
+
+    def note_group_configs(self, name: str, values: Mapping[str, str | None]) -> None:
+        """Note the configs that the run has set, or unset by None, if the group is its own."""
+        if name in self._groups:
+            merged = {**self._groups[name], **values}
+            self._groups[name] = {key: value for key, value in merged.items() if value is not None}
 
 
 def _creates(change: Change, existing: Existing) -> bool:

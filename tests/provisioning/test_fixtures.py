@@ -72,6 +72,7 @@ def test_a_later_file_changes_what_the_run_has_created_and_configs_take_units(ka
     assert [2, 2] == [kafka.produce(name, "one", partition=2)[0].partition for name in ("orders", "refunds")]
 
 
+LOCK = "share.record.lock.duration.ms"
 SHARED = """\
 topics: [{name: orders, partitions: 2}]
 groups: [{name: jobs, configs: {share.auto.offset.reset: earliest}}]
@@ -137,6 +138,22 @@ def test_a_topic_that_another_client_creates_after_the_plan_is_not_reset(file, m
 
         assert ["orders"] == staging.topics()
         assert [b"theirs"] == [record.value for record in staging.records("orders")]
+
+
+def test_a_group_is_the_runs_until_another_client_changes_its_configs(file):
+    def apply(lock_duration):
+        file.write_text(f"groups: [{{name: jobs, configs: {{{LOCK}: {lock_duration}}}}}]")
+        external.apply(file)
+
+    with Broker() as staging, ExternalBroker(staging.bootstrap_servers) as external:
+        apply("20s")
+        apply("21s")
+        external.configure_group("jobs", {LOCK: "22s", RESET: "earliest"})
+        apply("23s")
+        staging.configure_group("jobs", {LOCK: "24s"})
+
+        with pytest.raises(ValueError, match=rf"alter group jobs: {LOCK}=25000 \(was {LOCK}=24000\)"):
+            apply("25s")
 
 
 RESTRICTIONS = """\
