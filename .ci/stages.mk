@@ -72,7 +72,7 @@ slow-unit: slow-storage slow-released slow-others
 
 # The two largest folders go where a lane has time. The first needs no real clock, so it runs beside the builds.
 slow-storage slow-released:
-	@$(MAKE) unit SHORT=yes MARKED=slow UNIT_TESTS="tests/$(@:slow-%=%) --slow-files"
+	@$(MAKE) unit SHORT=yes MARKED=slow UNIT_TESTS="tests/$(@:slow-%=%) --slow-files" UNIT_SPREAD="$(SPREAD)"
 
 slow-others:
 	@$(MAKE) unit SHORT=yes MARKED=slow UNIT_TESTS="$(UNIT_TESTS) --ignore=tests/storage --ignore=tests/released --slow-files"
@@ -88,7 +88,7 @@ aimed-others:
 	@$(MAKE) aimed SIM_TESTS="tests/sim $(addprefix --ignore=,$(SIM_RULES))" SPREAD=
 
 more-seeds:
-	@$(MAKE) seeds SEEDS=10
+	@$(MAKE) seeds SEEDS=12 SEED_OPTIONS="--seconds 4"
 	@$(MAKE) seeds SEEDS=16 SEED_OPTIONS=--tiering
 
 many-power-cuts:
@@ -111,7 +111,7 @@ spec: $(DEV_STAMP)
 	$(BIN)/python -m tests.sim.spec
 
 tenth:
-	@$(MAKE) unit UNIT_TESTS="$(TENTH)"
+	@$(MAKE) unit UNIT_TESTS="$(TENTH)" UNIT_SPREAD="$(SPREAD)"
 
 cluster:
 	@$(MAKE) compat PEER=cluster

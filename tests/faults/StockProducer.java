@@ -12,7 +12,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
  * <p>Arguments: TOPIC PARTITIONS SERVERS [PROPERTIES_FILE]
  */
 public class StockProducer {
-    private static final long PAUSE_MS = "yes".equals(System.getenv("SHORT")) ? 30 : 10;
+    private static final long PAUSE_MS = "yes".equals(System.getenv("SHORT")) ? 40 : 10;
     private static final PrintStream EVENTS = System.out;
     private static volatile boolean isStopped;
 

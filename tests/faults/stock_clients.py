@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 
 # Between two records of a partition. Brokers spend most of a test's CPU time on these requests, so CI sends fewer.
-PAUSE_MS = 30 if os.environ.get("SHORT") == "yes" else 10
+PAUSE_MS = 40 if os.environ.get("SHORT") == "yes" else 10
 FLUSH_SECONDS = 80
 # Segments of the smallest size roll every few seconds.
 PADDING = [("padding", bytes(100 * PAUSE_MS))]

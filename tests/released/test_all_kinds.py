@@ -14,6 +14,7 @@ from tests.released.newer_contents import TRANSACTION, checked, coordinator_of, 
 from tests.released.served import Served
 from tests.released.test_data import assert_same, repeat_last_batches, write_more
 from tests.released.test_three_brokers import Leaders, opened, write_as
+from tests.support.long import long_except
 
 pytestmark = pytest.mark.slow
 
@@ -39,8 +40,11 @@ def test_a_released_broker_has_every_kind_of_state_and_goes_on_with_it(end, vers
         go_on(expected, [wire])
 
 
-@pytest.mark.parametrize(("version", "commit"), RELEASES)
-@pytest.mark.parametrize("end", ["clean", "killed"])
+# CI opens a killed cluster of each format, and a stopped one of the newest.
+CLUSTERS = [(end, *release) for end in ("killed", "clean") for release in RELEASES]
+
+
+@pytest.mark.parametrize(("end", "version", "commit"), long_except(CLUSTERS, *CLUSTERS[:3], CLUSTERS[-1]))
 def test_a_released_cluster_has_every_kind_of_state_and_goes_on_with_it(end, version, commit, tmp_path):
     data, expected = archives.unpack(f"{version}/cluster-{commit}-{end}", tmp_path)
     logins = expected.pop("logins")

@@ -17,6 +17,7 @@ from tests.sim.cluster import SimCluster
 from tests.sim.replicated import create, refusal, replica, stored, until_in_sync
 from tests.sim.tiered import archive_of, archived
 from tests.sim.world.bucket import URL
+from tests.support.long import long_except
 
 pytestmark = pytest.mark.slow
 
@@ -98,7 +99,7 @@ def test_a_disk_with_room_asks_for_no_backup_and_keeps_its_segments():
         assert (19, 0) == (archive_of(sim).end, replica(sim[0]).log.start)
 
 
-@pytest.mark.parametrize("size, small", [(1, [0]), (3, [2]), (3, [0, 1, 2])])
+@pytest.mark.parametrize("size, small", long_except([(1, [0]), (3, [2]), (3, [0, 1, 2])], (1, [0]), (3, [2])))
 def test_a_disk_fills_while_the_bucket_is_down_and_frees_itself_afterwards(size, small):
     with small_disks(size, small) as sim:
         sim.store.faults["down"] = 1
