@@ -321,7 +321,17 @@ def agrees(question: str) -> bool:
     """Ask on stderr, and tell whether the answer is yes."""
     with awaiting_input():
         click.echo(f"{printable(question)} [y/N]: ", nl=False, err=True)
+        _wait_for_a_typed_line()
         return sys.stdin.readline().strip().lower() in ("y", "yes")
+
+
+def _wait_for_a_typed_line() -> None:
+    """Wait in steps: a signal that arrives just before a blocking read is handled only when that read returns."""
+    from select import select
+
+    with suppress(OSError, ValueError):  # an embedding program's stdin may have no descriptor
+        while os.isatty(sys.stdin.fileno()) and not select([sys.stdin], [], [], 0.2)[0]:
+            pass
 
 
 def ask_password(question: str, **options: Any) -> str:
