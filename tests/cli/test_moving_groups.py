@@ -91,4 +91,5 @@ def test_a_cluster_that_cannot_list_configured_groups_gives_those_that_exist(cli
 def test_a_user_who_may_not_read_the_configs_of_groups_is_warned(cli):
     done = cli("export", "--without=acls", "--without=quotas", "--without=users")
 
-    assert "may lack configs of groups: this user is denied" in done.err
+    assert "may lack configs of groups: this login is denied" in done.err
+    assert "`kbroker acl allow User:ANONYMOUS describe-configs --cluster`" in done.err

@@ -47,8 +47,7 @@ listners               listeners
 advertise.listeners    advertised.listeners
 adversited.listeners   advertised.listeners
 logs.dirs              log.dirs
-log.retention.days     log.retention.ms
-retention.hours        log.retention.hours
+log.retention.hour     log.retention.hours
 offset.topic.replication.factor    offsets.topic.replication.factor
 enable.auto.create.topics          auto.create.topics.enable
 sokcet.request.max.bytes           socket.request.max.bytes
@@ -101,6 +100,14 @@ def test_a_file_of_another_kind_is_refused_by_its_first_lines(start):
     first, *others = str(refused.value).split("\n  ")
 
     assert ("at least 20 options are wrong:", 20) == (first, len(others))
+
+
+@pytest.mark.parametrize("name", ["log.retention.days", "retention.hours"])
+def test_an_option_that_deletes_is_proposed_only_for_a_slip_of_the_keys(start, name):
+    with pytest.raises(StartError, match=f"{name} is no option") as refused:
+        start(f"{name}=7\n")
+
+    assert "did you mean" not in str(refused.value)
 
 
 def test_all_that_is_wrong_in_a_file_is_told_at_once(start):
