@@ -30,9 +30,8 @@ class Reader:
         self.session = []  # commands whose effect on the shell lasts
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(OF_THIS_RUN)}
         own = {"ARGS": "--port 0", "XDG_DATA_HOME": str(home / ".local/share"), "TMPDIR": str(home)}
-        own["PIP_NO_COMPILE"] = (
-            "0"  # which means --no-compile: the reader imports a small part of these packages
-        )
+        # 0 means --no-compile. The reader imports a small part of these packages.
+        own["PIP_NO_COMPILE"] = "0"
         self.environment = inherited | own
 
     @contextmanager
