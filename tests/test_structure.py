@@ -199,8 +199,8 @@ KEPT_OUT = (
 def test_a_start_leaves_heavy_packages_out(tmp_path):
     """In a process of its own: a broker that serves, and then looks at what it has loaded."""
     code = (
-        "import os, signal, sys\n"
-        f"absent = [name for name in {KEPT_OUT!r} if name not in sys.modules]\n"  # Python 3.15 loads pathlib itself
+        "import logging, os, signal, sys\n"  # on Python 3.15, logging loads pathlib
+        f"absent = [name for name in {KEPT_OUT!r} if name not in sys.modules]\n"
         "from kbroker.cli import main\n"
         "import kbroker.cli.start as start\n"
         "def look(serving):\n"
