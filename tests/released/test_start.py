@@ -21,6 +21,7 @@ pytestmark = pytest.mark.slow
 
 # What stands in a server.properties for configs that have no default, where nothing is no value.
 VALUES = {
+    "kbroker.stop.timeout.ms": "50000",
     "inter.broker.listener.name": "PLAINTEXT",
     "kbroker.admin.port": "0",
     "kbroker.default.replication.factor.max": "3",
