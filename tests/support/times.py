@@ -1,7 +1,7 @@
 """A pytest plug-in that keeps the elapsed time and the CPU time of each test file, for `tools/stages.py`.
 
 On a loaded machine, elapsed time does not show which file uses the CPU. Child processes count too. Outside Linux they
-count only when they have ended, so a broker that several files share counts for the last. Containers do not count.
+count only when they have ended, so a broker that several files share counts for the last.
 """
 
 from __future__ import annotations
