@@ -7,6 +7,7 @@ import math
 from collections.abc import Iterator
 from typing import Any
 
+from kbroker import nesting
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
 from kbroker.schemas.limits import NESTING_MAX, TEXT_CHARACTERS_MAX
 from kbroker.schemas.numbers import ExactFloat
@@ -47,7 +48,7 @@ def write(value: Any, *, sort_keys: bool = False, is_exact: bool = False) -> str
 
 def has_exact_number(value: Any) -> bool:
     """Tell whether a value has a number that no float has."""
-    return any(isinstance(each, ExactFloat) for level in _levels(value) for each in level)
+    return any(isinstance(each, ExactFloat) for level in nesting.levels(value) for each in level)
 
 
 def _exactly_written(value: Any, sort_keys: bool) -> str:
@@ -68,19 +69,8 @@ def _scalar(value: Any) -> str:
 
 
 def check_nesting(value: Any) -> None:
-    for depth, level in enumerate(_levels(value)):
-        if depth == NESTING_MAX and any(isinstance(each, dict | list) for each in level):
-            raise too_deep()
-
-
-def _levels(value: Any) -> Iterator[list[Any]]:
-    level = [value]
-    while level:
-        yield level
-        containers = [each for each in level if isinstance(each, dict | list)]
-        level = [
-            inner for each in containers for inner in (each.values() if isinstance(each, dict) else each)
-        ]
+    if nesting.is_value_deeper(value, NESTING_MAX):
+        raise too_deep()
 
 
 def too_deep() -> SchemaTooLarge:

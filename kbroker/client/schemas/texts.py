@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import difflib
-import re
-from itertools import accumulate, takewhile
+from itertools import takewhile
 from typing import NamedTuple
 
 import msgspec
 
+from kbroker import nesting
 from kbroker.client.schemas.registry import Stored
 from kbroker.schemas.model import PROTOBUF
 
@@ -17,8 +17,6 @@ DEPTH_MAX = 40
 # Comparing takes quadratic time and more. If more lines lie between the first change and the last, all count as changed.
 COMPARED_LINES_MAX = 3000
 CONTEXT_LINES = 3
-
-_STRING_OR_BRACKET = re.compile(r'"(?:[^"\\]++|\\.)*+"?|([\[\]{}])')
 
 
 class Line(NamedTuple):
@@ -30,13 +28,11 @@ class Line(NamedTuple):
 
 def readable(stored: Stored) -> str:
     """Return a schema's text with one field in a line: registries keep JSON without white space."""
-    if stored.type != PROTOBUF:
-        brackets = filter(None, _STRING_OR_BRACKET.findall(stored.schema))
-        if max(accumulate(1 if each in "[{" else -1 for each in brackets), default=0) <= DEPTH_MAX:
-            try:
-                return msgspec.json.format(stored.schema.encode(), indent=2).decode()
-            except (msgspec.DecodeError, UnicodeError):
-                pass
+    if stored.type != PROTOBUF and not nesting.is_text_deeper(stored.schema, DEPTH_MAX):
+        try:
+            return msgspec.json.format(stored.schema.encode(), indent=2).decode()
+        except (msgspec.DecodeError, UnicodeError):
+            pass
     return stored.schema.rstrip()
 
 
