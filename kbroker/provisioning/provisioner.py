@@ -41,7 +41,7 @@ from kbroker.provisioning.plan import Choices, make_plan
 from kbroker.provisioning.reading import read_cluster, undescribable, why_hidden
 from kbroker.provisioning.state import Login, State
 from kbroker.provisioning.subjects import Subjects
-from kbroker.security.acls import Acl, Operation, Resource
+from kbroker.security.acls import Acl
 from kbroker.sizes import counted
 
 # A broker may learn of a change later than the controller. After this time a difference counts as lasting.
@@ -197,12 +197,9 @@ class Provisioner:
         new = [change.name for change, _ in denied if change.step is Step.CREATE_TOPIC]
         hidden = await undescribable(self._cluster, new)
         if not is_preview and denied:
-            operations = Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS
-            to_see = [rights.Right(each, Resource.TOPIC, name) for name in hidden for each in operations]
+            missing = [*(right for _, right in denied), *rights.to_describe(hidden)]
             first = denied[0][0]
-            raise WrongDefinition(
-                self._denial(first, [*(right for _, right in denied), *to_see]), label_of(first.entry)
-            )
+            raise WrongDefinition(self._denial(first, missing), label_of(first.entry))
         if unseen := {(Step.CREATE_TOPIC, name) for name in hidden}:
             plan.changes[:] = [each for each in plan.changes if (each.step, each.name) not in unseen]
             why = why_hidden(self._cluster, self._wanted, hidden)

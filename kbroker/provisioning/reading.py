@@ -21,7 +21,7 @@ from kbroker.protocol.messages.quotas import DescribeClientQuotasRequest
 from kbroker.provisioning.changes import some_names
 from kbroker.provisioning.definitions import Definitions, Group, Quota, Topic, User
 from kbroker.provisioning.logins import principal_of
-from kbroker.provisioning.rights import DENIALS, Right, advice_for
+from kbroker.provisioning.rights import DENIALS, Right, advice_for, to_describe
 from kbroker.provisioning.state import State
 from kbroker.security.acls import Acl, AclFilter, Operation, Resource
 
@@ -99,10 +99,8 @@ async def undescribable(cluster: Cluster, names: Sequence[str]) -> list[str]:
 
 def why_hidden(cluster: Cluster, only: Definitions, names: Sequence[str]) -> str:
     """Return the cause and the fix for topics that this login may not describe."""
-    operations = Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS
-    rights = [Right(operation, Resource.TOPIC, name) for name in names for operation in operations]
     return (
-        f"this login may not describe {some_names(names)}: {_advice(cluster, only, rights)}, "
+        f"this login may not describe {some_names(names)}: {_advice(cluster, only, to_describe(names))}, "
         "and remove any DENY that hides them"
     )
 

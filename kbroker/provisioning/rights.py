@@ -33,6 +33,12 @@ class Right(NamedTuple):
     name: str = ""
 
 
+def to_describe(topics: Sequence[str]) -> list[Right]:
+    """Return the rights with which a login sees these topics and their configs."""
+    operations = Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS
+    return [Right(operation, Resource.TOPIC, name) for name in topics for operation in operations]
+
+
 def right_for(change: Change, denial: ErrorCode) -> Right:
     """Return the right that is missing if brokers deny a change with this code."""
     if change.step in _ON_ENTRY and denial is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
