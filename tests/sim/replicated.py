@@ -2,6 +2,9 @@
 
 import pytest
 
+from kbroker.cluster.commands import AlterConfigs, ConfigChange, NewReplicas, Reassign
+from kbroker.config import ResourceType
+from kbroker.config.alter import SET, ConfigOp
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import build_batch, record
 from tests.sim.client import records_in
@@ -59,3 +62,17 @@ def place(sim, topic, replicas):
         sim.wait(sim.client.elect_preferred(topic, 0))
     sim.run(0.5)
     sim.client.forget_routes()
+
+
+def write(sim, *values, **how):
+    return sim.wait(sim.client.produce("t", 0, *values, **how))
+
+
+def move(sim, *replicas):
+    sim.propose(sim[0], Reassign([NewReplicas(sim[0].state.topics["t"].id, 0, replicas)]))
+
+
+def set_for_brokers(sim, name, value):
+    sim.propose(
+        sim[0], AlterConfigs([ConfigChange(ResourceType.BROKER, "", [ConfigOp(name, SET, str(value))])])
+    )

@@ -15,7 +15,7 @@ from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from tests.sim.checks.holders import HolderCheck, places_of
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.cluster import SimCluster
-from tests.sim.test_transactions import place
+from tests.sim.replicated import place
 
 JOIN = {"rebalance_timeout_ms": 60_000, "subscribed_topic_names": ["t"], "topic_partitions": []}
 

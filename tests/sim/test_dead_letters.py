@@ -15,9 +15,9 @@ from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.own import DescribeDeadLettersRequest
 from kbroker.share.dead_letters import copier
 from tests.sim.cluster import SimCluster
+from tests.sim.replicated import place
 from tests.sim.runs.sharers import GROUP
-from tests.sim.test_share_groups import OPTIONS, TP, Scene
-from tests.sim.test_transactions import place
+from tests.sim.share_scene import OPTIONS, TP, Scene
 from tests.support.long import long_except
 from tests.support.raw_share import ACCEPT, REJECT, TAKES_LETTERS, configure_request, letters_to
 

@@ -15,8 +15,8 @@ from kbroker.retention import feedback, survey
 from kbroker.storage.segments.segment import Segment
 from tests.sim.backups import saved
 from tests.sim.cluster import SimCluster
+from tests.sim.replicated import create, replica, set_for_brokers, until_in_sync, view, write
 from tests.sim.runs.retention import run_seed
-from tests.sim.test_replication import create, replica, set_for_brokers, until_in_sync, view, write
 from tests.sim.world.bucket import URL
 from tests.support.long import long_except
 

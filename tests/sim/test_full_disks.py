@@ -10,7 +10,7 @@ import pytest
 
 from kbroker.errors import KafkaError
 from tests.sim.cluster import SimCluster
-from tests.sim.test_replication import create, replica, stored, until_in_sync, write
+from tests.sim.replicated import create, replica, stored, until_in_sync, write
 
 MIB = 1 << 20
 LARGE = bytes(400_000)

@@ -10,7 +10,7 @@ import pytest
 from kbroker.errors import KafkaError
 from kbroker.replication import refused_batches
 from kbroker.storage.derived.producers import SEQUENCES
-from tests.sim.test_replication import create, numbered, stored, until_in_sync
+from tests.sim.replicated import create, numbered, stored, until_in_sync
 
 STORAGE, REPLICAS, GAP = "KAFKA_STORAGE_ERROR", "NOT_ENOUGH_REPLICAS", "OUT_OF_ORDER_SEQUENCE_NUMBER"
 

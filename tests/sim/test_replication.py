@@ -8,9 +8,7 @@ from itertools import count
 
 import pytest
 
-from kbroker.cluster.commands import AlterConfigs, ConfigChange, ElectLeaders, NewReplicas, Reassign
-from kbroker.config import ResourceType
-from kbroker.config.alter import SET, ConfigOp
+from kbroker.cluster.commands import ElectLeaders
 from kbroker.errors import ErrorCode
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication import frames
@@ -18,26 +16,25 @@ from kbroker.replication.leader import reviews, session
 from kbroker.storage.pacing.pacer import Pacer
 from tests.sim.client import EARLIEST, records_in
 from tests.sim.cluster import SimCluster
-from tests.sim.replicated import ALL, MB, create, numbered, refusal, replica, stored, until_in_sync, view
+from tests.sim.replicated import (
+    ALL,
+    MB,
+    create,
+    move,
+    numbered,
+    refusal,
+    replica,
+    set_for_brokers,
+    stored,
+    until_in_sync,
+    view,
+    write,
+)
 from tests.support.transactions import Writer
-
-
-def write(sim, *values, **how):
-    return sim.wait(sim.client.produce("t", 0, *values, **how))
 
 
 def syncs(broker):
     return broker.threads.pools["sync"].work
-
-
-def move(sim, *replicas):
-    sim.propose(sim[0], Reassign([NewReplicas(sim[0].state.topics["t"].id, 0, replicas)]))
-
-
-def set_for_brokers(sim, name, value):
-    sim.propose(
-        sim[0], AlterConfigs([ConfigChange(ResourceType.BROKER, "", [ConfigOp(name, SET, str(value))])])
-    )
 
 
 # -- copying

@@ -11,7 +11,7 @@ from kbroker.errors import ErrorCode as E
 from kbroker.errors import StartError
 from tests.sim.cluster import SimCluster
 from tests.sim.runs.sharers import GROUP
-from tests.sim.test_share_groups import OPTIONS, TP, Scene
+from tests.sim.share_scene import OPTIONS, TP, Scene
 from tests.support.raw_share import ACCEPT, RELEASE, configure_request
 
 FIRST_FAILS = dict.fromkeys(range(5), ACCEPT) | {0: RELEASE}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.sim.cluster import SimCluster
-from tests.sim.test_replication import create, stored, until_in_sync, write
+from tests.sim.replicated import create, stored, until_in_sync, write
 
 SEGMENT = f"t-0/{0:020}.log"
 VALUES = [b"first", b"second", b"third"]

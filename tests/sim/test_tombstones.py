@@ -11,16 +11,7 @@ from kbroker.cluster.state import ClusterState
 from kbroker.replication.leader import session
 from kbroker.replication.leader.throttles import Throttles
 from tests.sim.cluster import SimCluster
-from tests.sim.test_replication import (
-    ALL,
-    create,
-    move,
-    replica,
-    set_for_brokers,
-    stored,
-    until_in_sync,
-    write,
-)
+from tests.sim.replicated import ALL, create, move, replica, set_for_brokers, stored, until_in_sync, write
 
 ANEW = "may have missed tombstones"
 ABSENCE = "kbroker.replica.absence.max.ms"

@@ -6,7 +6,7 @@ import pytest
 
 from kbroker.errors import ErrorCode
 from tests.sim.cluster import SimCluster
-from tests.sim.test_replication import create, move, numbered, refusal, stored, until_in_sync, write
+from tests.sim.replicated import create, move, numbered, refusal, stored, until_in_sync, write
 
 RETRY = ErrorCode.NOT_ENOUGH_REPLICAS
 
