@@ -22,6 +22,7 @@ from kbroker.cli.diagnosis import probe
 from kbroker.client import cluster, connection
 from kbroker.observe import logs
 from kbroker.testing import Broker
+from tests.support.waiting import eventually
 
 LIMIT_S = 60
 
@@ -162,3 +163,20 @@ def on_terminal(process, *args):
         return seen
     finally:
         os.close(ours)
+
+
+def status_when(cli, holds):
+    return eventually(
+        lambda: cli("cluster", "status", "-o", "json", code=None).json, such_that=holds, pause_s=0.1
+    )
+
+
+def checks(done):
+    """Status and detail by check."""
+    return {row[1]: (row[0], *row[2:]) for row in done.rows}
+
+
+def failure(done):
+    """What failed, and the cure: it must be one thing."""
+    [row] = [row for row in done.rows if row[0] == "failed"]
+    return row[1:]

@@ -7,17 +7,10 @@ import pytest
 
 from kbroker.client import cluster as client
 from kbroker.testing import Broker, Cluster
-from tests.cli.conftest import LIMIT_S, on_terminal
+from tests.cli.conftest import LIMIT_S, on_terminal, status_when
 from tests.support.long import long_except
-from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
-
-
-def status_when(cli, holds):
-    return eventually(
-        lambda: cli("cluster", "status", "-o", "json", code=None).json, such_that=holds, pause_s=0.1
-    )
 
 
 def is_whole(status):

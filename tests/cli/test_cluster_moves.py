@@ -5,8 +5,7 @@ import pytest
 from kbroker.cli.cluster.waiting import Report
 from kbroker.protocol.messages.own import DescribeMovesResponse, Obstacle
 from kbroker.testing import Cluster
-from tests.cli.conftest import LIMIT_S
-from tests.cli.test_cluster import status_when
+from tests.cli.conftest import LIMIT_S, status_when
 
 WITHIN_LIMIT = ("--timeout", LIMIT_S)
 

@@ -24,22 +24,13 @@ from kbroker.client.connection import Address
 from kbroker.protocol.frames import encode_response
 from kbroker.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 from kbroker.testing import Broker, Cluster
+from tests.cli.conftest import checks, failure
+from tests.support.broker_certificates import identity_of, tls_broker
 from tests.support.peers import free_ports
 
 pytestmark = pytest.mark.slow
 
 LIMIT_S = 60
-
-
-def checks(done):
-    """Status and detail by check."""
-    return {row[1]: (row[0], *row[2:]) for row in done.rows}
-
-
-def failure(done):
-    """What failed, and the cure: it must be one thing."""
-    [row] = [row for row in done.rows if row[0] == "failed"]
-    return row[1:]
 
 
 # -- all is well
@@ -161,23 +152,6 @@ def test_an_advertised_address_that_clients_cannot_use(cli, advertised, check):
 @pytest.fixture(scope="module")
 def authority():
     return trustme.CA()
-
-
-def identity_of(authority, tmp_path, *names, **options):
-    path = tmp_path / f"{'-'.join(names)}.pem"
-    authority.issue_cert(*names, **options).private_key_and_cert_chain_pem.write_to_path(str(path))
-    return path
-
-
-@contextlib.contextmanager
-def tls_broker(keystore, **options):
-    settings = {
-        "listeners": "SSL://127.0.0.1:0",
-        "ssl.keystore.type": "PEM",
-        "ssl.keystore.location": str(keystore),
-    }
-    with Broker({**settings, **options}) as broker:
-        yield broker
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from kbroker.testing import Broker, SchemaRegistry
-from tests.cli.test_doctor import checks, failure
+from tests.cli.conftest import checks, failure
 from tests.support.console import console
 from tests.support.registry import Api, record
 from tests.support.waiting import eventually

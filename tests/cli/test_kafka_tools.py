@@ -21,7 +21,7 @@ from kbroker.model import uuid_of
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
-from tests.cli.test_doctor import identity_of, tls_broker
+from tests.support.broker_certificates import identity_of, tls_broker
 
 pytestmark = pytest.mark.slow
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 
 import pytest
@@ -17,14 +16,13 @@ from kbroker.provisioning.definitions import Definitions, Quota, Topic, User, Wr
 from kbroker.provisioning.plan import Choices, make_plan
 from kbroker.provisioning.state import State
 from kbroker.testing import Broker
+from tests.cli.moving_example import EXAMPLE
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, deny
 from tests.support.mirrors import run
 from tests.support.other_source import OtherSource
 
 pytestmark = pytest.mark.slow
 
-PAGE = (Path(__file__).parents[2] / "docs/moving.md").read_text()
-(EXAMPLE,) = re.findall(r"```json\n(.*?)```", PAGE, re.DOTALL)
 EMPTY = {"format": 1, "topics": [], "acls": [], "quotas": [], "users": []}
 OPTIONS = AUTHORIZER | {"super.users": "User:ANONYMOUS", "kbroker.audit.log": "off"}
 

@@ -6,7 +6,7 @@ from kbroker.node.takeover.metadata_log import read_metadata
 from kbroker.provisioning.definitions import WrongDefinition, encode
 from kbroker.provisioning.files import Files, Source
 from kbroker.storage.files.disk import RealDisk
-from tests.cli.test_moving import EXAMPLE
+from tests.cli.moving_example import EXAMPLE
 from tests.node.takeover.test_adopted_acls import FIRST, batch, only_hr_reads
 from tests.security.test_fuzz import ROUNDS, SEED, mutated
 from tests.support.acls import allow

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from kbroker.security.authority import Identity, new_authority
+from kbroker.testing import Broker
 
 HOSTS = ["127.0.0.1", "localhost"]
 
@@ -43,3 +45,20 @@ class BrokerCertificates:
             "ssl.truststore.type": "PEM",
             "ssl.truststore.location": str(self.truststore),
         }
+
+
+def identity_of(authority, tmp_path, *names, **options):
+    path = tmp_path / f"{'-'.join(names)}.pem"
+    authority.issue_cert(*names, **options).private_key_and_cert_chain_pem.write_to_path(str(path))
+    return path
+
+
+@contextlib.contextmanager
+def tls_broker(keystore, **options):
+    settings = {
+        "listeners": "SSL://127.0.0.1:0",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": str(keystore),
+    }
+    with Broker({**settings, **options}) as broker:
+        yield broker
