@@ -19,14 +19,12 @@ from kbroker.testing import Broker
 from tests.support import clients
 from tests.support.anchors import anchors
 from tests.support.shown_commands import PAGES
+from tests.support.tls import shake_hands, strict
 
 ROOT = Path(__file__).resolve().parent.parent
 CLIENTS = (ROOT / "docs/clients.md").read_text()
 CERTIFICATES = (ROOT / "docs/certificates.md").read_text()
 LIMIT_S = 60
-
-# A handshake in TLS 1.3 takes three turns of each side, and one to read what the client's certificate is answered with.
-TURNS_MAX = 6
 
 
 def blocks(page, heading, language):
@@ -64,34 +62,6 @@ def assert_one_test_passes(file, environment, limit_s):
 def recipe_with(text):
     (found,) = [block for block in blocks(CERTIFICATES, "With openssl", "console") if text in block]
     return found
-
-
-def strict(context):
-    """As `ssl.create_default_context` makes it from Python 3.13 on."""
-    context.verify_flags |= ssl.VERIFY_X509_STRICT
-    return context
-
-
-def shake_hands(server, client):
-    """The names of the server's and the client's certificate, as the other side sees them; SSLError where one refuses."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    served = server.wrap_bio(to_server, to_client, server_side=True)
-    asking = client.wrap_bio(to_client, to_server, server_hostname="localhost")
-    for _ in range(TURNS_MAX):
-        for side in (asking, served):
-            try:
-                side.do_handshake()
-            except ssl.SSLWantReadError:
-                continue
-    return tuple(name_of(side.getpeercert()) for side in (asking, served))
-
-
-def name_of(certificate):
-    return (
-        dict(part for parts in certificate["subject"] for part in parts)["commonName"]
-        if certificate
-        else None
-    )
 
 
 def test_the_certificate_of_a_broker_alone_is_accepted_by_strict_clients(tmp_path):

@@ -25,8 +25,7 @@ from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestP
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Cluster
 from tests.admin.conftest import LIMIT_S, OPTIONS, connect, exchange, fetch, port_of, produce, tls_options
-from tests.security import test_reloads as reloads
-from tests.support import raw_groups
+from tests.support import raw_groups, reloads
 from tests.support.broker_process import BrokerProcess
 from tests.support.inside import Broker, demote
 from tests.support.peers import Endpoint

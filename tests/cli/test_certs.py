@@ -12,7 +12,7 @@ import pytest
 from kbroker.cli.setup.store import create_authority
 from kbroker.config import Settings
 from kbroker.security.tls import build_server_context
-from tests.test_docs import shake_hands, strict
+from tests.support.tls import shake_hands, strict
 
 pytestmark = pytest.mark.slow
 

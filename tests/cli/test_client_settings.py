@@ -14,8 +14,8 @@ from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
 from kbroker.client.options import meant_by
 from kbroker.security.tls import build_server_context
-from tests.security.test_reloads import BROKER, ROOT, crl
-from tests.security.test_tls import handshake, pem
+from tests.support.reloads import BROKER, ROOT, crl
+from tests.support.tls import handshake, pem
 
 
 def made(properties=None, **flags):

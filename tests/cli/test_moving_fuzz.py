@@ -8,8 +8,8 @@ from kbroker.provisioning.files import Files, Source
 from kbroker.storage.files.disk import RealDisk
 from tests.cli.moving_example import EXAMPLE
 from tests.node.takeover.test_adopted_acls import FIRST, batch, only_hr_reads
-from tests.security.test_fuzz import ROUNDS, SEED, mutated
 from tests.support.acls import allow
+from tests.support.fuzzing import ROUNDS, SEED, mutated
 
 
 def test_an_import_file_is_refused_or_can_be_written_again():

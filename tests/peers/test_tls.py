@@ -10,9 +10,9 @@ from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.peers import dialer
 from kbroker.security import watched_tls
-from tests.security.test_reloads import MIDDLE, ROOT, Files, crl
-from tests.security.test_trust import issue as issue_by
 from tests.support.broker_certificates import BrokerCertificates
+from tests.support.reloads import MIDDLE, ROOT, Files, crl
+from tests.support.trust import issue as issue_by
 
 
 @pytest.fixture

@@ -16,8 +16,8 @@ from xxhash import xxh32_intdigest
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.compression import LZ4, decompress
-from tests.security.test_fuzz import ROUNDS, SEED, mutated
 from tests.support.clients import imported
+from tests.support.fuzzing import ROUNDS, SEED, mutated
 
 lz4_block = imported("lz4.block")
 

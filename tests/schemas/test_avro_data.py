@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from kbroker.schemas import parse
 from kbroker.schemas.data import BadData, codec_of
 from kbroker.schemas.data.codec import zigzag
-from tests.security.test_fuzz import ROUNDS, SEED, mutated
+from tests.support.fuzzing import ROUNDS, SEED, mutated
 
 
 def record(name, **fields):

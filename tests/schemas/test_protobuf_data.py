@@ -8,7 +8,7 @@ import pytest
 
 from kbroker.schemas import parse
 from kbroker.schemas.data import BadData, Encoded, Readable, codec_of
-from tests.security.test_fuzz import ROUNDS, SEED, mutated
+from tests.support.fuzzing import ROUNDS, SEED, mutated
 
 MONEY = 'syntax = "proto3"; package money; message Money { int64 cents = 1; }'
 SHOP = """

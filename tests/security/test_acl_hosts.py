@@ -9,8 +9,8 @@ import pytest
 from kbroker.security.acl_hosts import network_of, why_invalid
 from kbroker.security.acl_index import AclIndex
 from kbroker.security.acls import Operation, Resource
-from tests.security.test_fuzz import ROUNDS, SEED, mutated
 from tests.support.acls import allow, deny
+from tests.support.fuzzing import ROUNDS, SEED, mutated
 
 
 def index_of(*acls, **options):

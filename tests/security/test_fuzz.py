@@ -1,6 +1,5 @@
 """Mutated input for the parsers that run before authentication. Seeded; `make fuzz` runs many rounds from a new seed."""
 
-import os
 import random
 from contextlib import suppress
 
@@ -20,26 +19,15 @@ from kbroker.security.principals import MappingRules, subject_of
 from kbroker.security.revocation import parse_crl
 from kbroker.security.sasl.exchange import Accepted, Challenge, Refused
 from kbroker.security.sasl.jwks import parse_keys
-from tests.security import test_reloads as reloads
-from tests.security.sasl import test_passwords as passwords
-from tests.security.sasl import test_tokens as tokens
-from tests.security.test_principals import MAPPED, SUBJECTS, certificate_of
+from tests.security.sasl import passwords, tokens
+from tests.security.subjects import MAPPED, SUBJECTS, certificate_of
+from tests.support import reloads
 from tests.support.fake_net import frame
+from tests.support.fuzzing import ROUNDS, SEED, mutated
 from tests.support.identity_provider import jwks_of, token_of
 from tests.support.java_stores import KEY_PASSWORD, STORE_PASSWORD, STORES
 from tests.support.logins import SaslListener, bearer, request_bytes
 
-ROUNDS = int(os.environ.get("KBROKER_FUZZ_ROUNDS", "400"))
-SEED = int(os.environ.get("KBROKER_FUZZ_SEED", "1"))
-PIECES = [
-    b"",
-    b"\0",
-    b"\x01",
-    b"\xff\xff\xff\xff",
-    b"\x7f\xff",
-    "ü".encode(),
-    *(bytes([each]) for each in b',=."\\/([{$\n'),
-]
 VALUES = [
     None,
     True,
@@ -63,18 +51,6 @@ VALUES = [
 @pytest.fixture
 def chance():
     return random.Random(SEED)
-
-
-def mutated(chance, data):
-    """Return `data` with up to three places replaced, repeated or cut."""
-    data = bytearray(data)
-    for _ in range(chance.randrange(4)):
-        at = chance.randrange(len(data) + 1)
-        piece = chance.choice(
-            [chance.choice(PIECES), chance.randbytes(1), data[at : at + 8] * chance.randrange(50)]
-        )
-        data[at : at + chance.choice([0, 1, 1, 1, 4, len(data)])] = piece
-    return bytes(data)
 
 
 def test_scram_accepts_only_the_unchanged_messages(chance):

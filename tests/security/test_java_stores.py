@@ -16,9 +16,9 @@ from kbroker.security.principals import subject_of
 from kbroker.security.stores import read_keystore, read_truststore
 from kbroker.security.tls import build_client_context, build_server_context
 from kbroker.security.watched_tls import WatchedTls
-from tests.security.test_tls import handshake, pem, refusal
 from tests.support.java_stores import STORES, store_options
 from tests.support.storage import ManualClock
+from tests.support.tls import handshake, pem, refusal
 from tests.test_structure import run_python
 
 

@@ -5,77 +5,39 @@ from __future__ import annotations
 import socket
 import ssl
 from contextlib import suppress
-from datetime import timedelta
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.security.principals import subject_of
 from kbroker.security.tls_trials import check_options
-from kbroker.security.watched_tls import WatchedTls
 from kbroker.server.tls_listener import TlsListener
-from tests.security.test_tls import handshake, shaken
-from tests.security.test_trust import client_that_sends, issue
-from tests.server.test_tls_rotation import API_VERSIONS, LIMIT_S, NOW, Calendar, refusal
 from tests.support.inside import Broker
+from tests.support.reloads import (
+    API_VERSIONS,
+    BOB,
+    CLIENTS,
+    ISSUING,
+    LIMIT_S,
+    MIDDLE,
+    NOW,
+    ROOT,
+    STRANGER,
+    Files,
+    crl,
+    refusal,
+)
+from tests.support.tls import handshake, shaken
+from tests.support.trust import client_that_sends, issue
 
 pytestmark = pytest.mark.slow
 
-ROOT, STRANGER = issue("root", ca=True), issue("stranger", ca=True)
-MIDDLE = issue("middle", ROOT, ca=True)
-ISSUING = issue("issuing", MIDDLE, ca=True)
-BROKER = issue("broker", ROOT)
-CLIENTS = {
-    "ann": (issue("ann", ROOT),),
-    "bob": (issue("bob", ROOT),),
-    "cy": (issue("cy", ISSUING), ISSUING, MIDDLE),
-    "di": (issue("di", STRANGER),),
-}
-BOB = CLIENTS["bob"][0]
 CLUSTER = {
     "kbroker.cluster.voters": "0@localhost:9093,1@localhost:9094,2@localhost:9095",
     "kbroker.cluster.certificate.names": "broker,renewed",
 }
-
-
-def crl(ca, *revoked, hours=(-24, 240), signer=None):
-    begins, ends = (NOW + timedelta(hours=each) for each in hours)
-    entries = [
-        x509.RevokedCertificateBuilder(each.certificate.serial_number, begins).build() for each in revoked
-    ]
-    builder = x509.CertificateRevocationListBuilder(ca.certificate.subject, begins, ends, [], entries)
-    return builder.sign((signer or ca).key, hashes.SHA256()).public_bytes(Encoding.PEM).decode()
-
-
-class Files:
-    """The two stores of a listener that requires client certificates."""
-
-    def __init__(self, folder):
-        self.keystore, self.truststore = folder / "broker.pem", folder / "ca.pem"
-        self.show(BROKER)
-        self.options = {
-            "listeners": "SSL://localhost:0",
-            "ssl.client.auth": "required",
-            "ssl.keystore.type": "PEM",
-            "ssl.keystore.location": str(self.keystore),
-            "ssl.truststore.type": "PEM",
-            "ssl.truststore.location": str(self.truststore),
-        }
-
-    def show(self, *chain):
-        self.keystore.write_text(chain[0].key_pem + "".join(each.pem for each in chain))
-
-    def trust(self, *entries):
-        self.truststore.write_text("".join(getattr(each, "pem", each) for each in entries))
-
-    def watch(self, *trusted, options=None, kind=WatchedTls):
-        self.trust(*trusted)
-        return kind(Settings(self.options | (options or {})), "SSL", Calendar())
 
 
 @pytest.fixture

@@ -9,12 +9,13 @@ from dataclasses import replace
 import pytest
 import trustme
 
-from kbroker.config import Settings, TlsOptions
+from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.security.certificates import validity
 from kbroker.security.java_stores import encrypt_key
 from kbroker.security.stores import read_keystore
 from kbroker.security.tls import build_client_context, build_server_context, openssl_suite
+from tests.support.tls import NOTHING_SET, handshake, pem, refusal
 
 
 @pytest.fixture(scope="module")
@@ -41,29 +42,6 @@ def truststore(authority, tmp_path):
     return str(path)
 
 
-NOTHING_SET = TlsOptions(
-    client_auth="none",
-    enabled_protocols=("TLSv1.2", "TLSv1.3"),
-    cipher_suites=(),
-    keystore_type="JKS",
-    keystore_location=None,
-    truststore_type="JKS",
-    truststore_location=None,
-    truststore_certificates=None,
-    keystore_password=None,
-    keystore_key=None,
-    keystore_certificate_chain=None,
-    key_password=None,
-    truststore_password=None,
-)
-
-
-def pem(keystore, **options):
-    return replace(
-        NOTHING_SET, keystore_type="PEM", keystore_location=keystore, truststore_type="PEM", **options
-    )
-
-
 def client_context(authority, identity=None, *, versions=None):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     authority.configure_trust(context)
@@ -72,25 +50,6 @@ def client_context(authority, identity=None, *, versions=None):
     if versions is not None:
         context.minimum_version = context.maximum_version = versions
     return context
-
-
-def shaken(side):
-    try:
-        side.do_handshake()
-    except ssl.SSLWantReadError:
-        return False
-    return True
-
-
-def handshake(server, client):
-    """Both ends in memory; the client's session, after the server has seen everything the client sent."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    server_side = server.wrap_bio(to_server, to_client, server_side=True)
-    client_side = client.wrap_bio(to_client, to_server, server_hostname="localhost")
-    for _ in range(10):
-        if shaken(server_side) & shaken(client_side):
-            return client_side
-    raise AssertionError("no handshake after 10 rounds")
 
 
 def test_a_client_that_trusts_the_authority_gets_tls_13(authority, keystore):
@@ -198,12 +157,6 @@ def test_an_encrypted_key_opens_with_its_password(authority, encrypted):
     server = build_server_context(pem(encrypted, key_password="secret"))
 
     assert "TLSv1.3" == handshake(server, client_context(authority)).version()
-
-
-def refusal(options):
-    with pytest.raises(StartError) as caught:
-        build_server_context(options)
-    return str(caught.value)
 
 
 def test_a_listener_without_a_certificate_says_what_to_set():

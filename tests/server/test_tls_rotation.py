@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import socket
 import ssl
-import time
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 
@@ -17,15 +16,13 @@ from kbroker.security.tls_failures import explain_connect
 from kbroker.security.watched_tls import WatchedTls
 from kbroker.server.tls_listener import TlsListener
 from tests.support.inside import Broker
+from tests.support.reloads import API_VERSIONS, LIMIT_S, NOW, Calendar, refusal
 from tests.support.storage import scheduler_on
-from tests.test_docs import shake_hands
+from tests.support.tls import shake_hands
 
-NOW = datetime.now(UTC)
 YEAR = timedelta(days=366)
 AUTHORITY, STRANGER = new_authority(now=NOW), new_authority(now=NOW)
 ALICE = AUTHORITY.issue_client("alice", now=NOW)
-API_VERSIONS = bytes.fromhex("0000000a 0012 0000 00000007 0000")
-LIMIT_S = 60
 
 
 def broker_identity(node_id, *, now=NOW, days=365, by=AUTHORITY):
@@ -60,30 +57,6 @@ class Secret:
         (self.folder / "..next").replace(self.folder / "..data")
 
 
-class Calendar:
-    """A clock with one timer, which a test moves by days."""
-
-    def __init__(self):
-        self._seconds, self.timer = NOW.timestamp(), None
-
-    def wall_ms(self):
-        return int(self._seconds * 1000)
-
-    def monotonic(self):
-        return self._seconds
-
-    def call_at(self, when, call):
-        self.timer = call
-        return self
-
-    def cancel(self):
-        self.timer = None
-
-    def advance(self, days):
-        self._seconds += days * 86_400
-        self.timer()
-
-
 @pytest.fixture
 def secret(tmp_path, monkeypatch):
     monkeypatch.setattr(watched_tls, "LOOK_SECONDS", 0)
@@ -110,16 +83,6 @@ def answered_by(connection):
     with connection.makefile("rb") as answer:
         assert b"\0\0\0\7" == answer.read(int.from_bytes(answer.read(4)))[:4]
     return connection.getpeercert()["subject"][0][0][1]
-
-
-def refusal(caplog):
-    deadline = time.monotonic() + LIMIT_S
-    while not (lines := [line for line in caplog.messages if "connection closed: TLS" in line]):
-        assert time.monotonic() < deadline, "no refusal was logged"
-        time.sleep(0.01)
-    (line,) = lines
-    assert "peer=127.0.0.1:" in line
-    return line
 
 
 def test_a_swapped_secret_serves_new_connections_and_drops_no_open_one(secret, connect):

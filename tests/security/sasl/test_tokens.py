@@ -3,7 +3,6 @@
 import json
 import ssl
 from base64 import b64decode, b64encode, urlsafe_b64encode
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -12,33 +11,21 @@ from joserfc import jwt
 from joserfc.jwk import ECKey, OctKey, OKPKey, RSAKey
 
 from kbroker.config import Settings, TlsOptions
-from kbroker.config.sasl import KeySource, OAuthOptions, sasl_options
+from kbroker.config.sasl import KeySource, sasl_options
 from kbroker.errors import StartError
 from kbroker.security.sasl.exchange import Accepted, Deferred
 from kbroker.security.sasl.jwks import KeySet, parse_keys, read_keys
 from kbroker.security.sasl.oauth import OAuthServer
 from kbroker.security.tls import build_server_context
-from tests.support.identity_provider import AUDIENCE, ISSUER, IdentityProvider, jwks_of, new_key, token_of
+from tests.security.sasl.tokens import KEY, NOW, OPTIONS, outcome, part
+from tests.support.identity_provider import AUDIENCE, ISSUER, IdentityProvider, jwks_of, token_of
 from tests.support.java_stores import STORE_PASSWORD, STORES, store_options
 from tests.support.logins import bearer
 from tests.support.storage import ManualClock, ManualThreads
 
-NOW = 1_700_000_000
-KEY = new_key("k")
-OPTIONS = OAuthOptions(None, (AUDIENCE,), ISSUER, "sub", 30)
-
-
-def outcome(message, key=KEY, **options):
-    keys = SimpleNamespace(find=lambda key_id: parse_keys(jwks_of(key)))
-    return OAuthServer(replace(OPTIONS, **options), keys, lambda: NOW * 1000).step(message)
-
 
 def signed(key=KEY, **claims):
     return bearer(token_of(key, now=NOW, **claims))
-
-
-def part(value):
-    return urlsafe_b64encode(json.dumps(value).encode()).rstrip(b"=").decode()
 
 
 @pytest.mark.parametrize(
