@@ -8,7 +8,6 @@ import selectors
 import ssl
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -18,19 +17,13 @@ from kbroker.security.tls import build_server_context
 from kbroker.testing import Broker
 from tests.support import clients
 from tests.support.anchors import anchors
-from tests.support.shown_commands import PAGES
+from tests.support.peers import ROOT
+from tests.support.shown_commands import PAGES, assert_one_test_passes, blocks
 from tests.support.tls import shake_hands, strict
 
-ROOT = Path(__file__).resolve().parent.parent
 CLIENTS = (ROOT / "docs/clients.md").read_text()
 CERTIFICATES = (ROOT / "docs/certificates.md").read_text()
 LIMIT_S = 60
-
-
-def blocks(page, heading, language):
-    """Return the fenced blocks of a language in the section below a heading of the page."""
-    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    return re.findall(rf"^```{language}\n(.*?)^```$", section, re.DOTALL | re.MULTILINE)
 
 
 def follow(recipe, folder):
@@ -38,25 +31,6 @@ def follow(recipe, folder):
     clients.require("openssl", "apt-get install openssl")
     typed = re.sub(r"^\$ ", "", recipe.partition("$ kbroker start")[0], flags=re.MULTILINE)
     subprocess.run(["sh", "-ec", typed], cwd=folder, check=True, capture_output=True, timeout=LIMIT_S)
-
-
-def assert_one_test_passes(file, environment, limit_s):
-    """Run a page's test as its reader would: by pytest, in the file's own folder."""
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-q",
-        "-p",
-        "no:cacheprovider",
-        "--rootdir",
-        file.parent,
-        file.name,
-    ]
-    done = subprocess.run(
-        command, cwd=file.parent, env=environment, capture_output=True, text=True, timeout=limit_s
-    )
-    assert "1 passed" in done.stdout, done.stdout + done.stderr
 
 
 def recipe_with(text):

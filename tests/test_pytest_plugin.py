@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
 
 from kbroker.testing import Broker, KafkaError
 from tests.support.orders import write
-from tests.support.peers import free_ports
+from tests.support.peers import ROOT, free_ports
+from tests.support.python_runs import ALONE, WITHOUT_HYPOTHESIS, run
 from tests.support.raw_client import RawClient, address_of
 from tools.kafka import Kafka, missing
 
 pytestmark = pytest.mark.slow
 
-LIMIT_S = 100
-ROOT = Path(__file__).resolve().parents[1]
 
 TESTS = """
 import os
@@ -67,42 +62,10 @@ def anyio_backend():
 )
 
 
-# Heavy, and nothing that our fixtures have to do with.
-WITHOUT_HYPOTHESIS = ("-p", "no:hypothesispytest")
-WITHOUT_ASYNCIO = (*WITHOUT_HYPOTHESIS, "-p", "no:asyncio")
 WITH_ASYNCIO = (
     *WITHOUT_HYPOTHESIS,
     *("-o", "asyncio_mode=auto", "-o", "asyncio_default_fixture_loop_scope=function"),
 )
-ALONE = [f"-pno:{name}" for name in ("asyncio", "anyio", "xdist", "timeout", "hypothesispytest")]
-
-
-def run(tmp_path, tests, *options, plugins=WITHOUT_ASYNCIO, status=0, **environment):
-    """A pytest run of its own, every warning an error; its output."""
-    (tmp_path / "test_it.py").write_text(tests)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error\n")
-    done = subprocess.run(
-        [
-            sys.executable,
-            "-m",
-            "pytest",
-            "-q",
-            "-rs",
-            "-p",
-            "no:cacheprovider",
-            str(tmp_path),
-            *plugins,
-            *options,
-        ],
-        cwd=tmp_path,
-        env={**os.environ, "PYTHONPATH": str(ROOT), "SAY": str(tmp_path / "said"), **environment},
-        capture_output=True,
-        text=True,
-        timeout=LIMIT_S,
-        check=False,
-    )
-    assert status == done.returncode, done.stdout + done.stderr
-    return done.stdout + done.stderr
 
 
 def said(tmp_path):

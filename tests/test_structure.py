@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import os
 import subprocess
 import sys
 from importlib.util import find_spec
@@ -15,8 +14,9 @@ from kbroker import is_compiled
 from kbroker.cli import VERBS
 from tests import structure
 from tests.structure import parsed
+from tests.support.peers import ROOT
+from tests.support.python_runs import run_python
 
-ROOT = Path(__file__).resolve().parent.parent
 MODULES = sorted((ROOT / "kbroker").rglob("*.py"))
 
 # Files in the data directory are opened by storage/files/disk.py, through the Disk seam; the rest reads what a user names.
@@ -43,18 +43,6 @@ MAY_OPEN = {
 
 def name_of(path):
     return path.relative_to(ROOT).as_posix()
-
-
-def run_python(code, **environment):
-    return subprocess.run(
-        [sys.executable, "-P", "-c", code],
-        cwd=ROOT,
-        env={**os.environ, **environment},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
 
 
 def test_every_module_says_what_it_is():

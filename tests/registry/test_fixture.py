@@ -6,8 +6,8 @@ from kbroker.extras import installing
 from kbroker.testing import Broker, SchemaRegistry, StartError
 from kbroker.testing import registry as registry_module
 from tests.support.peers import free_ports
+from tests.support.python_runs import ALONE, run
 from tests.support.registry import Api
-from tests.test_pytest_plugin import ALONE, run
 
 pytestmark = pytest.mark.slow
 

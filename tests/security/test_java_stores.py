@@ -17,9 +17,9 @@ from kbroker.security.stores import read_keystore, read_truststore
 from kbroker.security.tls import build_client_context, build_server_context
 from kbroker.security.watched_tls import WatchedTls
 from tests.support.java_stores import STORES, store_options
+from tests.support.python_runs import run_python
 from tests.support.storage import ManualClock
 from tests.support.tls import handshake, pem, refusal
-from tests.test_structure import run_python
 
 
 def options_of(*stores, changed=None):

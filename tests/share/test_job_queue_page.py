@@ -16,10 +16,11 @@ from click.testing import CliRunner
 from kbroker.cli import main
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Broker
+from tests.support.peers import ROOT
 from tests.support.raw_client import RawClient, produce_request
 from tests.support.routing import address_of
+from tests.support.shown_commands import assert_one_test_passes, blocks
 from tests.support.waiting import LIMIT_S, eventually
-from tests.test_docs import ROOT, assert_one_test_passes, blocks
 
 pytestmark = pytest.mark.slow
 

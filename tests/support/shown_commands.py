@@ -85,3 +85,28 @@ def _as_on_screen(text):
     """Drop colours, and lines of progress that later text has overwritten."""
     lines = re.sub(r"\x1b\[[0-9;]*[A-Za-z]", "", text).split("\r\n")
     return "\n".join(line.rpartition("\r")[2] for line in lines)
+
+
+def blocks(page, heading, language):
+    """Return the fenced blocks of a language in the section below a heading of the page."""
+    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    return re.findall(rf"^```{language}\n(.*?)^```$", section, re.DOTALL | re.MULTILINE)
+
+
+def assert_one_test_passes(file, environment, limit_s):
+    """Run a page's test as its reader would: by pytest, in the file's own folder."""
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-q",
+        "-p",
+        "no:cacheprovider",
+        "--rootdir",
+        file.parent,
+        file.name,
+    ]
+    done = subprocess.run(
+        command, cwd=file.parent, env=environment, capture_output=True, text=True, timeout=limit_s
+    )
+    assert "1 passed" in done.stdout, done.stdout + done.stderr
