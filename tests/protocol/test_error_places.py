@@ -10,7 +10,7 @@ from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages import REQUESTS, RESPONSES, cluster, security
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.testing.faults.refusal import errors_in
-from tests.testing.faults.test_refusal import FIRST_WITH_ERROR, filled
+from tests.support.random_messages import FIRST_WITH_ERROR, filled
 
 DENIED = KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "no")
 DENIED_AS_A_WHOLE = {NAMES[key][1]: key for key, api in (APIS | OWN_APIS).items() if api.needs.whole}

@@ -17,7 +17,7 @@ from kbroker.server.handlers.fetch import READ_AT_ONCE, handle_fetch
 from kbroker.server.handlers.produce import STEP_BYTES, WRITE_BYTES
 from kbroker.server.handlers.topics import DELETION_ITEMS
 from kbroker.server.large_requests import Driver
-from tests.server.test_large_requests import fetch, stored, told
+from tests.server.many_partitions import fetch, stored, told
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.served import Served
 from tests.support.storage import scheduler_on

@@ -15,8 +15,7 @@ from kbroker.protocol.messages.cluster import DescribeClusterRequest, DescribeCl
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataResponse, MetadataResponseTopic
 from kbroker.server.call import Call
 from kbroker.server.quotas.limits import REQUEST
-from tests.server.quotas.test_throttle import EVERYBODY
-from tests.server.test_dispatch import House
+from tests.server.dispatching import EVERYBODY, House
 from tests.support.in_memory_broker import FakeConnection, Loop
 
 STEP_MS = round(STEP_SECONDS * 1000)

@@ -13,7 +13,7 @@ from kbroker.errors import ErrorCode
 from kbroker.groups.events import DeleteOffsetsResult, LeaveResult
 from kbroker.protocol.frames import decode_response
 from kbroker.protocol.messages import RESPONSES
-from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
+from kbroker.protocol.messages.fetch import FetchRequest, ForgottenTopic
 from kbroker.protocol.messages.groups import LeaveGroupRequest, MemberIdentity
 from kbroker.protocol.messages.list_offsets import (
     ListOffsetsPartition,
@@ -40,20 +40,19 @@ from kbroker.protocol.messages.topics import (
     DeleteRecordsTopic,
     DeleteTopicsRequest,
 )
-from kbroker.protocol.records import build_batch, decode_records, record, split_batches
+from kbroker.protocol.records import build_batch, record
 from kbroker.replication.partition import WRITTEN
 from kbroker.server.handlers.groups import handle_leave_group
 from kbroker.server.read_step import WAIT_MS_MAX
+from tests.server.many_partitions import MANY, SLICES, fetch, stored, told
 from tests.support.fake_groups import FakeGroups
 from tests.support.fake_net import Wire
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.served import Served, pieces
-from tests.support.storage import batch, region_bytes
+from tests.support.storage import batch
 
 pytestmark = pytest.mark.slow
 
-SLICES = 3
-MANY = SLICES * SLICE + 5  # of which the topic has the first
 THERE = 3
 UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
@@ -279,14 +278,6 @@ def produce(acks: int, **fields: Any) -> ProduceRequest:
     return ProduceRequest(acks=acks, timeout_ms=5_000, topic_data=data, **fields)
 
 
-def stored(house: InMemoryBroker, index: int) -> list[bytes]:
-    found = house.partitions.get("t", index).read(0, 1 << 20, at_least_one=True)
-    if found is None:
-        return []
-    batches = split_batches(memoryview(region_bytes(found)))
-    return [each.value for one in batches for each in decode_records(one)]
-
-
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("fsync", [False, True])
 async def test_batches_of_many_partitions_are_appended(acks, fsync):
@@ -318,23 +309,6 @@ async def test_a_large_produce_with_acks_0_closes_the_connection_on_an_error(ser
 
 
 # -- fetch
-
-
-def fetch(partitions: Any = range(MANY), **fields: Any) -> FetchRequest:
-    asked = [
-        FetchPartition(partition=index, fetch_offset=0, partition_max_bytes=1 << 20) for index in partitions
-    ]
-    given = {"max_wait_ms": 0, "min_bytes": 1, "topics": [FetchTopic(topic="t", partitions=asked)]}
-    return FetchRequest(**(given | fields))
-
-
-def told(response: Any) -> list[tuple[int, int, int]]:
-    """Of each partition its number, error and first byte of records."""
-    return [
-        (each.partition_index, each.error_code, len(each.records))
-        for topic in response.responses
-        for each in topic.partitions
-    ]
 
 
 async def test_many_partitions_are_fetched(served):

@@ -10,10 +10,9 @@ from kbroker.server import ordered_reads
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.request_meters import RequestMeters
-from tests.server.handlers.test_waiting_fetches import wires
 from tests.support.fake_net import Wire
 from tests.support.in_memory_broker import CALLER, InMemoryBroker
-from tests.support.served import LIMIT, Stand, pieces
+from tests.support.served import LIMIT, Stand, pieces, wires
 
 METADATA = b"".join(encode_request(MetadataRequest(topics=[]), 12, 1, None))
 

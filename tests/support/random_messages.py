@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
+from kbroker.protocol.error_places import fields_of
 from kbroker.protocol.layout import is_flexible
 from kbroker.protocol.wire import (
     ARRAY,
@@ -85,3 +86,18 @@ class RandomMessages:
         if kind == INT64 and ("time" in name):
             return rng.randrange(-1, 2_000_000_000_000)  # what a clock may say; kio makes dates of it
         return rng.getrandbits(BITS[kind]) - (1 << (BITS[kind] - 1))
+
+
+FIRST_WITH_ERROR = {"DescribeLogDirs": 3}  # before that Kafka, too, refuses by an empty response
+VALUES = {"string": "name", "int32": 3, "int64": 5, "int8": 1, "uuid": b"a topic's id 16b"}
+
+
+def filled(struct, version):
+    """Return a struct with one element in each of its lists."""
+    values = {}
+    for name, field in fields_of(struct, version).items():
+        if field.type == "array":
+            values[name] = [filled(field.of, version) if isinstance(field.of, type) else VALUES[field.of]]
+        elif field.type in ("string", "uuid"):
+            values[name] = VALUES[field.type]
+    return struct(**values)

@@ -105,3 +105,15 @@ class Served:
         self.wire.sock.sent.clear()
         decode_response(RESPONSES[ApiVersionsRequest.API_KEY], 0, memoryview(second))
         return decode_response(RESPONSES[message.API_KEY], version, memoryview(first))[1]
+
+
+def wires(house: InMemoryBroker, count: int) -> list[Wire]:
+    """Connections of one loop, whose requests are served in the house."""
+    dispatcher = Dispatcher(house.services, APIS)
+    buffers = Buffers(Budget(-1))
+    made = []
+    for _ in range(count):
+        wire = Wire(on_frame=dispatcher.on_frame, buffers=buffers, turn=house.broker.turn)
+        wire.connection.context = Peer(CALLER["listener"], CALLER["principal"])
+        made.append(wire)
+    return made

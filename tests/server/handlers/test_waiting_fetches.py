@@ -7,22 +7,19 @@ from types import SimpleNamespace
 
 import pytest
 
-from kbroker.net.buffers import Budget, Buffers
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.replication.partition import WRITTEN
 from kbroker.server import fetch_sessions
-from kbroker.server.apis import APIS
 from kbroker.server.call import Call
-from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.handlers.fetch import WAITING_PARTITIONS_MAX, handle_fetch
 from kbroker.server.read_step import WAIT_MS_MAX
 from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
 from tests.support.cycles import cyclic_garbage
-from tests.support.fake_net import Wire
 from tests.support.in_memory_broker import CALLER, NODE, FakeConnection, InMemoryBroker
+from tests.support.served import wires
 from tests.support.storage import region_bytes
 
 PARTITIONS = WAITING_PARTITIONS_MAX + 1
@@ -108,18 +105,6 @@ def test_waiting_fetches_of_few_partitions_do_not_pause_their_connection(house):
     wait(house, connection, WAITING_PARTITIONS_MAX)
 
     assert 0 == connection.paused
-
-
-def wires(house: InMemoryBroker, count: int) -> list[Wire]:
-    """Connections of one loop, whose requests are served in the house."""
-    dispatcher = Dispatcher(house.services, APIS)
-    buffers = Buffers(Budget(-1))
-    made = []
-    for _ in range(count):
-        wire = Wire(on_frame=dispatcher.on_frame, buffers=buffers, turn=house.broker.turn)
-        wire.connection.context = Peer(CALLER["listener"], CALLER["principal"])
-        made.append(wire)
-    return made
 
 
 def requests(*messages: FetchRequest | ProduceRequest) -> bytes:

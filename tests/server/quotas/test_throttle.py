@@ -26,6 +26,7 @@ from kbroker.server.apis import Api
 from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.needs import NOTHING
 from kbroker.server.quotas.limits import PRODUCE, REQUEST
+from tests.server.dispatching import EVERYBODY
 from tests.support.fake_net import Wire
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.inside import Broker
@@ -33,7 +34,6 @@ from tests.support.raw_client import LIMIT_S, RawClient, address_of, fetch_reque
 from tests.support.served import Stand
 
 METADATA = 3
-EVERYBODY = (("user", None),)
 
 
 class Served:

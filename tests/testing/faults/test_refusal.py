@@ -4,25 +4,11 @@ import pytest
 
 from kbroker.errors import ErrorCode
 from kbroker.protocol.codec import decode, encode
-from kbroker.protocol.error_places import fields_of
 from kbroker.protocol.messages import REQUESTS, RESPONSES
 from kbroker.testing.faults.places import Outline
 from kbroker.testing.faults.refusal import Refusal, errors_in
 from kbroker.testing.faults.rules import API_KEYS
-
-FIRST_WITH_ERROR = {"DescribeLogDirs": 3}  # before that Kafka, too, refuses by an empty response
-VALUES = {"string": "name", "int32": 3, "int64": 5, "int8": 1, "uuid": b"a topic's id 16b"}
-
-
-def filled(struct, version):
-    """Return a struct with one element in each of its lists."""
-    values = {}
-    for name, field in fields_of(struct, version).items():
-        if field.type == "array":
-            values[name] = [filled(field.of, version) if isinstance(field.of, type) else VALUES[field.of]]
-        elif field.type in ("string", "uuid"):
-            values[name] = VALUES[field.type]
-    return struct(**values)
+from tests.support.random_messages import FIRST_WITH_ERROR, filled
 
 
 @pytest.mark.slow
