@@ -7,7 +7,7 @@ from kbroker.provisioning.definitions import WrongDefinition, encode
 from kbroker.provisioning.files import Files, Source
 from kbroker.storage.files.disk import RealDisk
 from tests.cli.moving_example import EXAMPLE
-from tests.node.takeover.test_adopted_acls import FIRST, batch, only_hr_reads
+from tests.node.takeover.kafka_files import FIRST, batch, only_hr_reads
 from tests.support.acls import allow
 from tests.support.fuzzing import ROUNDS, SEED, mutated
 

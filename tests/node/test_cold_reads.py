@@ -11,7 +11,7 @@ from kbroker.protocol.frames import decode_response
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from kbroker.server.handlers.fetch import READ_AT_ONCE
 from kbroker.storage.segments.segment import RECENT_BATCHES
-from tests.node.test_slow_logs import SLOW, SMALL, VERSION, WAIT_S, serve, until
+from tests.node.slow_disk import SLOW, SMALL, VERSION, WAIT_S, serve, until
 from tests.support.cycles import cyclic_garbage
 from tests.support.memory_disk import MemoryFile
 

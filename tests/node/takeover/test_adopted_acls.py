@@ -14,7 +14,16 @@ from kbroker.model import uuid_of
 from kbroker.node import startup
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import StartError
-from tests.node.takeover.test_adoption import ARCHIVE, IDEMPOTENT
+from tests.node.takeover.kafka_files import (
+    ARCHIVE,
+    FIRST,
+    IDEMPOTENT,
+    SECOND,
+    SNAPSHOT,
+    batch,
+    only_hr_reads,
+    text,
+)
 from tests.released.served import COMMAND, Served
 from tests.support.acls import AUTHORIZER
 from tests.support.inside import Broker
@@ -26,18 +35,8 @@ pytestmark = pytest.mark.slow
 OPEN = AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}
 CONFIRMED = {"kbroker.adopt.without.acls": "true"}
 METADATA = "__cluster_metadata-0"
-SNAPSHOT, FIRST, SECOND = f"{1:020}-{1:010}.checkpoint", f"{0:020}.log", f"{2:020}.log"
 DENY, ALLOW, BROKER, GROUP = 2, 3, 4, 32
 TOPICS = ["plain", IDEMPOTENT]
-
-
-def text(value):
-    return bytes([len(value) + 1]) + value.encode()
-
-
-def only_hr_reads(topic, acl_id, version=0):
-    resource = b"\x02" + text(topic) + b"\x03"
-    return bytes([1, 18, version, *[acl_id] * 16]) + resource + text("User:hr") + text("*") + b"\x03\x03\x00"
 
 
 def everybody(permission, host, acl_id):
@@ -62,10 +61,6 @@ def append(directory, *values):
 
 def removal(acl_id):
     return bytes([1, 19, 0, *[acl_id] * 16, 0])
-
-
-def batch(offset, value):
-    return build_batch([record(value)], base_offset=offset)
 
 
 FOOTER = build_batch([record(b"\x00\x00\x00", key=b"\x00\x00\x00\x04")], control=True)

@@ -8,7 +8,7 @@ import pytest
 from kbroker.protocol.records import split_batches
 from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
 from kbroker.testing import StartError
-from tests.node.takeover.test_adoption import ARCHIVE
+from tests.node.takeover.kafka_files import ARCHIVE
 from tests.support.inside import Broker
 
 FIRST, SECOND = (f"plain-0/{base:020}" for base in (0, 1121))

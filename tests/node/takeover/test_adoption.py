@@ -11,10 +11,8 @@ from kbroker.cluster.local import LocalLog
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.node.takeover.steps import PRODUCER_IDS_SKIPPED
 from kbroker.testing import StartError
+from tests.node.takeover.kafka_files import ARCHIVE, IDEMPOTENT
 from tests.support.inside import Broker
-
-ARCHIVE = Path(__file__).parents[2] / "storage" / "data" / "kafka-4.3-log-directories.tar.gz"
-IDEMPOTENT = "idem.potent_x-1"
 
 
 @pytest.fixture(params=["stopped", "running"])
