@@ -27,7 +27,7 @@ from kbroker.share.stored import ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, Sp
 from kbroker.transactions.machine import Status, Transaction
 from kbroker.transactions.records import read_state, state_key, state_value
 from kbroker.transactions.shard import TransactionShard
-from tests.coordination.test_state_machine_log import Bench, Table, append, marker
+from tests.coordination.shard import Bench, Table, append, marker
 from tests.support.partitions import Stand
 
 SEEDS = [*range(25), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(25, 300))]

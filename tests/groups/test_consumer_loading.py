@@ -10,17 +10,7 @@ from kbroker.groups.consumer import records
 from kbroker.groups.consumer.member import Current, Profile
 from kbroker.groups.records import group_key
 from tests.support.consumer_groups import SESSION_MS, Consumer, consumer_house, converge, state_of
-
-
-def write(house, written):
-    """Append records as another version did, and return the next life."""
-    house.groups.shards.serving("g").state_log.append(list(written), lambda _: None, lambda: None)
-    house.settle()
-    return house.again()
-
-
-def newest(house):
-    return {each.key: each.value for each in house.log_of("g")}
+from tests.support.groups import newest, write
 
 
 def described(house):

@@ -15,8 +15,8 @@ from kbroker.groups.streams.layout import TASKS_MAX
 from kbroker.groups.streams.member import Endpoint
 from kbroker.groups.streams.topology import SUBTOPOLOGIES_MAX, TOPIC_MENTIONS_MAX
 from kbroker.protocol.messages.streams_groups import CopartitionGroup
-from tests.groups.test_consumer_loading import newest, write
 from tests.support.consumer_groups import converge, state_of
+from tests.support.groups import newest, write
 from tests.support.raw_streams import internal, subtopology
 from tests.support.streams_groups import (
     COUNTING,

@@ -1,7 +1,6 @@
 """The first assignment of a share group."""
 
-from tests.share.test_loading import beat
-from tests.support.groups import GroupBroker
+from tests.support.groups import GroupBroker, beat
 
 
 def count_of(answer):

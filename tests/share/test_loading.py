@@ -3,24 +3,14 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kbroker.groups.kinds import SHARE
-from kbroker.groups.share.events import LEAVE_EPOCH, ShareHeartbeat
-from tests.groups.test_consumer_loading import newest, write
-from tests.support.groups import GroupBroker
+from kbroker.groups.share.events import LEAVE_EPOCH
+from tests.support.groups import GroupBroker, beat, newest, write
 
 
 def share_house():
     house = GroupBroker(settings={"group.share.assignment.interval.ms": "0"})
     house.create("t", 6)
     return house
-
-
-def beat(house, member_id, epoch=0):
-    answers = []
-    house.groups.handle("g", ShareHeartbeat(answers.append, member_id, epoch, frozenset("t")), SHARE)
-    house.settle()
-    assert not answers[0].error
-    return answers[0]
 
 
 def described(house):

@@ -19,6 +19,8 @@ from kbroker.groups.events import (
     Sync,
     SyncResult,
 )
+from kbroker.groups.kinds import SHARE
+from kbroker.groups.share.events import ShareHeartbeat
 from kbroker.protocol.records import Record, decode_records, split_batches
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.memory_disk import MemoryDisk
@@ -185,3 +187,22 @@ def subscription(*topics: str) -> bytes:
     """ConsumerProtocolSubscription, version 0."""
     names = b"".join(len(name).to_bytes(2, "big") + name.encode() for name in topics)
     return b"\0\0" + len(topics).to_bytes(4, "big") + names + b"\xff\xff\xff\xff"
+
+
+def write(house, written):
+    """Append records as another version did, and return the next life."""
+    house.groups.shards.serving("g").state_log.append(list(written), lambda _: None, lambda: None)
+    house.settle()
+    return house.again()
+
+
+def newest(house):
+    return {each.key: each.value for each in house.log_of("g")}
+
+
+def beat(house, member_id, epoch=0):
+    answers = []
+    house.groups.handle("g", ShareHeartbeat(answers.append, member_id, epoch, frozenset("t")), SHARE)
+    house.settle()
+    assert not answers[0].error
+    return answers[0]
