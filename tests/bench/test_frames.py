@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from bench import frames
-from kbroker.protocol import codec, messages
-from kbroker.protocol.frames import decode_request_header, encode_response
+from kbroker.protocol.frames import encode_response
 from kbroker.protocol.messages.fetch import FetchableTopicResponse, FetchResponse
 from kbroker.protocol.messages.fetch import PartitionData as FetchedPartition
 from kbroker.protocol.messages.produce import (
@@ -15,14 +14,7 @@ from kbroker.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from kbroker.protocol.records import decode_records, split_batches
-
-
-def decoded(frame: bytes):
-    """The request in a frame, whole: a byte too many or too few is an error."""
-    view = memoryview(frame)
-    assert len(frame) == 4 + int.from_bytes(frame[:4], "big")
-    header = decode_request_header(view, 4)
-    return codec.decode(messages.REQUESTS[header.api_key], header.api_version, view, header.body)
+from tests.bench.decoding import decoded
 
 
 def test_a_batch_holds_the_records_that_were_asked_for():

@@ -12,7 +12,7 @@ from kbroker.protocol.messages.offsets import (
     OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 )
-from tests.bench.test_frames import decoded
+from tests.bench.decoding import decoded
 
 
 def test_a_heartbeat_and_the_search_for_a_coordinator_decode():

@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import subprocess
+import sys
 from contextlib import ExitStack
 
 import pytest
@@ -8,6 +10,8 @@ from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.testing import Cluster
 from tests.faults.stock_load import StockLoad
 from tests.support.broker_process import BrokerProcess
+from tests.support.peers import ROOT
+from tests.support.waiting import LIMIT_S
 
 
 @pytest.fixture
@@ -59,3 +63,12 @@ def load_on(new_cluster, tmp_path):
             return StockLoad(stack, tmp_path, options, **arguments)
 
         yield start
+
+
+def refused(*options):
+    argv = [sys.executable, "-P", "-m", "kbroker", "start", *map(str, options)]
+    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+    assert (1, "") == (done.returncode, done.stdout), done.stderr
+    assert done.stderr.startswith("kbroker cannot start: "), done.stderr
+    assert 1 == done.stderr.count("\n"), done.stderr
+    return done.stderr

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.faults.test_refused_starts import refused
+from tests.faults.conftest import refused
 from tests.support.broker_process import BrokerProcess
 from tests.support.peers import free_ports
 from tools.kafka import Kafka, KafkaUnavailable, missing

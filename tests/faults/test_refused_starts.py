@@ -2,25 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
 import pytest
 
-from tests.support.peers import ROOT
-
-LIMIT_S = 60
+from tests.faults.conftest import refused
 
 pytestmark = pytest.mark.faults
-
-
-def refused(*options):
-    argv = [sys.executable, "-P", "-m", "kbroker", "start", *map(str, options)]
-    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-    assert (1, "") == (done.returncode, done.stdout), done.stderr
-    assert done.stderr.startswith("kbroker cannot start: "), done.stderr
-    assert 1 == done.stderr.count("\n"), done.stderr
-    return done.stderr
 
 
 def test_a_log_directory_in_use_is_refused(broker):

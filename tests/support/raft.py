@@ -318,3 +318,44 @@ class Group:
         assert 1 == len({self[id].state.snapshot() for id in self.processes})
         assert not any(self[id].status.learning for id in self.processes)
         return list(self[self.leader].state.topics)
+
+
+def others_vote(group, id):
+    return all(
+        group.disks[other].exists(PATH)
+        and "raft.journal" in group.disks[other].find(FOLDER).stable
+        and not group.stored(other).ballot.learning
+        for other in group.voters
+        if other != id
+    )
+
+
+def strike(group, fault, id):
+    """Apply a fault to a running broker. Return whether it was possible."""
+    match fault:
+        case "crash":
+            group.crash(id, keep=group.rng.choice(["none", "torn", "all"]))
+        case "power cut in a write":
+            group.disks[id].crash_at = group.disks[id].operations + group.rng.randint(1, 8)
+        case "wipe" if others_vote(group, id):
+            group.wipe(id)
+        case "isolate":
+            group.isolate(id)
+        case "silence":
+            group.silence(id)
+        case "cut" if group.processes[id].connected:
+            group.cut(id, group.rng.choice(list(group.processes[id].connected)))
+        case "pause":
+            group.pause(id, group.rng.uniform(0.1, 4))
+        case "hand over":
+            group[id].hand_over(lambda: None)
+        case _:
+            return False
+    return True
+
+
+def repair(group, ids):
+    group.heal()
+    for id in ids:
+        if id not in group.processes:
+            group.start(id)

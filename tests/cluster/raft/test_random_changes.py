@@ -13,10 +13,9 @@ from unittest.mock import patch
 import pytest
 
 from kbroker.cluster.raft import followers, format, log, transfer
-from tests.cluster.raft.test_random_runs import repair, strike
 from tests.support.changing_voters import ChangingGroup
 from tests.support.long import long_except
-from tests.support.raft import create
+from tests.support.raft import create, repair, strike
 
 pytestmark = pytest.mark.slow
 

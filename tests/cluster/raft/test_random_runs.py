@@ -15,52 +15,11 @@ from kbroker.cluster.raft import followers, log, transfer
 from kbroker.cluster.raft.enrollment import Enrollment
 from kbroker.cluster.state import Topic
 from tests.support.long import long_except
-from tests.support.raft import FOLDER, PATH, Group, create
+from tests.support.raft import Group, create, repair, strike
 
 pytestmark = pytest.mark.slow
 
 FAULTS = ("crash", "power cut in a write", "wipe", "isolate", "silence", "cut", "pause", "hand over")
-
-
-def others_vote(group, id):
-    return all(
-        group.disks[other].exists(PATH)
-        and "raft.journal" in group.disks[other].find(FOLDER).stable
-        and not group.stored(other).ballot.learning
-        for other in group.voters
-        if other != id
-    )
-
-
-def strike(group, fault, id):
-    """Apply a fault to a running broker. Return whether it was possible."""
-    match fault:
-        case "crash":
-            group.crash(id, keep=group.rng.choice(["none", "torn", "all"]))
-        case "power cut in a write":
-            group.disks[id].crash_at = group.disks[id].operations + group.rng.randint(1, 8)
-        case "wipe" if others_vote(group, id):
-            group.wipe(id)
-        case "isolate":
-            group.isolate(id)
-        case "silence":
-            group.silence(id)
-        case "cut" if group.processes[id].connected:
-            group.cut(id, group.rng.choice(list(group.processes[id].connected)))
-        case "pause":
-            group.pause(id, group.rng.uniform(0.1, 4))
-        case "hand over":
-            group[id].hand_over(lambda: None)
-        case _:
-            return False
-    return True
-
-
-def repair(group, ids):
-    group.heal()
-    for id in ids:
-        if id not in group.processes:
-            group.start(id)
 
 
 @contextmanager
