@@ -9,8 +9,7 @@ import pytest
 from tests.kubernetes.chart import ANY_DISK, CHART, commands
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed
 from tests.kubernetes.release import PODS
-from tests.kubernetes.test_changes import QUICK, assert_balanced_over, fill, read
-from tests.kubernetes.test_install import failure_message
+from tests.kubernetes.steps import QUICK, assert_balanced_over, failure_message, fill, read
 from tests.support.s3_server import BUCKET, s3_server
 
 pytestmark = [pytest.mark.timeout(6 * LIMIT_S), pytest.mark.long]

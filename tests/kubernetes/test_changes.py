@@ -20,35 +20,13 @@ from tests.kubernetes.chart import (
 )
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually
 from tests.kubernetes.release import POD, PODS
+from tests.kubernetes.steps import QUICK, assert_balanced_over, break_first_pod, extra_volume, fill, read
 from tests.kubernetes.traffic import nothing_lost_and_no_error, values_for_traffic
 from tools import conda
 
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 
-QUICK = "drainSeconds=0"
 NEW_OPTION = r"overrideConfiguration.log\.retention\.hours=1"
-
-
-def assert_balanced_over(release, count):
-    brokers = eventually(
-        lambda: len(found := release.status()["brokers"]) == count and found, f"{count} registered brokers"
-    )
-    replicas = [each["replicas"] for each in brokers]
-    assert ({"serving"}, True) == ({each["state"] for each in brokers}, max(replicas) - min(replicas) <= 1), (
-        brokers
-    )
-    assert [] == json.loads(release.kbroker("cluster", "balance", "--dry-run", "--output=json"))["moves"]
-
-
-def fill(release, topic="orders"):
-    records = [str(number) for number in range(200)]
-    release.kbroker("topic", "create", topic, "--partitions=8")
-    release.kbroker("produce", topic, "-K:", stdin="".join(f"{each}:{each}\n" for each in records))
-    return sorted(records)
-
-
-def read(release, topic="orders"):
-    return sorted(release.kbroker("consume", topic, "--stop-at-end", "-f", r"%s\n").split())
 
 
 def test_a_new_broker_is_filled_and_a_leaving_one_emptied_unless_its_replicas_have_no_place(release):
@@ -119,20 +97,6 @@ def test_an_abandoned_removal_is_taken_back_and_rollbacks_resize_a_cluster_with_
     release.helm("rollback", "kbroker", "--wait")
     eventually(lambda: [("serving", 4)] * 3 == brokers(), "three brokers")
     assert 200 == len(release.as_admin("consume", "orders", "--stop-at-end", "-f", r"%k\n").split())
-
-
-def break_first_pod(release):
-    """Keep it from starting until its volume `extra` gets another secret."""
-    release.kubectl("delete", "secret", "first")
-    release.kubectl("delete", "pod", POD)
-
-
-def extra_volume(release, secret):
-    release.kubectl("create", "secret", "generic", secret, "--from-literal=key=value")
-    values = release.folder / ("mended.yaml" if secret != "first" else "values.yaml")
-    volumes = {"extraVolumes": [{"name": "extra", "secret": {"secretName": secret}}]}
-    values.write_text(json.dumps(volumes | {"extraVolumeMounts": [{"name": "extra", "mountPath": "/extra"}]}))
-    return values
 
 
 @pytest.mark.long

@@ -11,17 +11,9 @@ import pytest
 from tests.kubernetes.chart import CHART, ONE, RELEASED, pod_specs, render
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually
 from tests.kubernetes.release import POD, PODS
+from tests.kubernetes.steps import failure_message
 
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
-
-
-def failure_message(release, pod=POD):
-    """Return the message of the container's failure, as `kubectl describe pod` shows it."""
-    path = "--output=jsonpath={.status..terminated.message}"
-    return eventually(
-        lambda: release.kubectl("get", "pod", pod, path).partition("kbroker cannot start: ")[2],
-        "a failed start",
-    )
 
 
 def test_default_values_pass_helm_test_and_records_outlive_the_release(release):

@@ -11,7 +11,7 @@ from tests.kubernetes.chart import ANY_DISK, GKE, commands
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually
 from tests.kubernetes.local import NODES
 from tests.kubernetes.release import POD, PODS
-from tests.kubernetes.test_changes import assert_balanced_over, break_first_pod, extra_volume, read
+from tests.kubernetes.steps import assert_balanced_over, break_first_pod, extra_volume, read
 from tests.kubernetes.traffic import nothing_lost_and_no_error, values_for_traffic, wait_until_in_sync
 
 pytestmark = [pytest.mark.timeout(6 * LIMIT_S), pytest.mark.long]
