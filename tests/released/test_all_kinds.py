@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from tests.released import archives
+from tests.released import archives, share
 from tests.released import newer_contents as newer
-from tests.released import test_share_groups as share
 from tests.released.checks import assert_same, repeat_last_batches, write_more
 from tests.released.cluster_contents import cluster_contents, retried
 from tests.released.commands import Commands
 from tests.released.contents import contents
 from tests.released.newer_contents import TRANSACTION, checked, coordinator_of, leader_of
 from tests.released.served import Served
-from tests.released.test_three_brokers import Leaders, opened, write_as
+from tests.released.three_brokers import Leaders, opened, write_as
 from tests.support.long import long_except
 
 pytestmark = pytest.mark.slow

@@ -9,8 +9,7 @@ import json
 import signal
 import subprocess
 
-from tests.released import archives
-from tests.released import test_share_groups as share
+from tests.released import archives, share
 from tests.released.served import COMMAND, Served
 from tests.released.wire import LIMIT_S, batch_of
 from tests.released.written import Writer

@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import signal
 
-from tests.released import archives
-from tests.released import test_share_groups as share
+from tests.released import archives, share
 from tests.released.served import Served
 from tests.released.wire import batch_of
 from tests.released.written import Writer

@@ -15,6 +15,7 @@ import pytest
 from kbroker import testing
 from tests.released import archives
 from tests.released.served import COMMAND
+from tests.released.three_brokers import OPTIONS
 from tests.released.wire import LIMIT_S
 
 pytestmark = [
@@ -25,13 +26,6 @@ pytestmark = [
 KEPT = sorted(
     f"{path.parts[-3]}/cluster/replicated" for path in archives.FOLDER.glob("*/cluster/replicated.*")
 )
-OPTIONS = {
-    "listeners": "PLAINTEXT://127.0.0.1:{port},SASL_PLAINTEXT://127.0.0.1:{port:SASL}",
-    "sasl.enabled.mechanisms": "SCRAM-SHA-512",
-    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    "super.users": "User:ANONYMOUS",
-    "kbroker.fsync.before.ack": True,
-}
 LOGIN = """security.protocol=SASL_PLAINTEXT
 sasl.mechanism=SCRAM-SHA-512
 sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="app" password="of a test";

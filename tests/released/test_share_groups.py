@@ -9,40 +9,30 @@ import signal
 
 from tests.released import archives
 from tests.released.served import Served
-from tests.released.wire import LIMIT_S, batch_of
+from tests.released.share import (
+    ACCEPT,
+    ACKNOWLEDGE,
+    DESCRIBE,
+    FEW,
+    FIND_COORDINATOR,
+    GROUP_RESOURCE,
+    IN_2100_MS,
+    OFFSETS,
+    REJECT,
+    RELEASE,
+    fetch,
+    join,
+)
+from tests.released.wire import batch_of
 from tests.released.written import Writer
 from tests.support.waiting import eventually
 
 NAME = "5/share-groups/killed"
-FIND_COORDINATOR, HEARTBEAT, DESCRIBE, FETCH, ACKNOWLEDGE, OFFSETS = 10, 76, 77, 78, 79, 90
-GROUP_RESOURCE = 32
-ACCEPT, RELEASE, REJECT = 1, 2, 3
-IN_2100_MS = 4_102_444_800_000
-FEW = ("--set", "share.coordinator.state.topic.num.partitions=2")
 
 
 def members_of(wire):
     members = eventually(lambda: wire.ask(DESCRIBE, 1, group_ids=["workers"]).groups[0].members)
     return {each.member_id: each.member_epoch for each in members}
-
-
-def join(wire, member_id):
-    """Return the id of the assigned topic."""
-
-    def assigned():
-        fields = {"group_id": "workers", "member_id": member_id, "subscribed_topic_names": ["jobs"]}
-        assignment = wire.ask(HEARTBEAT, 1, **fields).assignment
-        return assignment and assignment.topic_partitions
-
-    return eventually(assigned)[0].topic_id
-
-
-def fetch(wire, member_id, topic_id):
-    topics = [{"topic_id": topic_id, "partitions": [{}]}]
-    limits = {"max_wait": LIMIT_S * 500, "min_bytes": 1, "max_records": 100}
-    answer = wire.ask(FETCH, 2, group_id="workers", member_id=member_id, topics=topics, **limits)
-    acquired = answer.responses[0].partitions[0].acquired_records
-    return [(each.first_offset, each.last_offset, each.delivery_count) for each in acquired]
 
 
 def test_a_share_group_of_a_release_gets_the_records_that_it_had_not_processed(tmp_path):

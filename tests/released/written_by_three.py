@@ -15,7 +15,7 @@ from tests.faults.clusters import eventually
 from tests.released import archives
 from tests.released.checks import produce, write_more
 from tests.released.cluster_contents import cluster_contents
-from tests.released.test_three_brokers import Leaders, opened
+from tests.released.three_brokers import Leaders, opened
 from tests.released.written import LARGE, THROTTLED, TOPIC, Writer
 
 HOUR_MS = 3_600_000

@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from kbroker.testing import Broker, Cluster, ErrorCode, ExternalBroker, FaultyBroker, KafkaError, Record
-from tests.released import test_share_groups as share
+from tests.released import share
 from tests.released.wire import Wire
 from tests.support.broker_certificates import BrokerCertificates
 
