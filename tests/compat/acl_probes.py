@@ -22,7 +22,7 @@ from kbroker.protocol.messages import (
 from kbroker.protocol.wire import Message
 from kbroker.security.acls import CLUSTER_NAME, Resource
 from tests.compat import group_requests, transaction_requests
-from tests.compat.test_versions_raw import REQUESTS
+from tests.compat.smallest_requests import REQUESTS
 from tests.support import raw_share, raw_streams
 from tests.support.acls import allow, creating, deleting
 

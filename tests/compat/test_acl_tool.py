@@ -3,11 +3,9 @@
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
 
-from tests.compat.test_admin_tools import ACLS, TOPICS, run, running  # noqa: F401 - fixtures
+from tests.compat.tools import ACLS, TOPICS
 from tests.support.acls import PASSWORD
 from tests.support.waiting import eventually
-
-# ruff: noqa: F811 - fixtures are named as arguments
 
 LIMIT_S = 60
 

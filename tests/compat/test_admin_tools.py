@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -18,81 +18,31 @@ from kbroker.protocol.messages.groups import (
     SyncGroupRequestAssignment,
 )
 from kbroker.testing import Cluster
-from tests.compat import registry
+from tests.compat.conftest import _Running
 from tests.compat.driver import Client, Record
-from tests.compat.tools import Done, Tools
+from tests.compat.tools import (
+    ACLS,
+    CLUSTER,
+    CONFIGS,
+    ELECTION,
+    FEATURES,
+    QUORUM,
+    REASSIGN,
+    TOOLS,
+    TOPICS,
+    Run,
+)
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
 from tests.support.routing import coordinator_of, leader_of
 from tests.support.waiting import eventually
 
-TOOLS = "org.apache.kafka.tools."
-TOPICS, CONFIGS = f"{TOOLS}TopicCommand", f"{TOOLS}ConfigCommand"
 OFFSETS, DELETE_RECORDS = f"{TOOLS}GetOffsetShell", f"{TOOLS}DeleteRecordsCommand"
 LOG_DIRS, API_VERSIONS = f"{TOOLS}LogDirsCommand", f"{TOOLS}BrokerApiVersionsCommand"
-ELECTION, REASSIGN = f"{TOOLS}LeaderElectionCommand", f"{TOOLS}reassign.ReassignPartitionsCommand"
-FEATURES, QUORUM, CLUSTER = f"{TOOLS}FeatureCommand", f"{TOOLS}MetadataQuorumCommand", f"{TOOLS}ClusterTool"
 METRICS, GROUPS = f"{TOOLS}ClientMetricsCommand", f"{TOOLS}consumer.group.ConsumerGroupCommand"
-ACLS = f"{TOOLS}AclCommand"
 
-Run = Callable[..., str]
 LONG_MS = 300_000  # a member of ours does not beat
 UUID = r"[A-Za-z0-9_-]{22}"
-
-
-class _Running:
-    """The tools' process, started on first use and again after it died."""
-
-    def __init__(self, folder: Path) -> None:
-        self._log = folder / "tools.log"
-        self._tools: Tools | None = None
-
-    def get(self) -> Tools:
-        if self._tools is None or not self._tools.alive:
-            self.close()
-            self._tools = Tools([*registry.CLIENTS["java"].argv()[:-1], "Tools"], self._log)
-        return self._tools
-
-    def close(self) -> None:
-        if self._tools is not None:
-            self._tools.close()
-
-
-@pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_Running]:
-    made = _Running(tmp_path_factory.mktemp("tools"))
-    yield made
-    made.close()
-
-
-def _run(running: _Running, at: Endpoint, name: str, args: tuple[str, ...]) -> Done:
-    server = ("--bootstrap-server", at.servers)
-    words = (*args, *server) if name == CLUSTER else (*server, *args)  # the verb comes first there
-    return running.get()(name, *words)
-
-
-@pytest.fixture
-def run(running: _Running, at: Endpoint) -> Run:
-    """`run(TOPICS, "--list")`: what the tool printed; it must have succeeded."""
-
-    def succeeds(name: str, *args: str) -> str:
-        done = _run(running, at, name, args)
-        assert 0 == done.code, f"{name} {args} failed:\n{done.out}{done.err}"
-        return done.out
-
-    return succeeds
-
-
-@pytest.fixture
-def fail(running: _Running, at: Endpoint) -> Run:
-    """`fail(TOPICS, ...)`: what the tool complained of; it must not have succeeded."""
-
-    def fails(name: str, *args: str) -> str:
-        done = _run(running, at, name, args)
-        assert done.code != 0, f"{name} {args} succeeded:\n{done.out}{done.err}"
-        return done.out + done.err
-
-    return fails
 
 
 @pytest.fixture

@@ -9,11 +9,9 @@ import pytest
 from confluent_kafka import Producer
 
 from kbroker.testing import Cluster
-from tests.compat.test_admin_tools import CLUSTER, ELECTION, QUORUM, REASSIGN, TOPICS, fail, run, running  # noqa: F401
+from tests.compat.tools import ELECTION, QUORUM, REASSIGN, TOPICS
 from tests.support.peers import Endpoint
 from tests.support.waiting import eventually
-
-# ruff: noqa: F811 - fixtures are named as arguments
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -19,10 +18,11 @@ from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestT
 from tests.compat.driver import Client, Record
 from tests.compat.registry import ALL_CODECS
 from tests.compat.scenario import sample
+from tests.compat.successor import Successor
 from tests.support import raw_groups, raw_streams
 from tests.support.clients import require
 from tests.support.long import long_except
-from tests.support.peers import Certificates, KbrokerPeer, free_ports
+from tests.support.peers import Certificates, free_ports
 from tests.support.peers import Endpoint as At
 from tests.support.raw_client import RawClient, address_of, fetch_request, stored
 from tests.support.raw_consumers import RawConsumer, Scene
@@ -39,21 +39,6 @@ SEGMENT_BYTES = 1024 * 1024
 DELETED_BEFORE = 7
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
 NOT_LED = {3, 5, 6}  # unknown topic or partition, leader not available, not leader
-
-
-class Successor(KbrokerPeer):
-    """kbroker on Kafka's log directory, told so by a file as Kafka's: `node.id` and `log.dirs`."""
-
-    def __init__(self, folder: Path, certificates: Certificates, directory: Path, port: int) -> None:
-        folder.mkdir()
-        super().__init__(folder, certificates, {"node.id": "1", "log.dirs": str(directory)})
-        self.plain = At(f"127.0.0.1:{port}")
-        self.settings["listeners"] = f"PLAINTEXT://{self.plain.servers}"
-        self.settings["advertised.listeners"] = f"PLAINTEXT://{self.plain.servers}"
-
-    def argv(self, properties: Path) -> list[str]:
-        """Nothing but the file."""
-        return [sys.executable, "-P", "-m", "kbroker", "start", "--config", str(properties)]
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from confluent_kafka import Consumer, Producer
 
 from kbroker.cli.kafka_tools import main
 from tests.compat import registry
-from tests.compat.tools import RUN_LIMIT_S, Tools
+from tests.compat.tools import LOG_ENTRY, RUN_LIMIT_S, Tools
 from tests.support.peers import Endpoint, start_peer
 from tests.support.raw_share import ACCEPT, Queue
 from tests.support.waiting import eventually
@@ -29,10 +29,6 @@ CLASSES = {
     "kafka-consumer-groups": f"{PACKAGE}.consumer.group.ConsumerGroupCommand",
     "kafka-share-groups": f"{PACKAGE}.consumer.group.ShareGroupCommand",
 }
-# Log entries with their stack traces. Kafka's start scripts send them to stderr; the driver has them on stdout.
-LOG_ENTRY = re.compile(
-    r"^(\d{4}-\d\d-\d\d .*|\tat .*| \(org\.apache\..*|org\.apache\.\S*Exception.*)\n", re.MULTILINE
-)
 MIXED = "mixed-and-with-a-long-name"
 NOON_MS = 1_767_268_800_000  # 2026-01-01T12:00:00Z
 

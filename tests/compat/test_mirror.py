@@ -9,7 +9,7 @@ import pytest
 from kbroker.testing import Broker, ExternalBroker
 from tests.compat.application import WAIT_S, properties
 from tests.compat.exact_counts import ExactCounts
-from tests.compat.test_moving import SCRAM, Operator
+from tests.compat.operator_shell import SCRAM, Operator
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.clients import require
 from tests.support.mirrors import Mirrors, begin, commit, committed, run, start_share_group, transactional

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import subprocess
-import sys
 import textwrap
 import time
 from contextlib import ExitStack
@@ -16,16 +13,14 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.compat.application import WAIT_S, Application, java_application, properties
-from tests.compat.test_init import free_range
+from tests.compat.operator_shell import PROGRAMS, SCRAM, Operator
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.clients import require
-from tests.support.peers import free_ports
+from tests.support.peers import free_ports, free_range
 from tests.support.waiting import eventually
 from tools import kafka
 
 PAGE = (Path(__file__).parents[2] / "docs/moving.md").read_text()
-SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
-PROGRAMS = {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
 ORDERS = [f"order-{number}" for number in range(6)]
 
 
@@ -33,40 +28,6 @@ def blocks(heading, language):
     section = PAGE.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     found = re.findall(rf"```{language}\n(.*?) *```", section, re.DOTALL)
     return [re.sub(r"(?m)^\$ ", "", textwrap.dedent(block)) for block in found]
-
-
-class Operator:
-    """A shell in the folder of the move, and the programs that were started from it."""
-
-    def __init__(self, folder, running):
-        self.folder, self.running = folder, running
-
-    def attempt(self, lines):
-        shell = ["sh", "-ec", lines]
-        options = {"capture_output": True, "text": True, "timeout": WAIT_S}
-        return subprocess.run(shell, cwd=self.folder, env=os.environ | PROGRAMS, **options)
-
-    def run(self, lines):
-        done = self.attempt(lines)
-        assert 0 == done.returncode, done.stdout + done.stderr
-        return done.stdout
-
-    def start_brokers(self, **commands):
-        brokers = []
-        for name, line in commands.items():
-            brokers.append(Application(name, ["sh", "-c", f"exec {line}"], self.folder, env=PROGRAMS))
-            self.running.callback(brokers[-1].kill)
-        for broker in brokers:
-            broker.until("it serves", lambda log=broker.log: " serving on " in log.read_text(), True)
-
-    def consume(self, side, user, options=""):
-        login = f"--command-config {side}.properties --sasl-user {user}"
-        return self.attempt(
-            f"KBROKER_PASSWORD={PASSWORD} kbroker consume orders --stop-at-end {options} {login}"
-        )
-
-    def export(self, side):
-        return json.loads(self.run(f"kbroker export --command-config {side}.properties"))
 
 
 @pytest.fixture

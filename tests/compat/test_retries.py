@@ -9,7 +9,7 @@ import pytest
 from kbroker.testing import Cluster
 from tests.compat import registry
 from tests.compat.driver import ClientFailed
-from tests.compat.test_share_groups import Sharers
+from tests.compat.sharers import Sharers
 from tests.support.long import long_except
 from tests.support.peers import Endpoint
 from tests.support.raw_share import TAKES_LETTERS, Queue, letters_to

@@ -11,8 +11,7 @@ from kbroker.cli.kafka_tools import main
 from kbroker.testing import Broker
 from tests.compat import registry
 from tests.compat.driver import Client, ClientFailed
-from tests.compat.test_kafka_tools import LOG_ENTRY
-from tests.compat.tools import Tools
+from tests.compat.tools import LOG_ENTRY, Tools
 from tests.compat.transactional import TIMEOUT_MS, Transactional, values
 from tests.support.peers import Endpoint
 from tests.support.transactions import leave_hanging

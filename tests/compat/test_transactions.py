@@ -18,7 +18,7 @@ from tests.compat.application import Looker
 from tests.compat.driver import Client, ClientFailed, Record
 from tests.compat.registry import names
 from tests.compat.scenario import each_client
-from tests.compat.test_kafka_directory import Successor
+from tests.compat.successor import Successor
 from tests.compat.transactional import Transactional, values
 from tests.support import kafka_transactions
 from tests.support.kafka_transactions import ARCHIVE, MIXED

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import base64
+import re
 import subprocess
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -59,3 +61,17 @@ class Tools:
         for stream in (self._process.stdin, self._process.stdout):
             if stream is not None:
                 stream.close()
+
+
+TOOLS = "org.apache.kafka.tools."
+TOPICS, CONFIGS = f"{TOOLS}TopicCommand", f"{TOOLS}ConfigCommand"
+ELECTION, REASSIGN = f"{TOOLS}LeaderElectionCommand", f"{TOOLS}reassign.ReassignPartitionsCommand"
+FEATURES, QUORUM, CLUSTER = f"{TOOLS}FeatureCommand", f"{TOOLS}MetadataQuorumCommand", f"{TOOLS}ClusterTool"
+ACLS = f"{TOOLS}AclCommand"
+Run = Callable[..., str]
+
+
+# Log entries with their stack traces. Kafka's start scripts send them to stderr; the driver has them on stdout.
+LOG_ENTRY = re.compile(
+    r"^(\d{4}-\d\d-\d\d .*|\tat .*| \(org\.apache\..*|org\.apache\.\S*Exception.*)\n", re.MULTILINE
+)
