@@ -98,10 +98,8 @@ def test_no_module_assigns_a_field_of_another_modules_object(folder):
 
 
 def test_no_further_test_module_imports_another():
-    """Put what two test modules share into a conftest.py or a module of helpers. The list of exceptions only shrinks."""
-    known = (ROOT / "tests/imports_between_tests.txt").read_text().splitlines()
-
-    assert set(known) == structure.imports_between_tests()
+    """Put what two test modules share into a conftest.py or a module of helpers."""
+    assert set() == structure.imports_between_tests()
 
 
 def test_only_storage_uses_the_writer_and_the_context_of_a_log():
