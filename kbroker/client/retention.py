@@ -92,7 +92,7 @@ class _Cut(NamedTuple):
 
 
 class _Count(NamedTuple):
-    """The records of a cut."""
+    """The number of records in a topic, and of those that a change of its retention would remove."""
 
     total: int
     deleted: int

@@ -1,1 +1,1 @@
-"""Log lines. Imports nothing of ours."""
+"""Log lines, metrics and health checks. Imports no other package of ours."""

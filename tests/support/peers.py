@@ -28,9 +28,6 @@ STOP_LIMIT_S = 60.0
 # Scenarios write records of years ago, which the retention of a week would delete whenever it looks.
 RETENTION_CHECK_MS = 24 * 3_600_000
 ROOT = Path(__file__).resolve().parents[2]
-KAFKA_HINT = (
-    "bash tools/kafka.sh install  (needs maven and a JDK: apt-get install maven openjdk-17-jdk-headless)"
-)
 
 
 @dataclass(frozen=True, slots=True)

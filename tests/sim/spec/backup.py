@@ -41,7 +41,7 @@ LOG_RULES = {
 }
 POINT_RULES = {
     "B6a": (
-        "Each point has a random token, which is first written to the Raft log. A cluster that does not "
+        "Each point has a random token, which is first written to the metadata log. A cluster that does not "
         "know the newest point's token neither writes to the bucket nor deletes from it."
     ),
     "B6b": (
@@ -54,7 +54,7 @@ POINT_RULES = {
         "a prefix the numbers have a gap, and the sweep also keeps what the first point behind it uses."
     ),
     "B8a": (
-        "Before a sweep deletes anything, the Raft log records its *cutoff*: the number from which on all "
+        "Before a sweep deletes anything, the metadata log records its *cutoff*: the number from which on all "
         "points stay. The cutoff never falls."
     ),
     "B8b": "A sweep deletes no object with a higher number than the cutoff.",

@@ -30,7 +30,7 @@ SAFETY_RULES = {
         "disk give out the same epochs. Records that the archive may lack are put aside first."
     ),
     "T6": (
-        "A tiered partition's start moves in the Raft log first, and never back. A trim beyond the archive's end "
+        "A tiered partition's start moves in the metadata log first, and never back. A trim beyond the archive's end "
         "empties the archive and moves its end. DeleteRecords is answered once the local start has followed."
     ),
     "T7": (
