@@ -16,16 +16,15 @@ from typing import NamedTuple
 from kbroker.client.admin import EARLIEST, Place, offsets_at
 from kbroker.client.cluster import PAUSE_SECONDS_MAX, Cluster
 from kbroker.client.connection import Connection
-from kbroker.client.errors import ClientError, Disconnected, Unreachable, error_about, raise_error
-from kbroker.client.isolation import READ_UNCOMMITTED, aborted_batches, aborted_in
+from kbroker.client.errors import ClientError, Disconnected, Unreachable
+from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request
+from kbroker.client.fetching import WAIT_MS, fetch
+from kbroker.client.isolation import READ_UNCOMMITTED
 from kbroker.client.tasks import until_one_ends
 from kbroker.client.tiers import may_be_remote
-from kbroker.errors import ErrorCode, KafkaError, ProtocolError
-from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
-from kbroker.protocol.records import RecordBatch, split_batches
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.records import RecordBatch
 
-TOPIC_NAMES = 12  # the last version of Fetch that names topics
-WAIT_MS = 500
 ANSWER_BYTES = 16 << 20
 PARTITION_BYTES = 4 << 20
 # Answers of one leader that are not looked at yet; beyond it that leader is not asked.
@@ -150,40 +149,39 @@ class Consumer:
             turn += 1
             at = turn % len(places)
             # a full answer serves the partitions in front: each comes to the front in turn
-            request = self._request(places[at:] + places[:at])
-            answer = await connection.ask(request, newest=TOPIC_NAMES)
-            raise_error(answer)
+            positions = {place: FetchPosition(self._asked[place]) for place in places[at:] + places[:at]}
+            request = fetch_request(
+                positions,
+                ANSWER_BYTES,
+                partition_bytes=PARTITION_BYTES,
+                wait_ms=WAIT_MS,
+                isolation=self._isolation,
+            )
+            parts = (await fetch(connection, request)).values()
             taken = _Answer(room)
-            parts = [
-                ((each.topic, part.partition_index), part)
-                for each in answer.responses
-                for part in each.partitions
-            ]
-            is_empty = not any(part.records for _, part in parts)  # else the others may have filled it
-            for place, part in parts:
-                if self._is_overdue(place, part) and (is_empty or part.error_code):
-                    await self._report_stall(connection, place, part)
+            is_empty = not any(part.records for part in parts)  # else the others may have filled it
+            for part in parts:
+                if self._is_overdue(part) and (is_empty or part.error_code):
+                    await self._report_stall(connection, part)
             # Errors come last: a partition with a lost object must not hold up the others.
-            for place, part in sorted(
-                parts, key=lambda each: each[1].error_code == ErrorCode.KAFKA_STORAGE_ERROR
-            ):
-                if part.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-                    await self._skip_gap(place)
-                else:
-                    self._queue_batches(place, part, taken)
+            for part in sorted(parts, key=lambda each: each.error_code == ErrorCode.KAFKA_STORAGE_ERROR):
+                if part.outcome is Outcome.OUT_OF_RANGE:
+                    await self._skip_gap(part.place)
+                elif part.outcome in (Outcome.RECORDS, Outcome.ERROR):
+                    self._queue_batches(part, taken)
             if not taken.chunks:
                 room.release()
 
-    def _is_overdue(self, place: Place, part: PartitionData) -> bool:
-        if part.records or not (
-            part.error_code == ErrorCode.KAFKA_STORAGE_ERROR or self._asked[place] < part.high_watermark
-        ):
-            self._empty_since.pop(place, None)
-            return False
-        now = time.monotonic()
-        return now - self._empty_since.setdefault(place, now) >= STALL_SECONDS
+    def _is_overdue(self, part: FetchResult) -> bool:
+        if part.outcome is Outcome.EMPTY or part.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+            now = time.monotonic()
+            return now - self._empty_since.setdefault(part.place, now) >= STALL_SECONDS
+        if part.outcome is not Outcome.THROTTLED:
+            self._empty_since.pop(part.place, None)
+        return False
 
-    async def _report_stall(self, leader: Connection, place: Place, part: PartitionData) -> None:
+    async def _report_stall(self, leader: Connection, part: FetchResult) -> None:
+        place = part.place
         self._empty_since[place], offset = inf, self._asked[place]
         if self._on_stall is not None and await may_be_remote(leader, place, offset):
             why = (
@@ -192,24 +190,6 @@ class Consumer:
                 else "the bucket is slow or does not respond; see the leader's log"
             )
             self._on_stall(f"waiting for offset {offset} of {name_of(place)}: {why}")
-
-    def _request(self, places: list[Place]) -> FetchRequest:
-        topics: dict[str, list[FetchPartition]] = defaultdict(list)
-        for topic, partition in places:
-            topics[topic].append(
-                FetchPartition(
-                    partition=partition,
-                    fetch_offset=self._asked[topic, partition],
-                    partition_max_bytes=PARTITION_BYTES,
-                )
-            )
-        return FetchRequest(
-            max_wait_ms=WAIT_MS,
-            min_bytes=1,
-            max_bytes=ANSWER_BYTES,
-            isolation_level=self._isolation,
-            topics=[FetchTopic(topic=name, partitions=parts) for name, parts in topics.items()],
-        )
 
     async def _skip_gap(self, place: Place) -> None:
         """Nothing is where we are: what was there is gone, or never came."""
@@ -220,18 +200,10 @@ class Consumer:
         self._asked[place] = self.positions[place] = first
         self._ready.put_nowait((Gap(place, wanted, first), None))
 
-    def _queue_batches(self, place: Place, part: PartitionData, answer: _Answer) -> None:
-        """Put the batches of one partition out."""
-        if part.error_code:
-            raise error_about(f"{name_of(place)} cannot be read", part.error_code)
-        if not part.records:
-            return
-        try:
-            batches = split_batches(memoryview(part.records), cut_tail=True)  # type: ignore[arg-type]
-        except ProtocolError as error:
-            raise ClientError(f"{name_of(place)} holds what cannot be read here: {error}") from None
-        start = self._asked[place]
-        aborted = aborted_batches(batches, aborted_in(part))
+    def _queue_batches(self, part: FetchResult, answer: _Answer) -> None:
+        """Put the batches of one partition out, or raise its error."""
+        place, start = part.place, self._asked[part.place]
+        batches, aborted = part.split()
         batches = [batch for batch in batches if batch.next_offset > start]
         if not batches:
             return

@@ -77,6 +77,10 @@ class Silent(Disconnected):
     """The answer did not come in time; the connection was given up."""
 
 
+class NotArrived(ClientError):
+    """Tiered records have not come from the bucket in time."""
+
+
 class TooOld(ClientError):
     """The broker does not speak what is needed."""
 

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from kbroker.protocol.messages.fetch import PartitionData
     from kbroker.protocol.records import RecordBatch
 
 READ_UNCOMMITTED, READ_COMMITTED = 0, 1  # as Fetch and ListOffsets carry them
@@ -18,11 +17,6 @@ def level_of(name: str) -> int:
     if name not in LEVELS:
         raise ValueError(f"isolation is {' or '.join(LEVELS)}, not {name!r}")
     return LEVELS[name]
-
-
-def aborted_in(part: PartitionData) -> list[tuple[int, int]]:
-    """Return the producer id and first offset of each aborted transaction that a response names."""
-    return [(each.producer_id, each.first_offset) for each in part.aborted_transactions or ()]
 
 
 def aborted_batches(batches: Iterable[RecordBatch], aborted: Iterable[tuple[int, int]]) -> set[int]:

@@ -7,21 +7,18 @@ the bucket: these are waited for, and never skipped.
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections.abc import AsyncGenerator, Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
-from kbroker.client.admin import EARLIEST, LATEST, known_offsets
-from kbroker.client.cluster import PAUSE_SECONDS, Cluster
-from kbroker.client.consumer import TOPIC_NAMES, WAIT_MS
-from kbroker.client.errors import ClientError, error_about, raise_error
-from kbroker.client.isolation import READ_COMMITTED, READ_UNCOMMITTED, aborted_batches, aborted_in
-from kbroker.client.tiers import may_be_remote
-from kbroker.errors import ErrorCode, ProtocolError
-from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
-from kbroker.protocol.records import RecordBatch, split_batches
+from kbroker.client.admin import EARLIEST, LATEST, Place, known_offsets
+from kbroker.client.cluster import Cluster
+from kbroker.client.consumer import name_of
+from kbroker.client.errors import error_about
+from kbroker.client.fetch_results import FetchResult, Outcome
+from kbroker.client.fetching import read_partition
+from kbroker.client.isolation import READ_COMMITTED, READ_UNCOMMITTED
+from kbroker.protocol.records import RecordBatch
 
 # The size of a response. A broker sends the first batch whole, however large it is.
 FETCH_BYTES = 512 << 10
@@ -125,58 +122,32 @@ class LogReader:
         is_stable = offsets.start < stable
         stop = min(offsets.stop, stable) if is_stable else offsets.stop
         isolation = READ_COMMITTED if is_stable else READ_UNCOMMITTED
-        part = await self._cluster.retry(lambda: self._ask(partition, offsets.start, isolation))
-        if part.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:  # retention has come first
-            place = (self.topic, partition)
+        place = (self.topic, partition)
+        part = await self._cluster.retry(lambda: self._read(place, offsets.start, isolation))
+        if part.outcome is Outcome.OUT_OF_RANGE:  # retention has come first
             start = (await known_offsets(self._cluster, [place], EARLIEST)).get(place, stop)
             return Stretch(range(offsets.start, min(start, stop) if start > offsets.start else stop), [])
-        if part.log_start_offset > self.bounds[partition].start:  # a batch may begin with deleted records
-            self.bounds[partition] = self.bounds[partition]._replace(start=part.log_start_offset)
-        try:
-            batches = split_batches(memoryview(part.records or b""), cut_tail=True)  # type: ignore[arg-type]
-        except ProtocolError as error:
-            raise ClientError(f"{self.topic}-{partition} holds what cannot be read here: {error}") from None
-        aborted = aborted_batches(batches, aborted_in(part))
+        if part.start > self.bounds[partition].start:  # a batch may begin with deleted records
+            self.bounds[partition] = self.bounds[partition]._replace(start=part.start)
+        batches, aborted = part.split()
         batches = [each for each in batches if each.next_offset > offsets.start]
         return Stretch(
             range(offsets.start, min(batches[-1].next_offset, stop) if batches else stop),
             [(each, _kind(each, aborted, is_stable)) for each in batches if each.base_offset < stop],
         )
 
-    async def _ask(self, partition: int, offset: int, isolation: int) -> PartitionData:
-        asked = FetchPartition(
-            partition=partition, fetch_offset=offset, partition_max_bytes=self._fetch_bytes
+    async def _read(self, place: Place, offset: int, isolation: int) -> FetchResult:
+        part = await read_partition(
+            self._cluster,
+            place,
+            offset,
+            self._fetch_bytes,
+            isolation=isolation,
+            remote_seconds_max=REMOTE_SECONDS_MAX,
         )
-        request = FetchRequest(
-            max_wait_ms=0,
-            min_bytes=0,
-            max_bytes=self._fetch_bytes,
-            isolation_level=isolation,
-            topics=[FetchTopic(topic=self.topic, partitions=[asked])],
-        )
-        deadline = time.monotonic() + REMOTE_SECONDS_MAX
-        while True:
-            leader = await self._cluster.leader(self.topic, partition)
-            answer = await leader.ask(request, newest=TOPIC_NAMES)
-            raise_error(answer)
-            parts: list[PartitionData] = [part for topic in answer.responses for part in topic.partitions]
-            if parts and parts[0].error_code not in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
-                raise error_about(f"{self.topic}-{partition} cannot be read", parts[0].error_code)
-            if parts and (parts[0].records or parts[0].error_code):
-                return parts[0]
-            if answer.throttle_time_ms or not parts:
-                # A client above its quota gets an empty response (KIP-219), which says nothing about the log.
-                await asyncio.sleep(max(answer.throttle_time_ms / 1000, PAUSE_SECONDS))
-                deadline = time.monotonic() + REMOTE_SECONDS_MAX
-            elif not await may_be_remote(leader, (self.topic, partition), offset):
-                return parts[0]
-            elif time.monotonic() < deadline:
-                request.max_wait_ms, request.min_bytes = WAIT_MS, 1
-            else:
-                raise ClientError(
-                    f"offset {offset} of {self.topic}-{partition} is tiered, and has not arrived from the bucket "
-                    f"within {REMOTE_SECONDS_MAX:g} s: try again, or see the leader's log"
-                )
+        if part.outcome is Outcome.ERROR:
+            raise error_about(f"{name_of(place)} cannot be read", part.error_code)
+        return part
 
 
 def _kind(batch: RecordBatch, aborted: set[int], is_stable: bool) -> Kind:

@@ -21,13 +21,13 @@ from itertools import islice
 from kbroker.client.admin import EARLIEST, LATEST, offsets_at
 from kbroker.client.batches import body_of
 from kbroker.client.cluster import Cluster
-from kbroker.client.consumer import TOPIC_NAMES
 from kbroker.client.errors import ClientError
+from kbroker.client.fetch_results import FetchPosition, FetchResult, fetch_request
+from kbroker.client.fetching import fetch
 from kbroker.client.partitioners import Followed, followed_instead
 from kbroker.client.tasks import all_of
 from kbroker.errors import KafkaError, ProtocolError
-from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from kbroker.protocol.records import Record, decode_body, split_batches
+from kbroker.protocol.records import Record, decode_body
 from kbroker.security.acls import Operation
 
 # The longest delay of the first record, as when a leader hangs.
@@ -67,27 +67,22 @@ async def _sample(
     """Add the newest keys of a leader's partitions to `placed`."""
     places = [(topic, each) for each in partitions]
     starts, ends = await all_of(offsets_at(cluster, dict.fromkeys(places, at)) for at in (EARLIEST, LATEST))
-    wanted = [
-        FetchPartition(
-            partition=place[1],
-            fetch_offset=max(starts[place].offset, ends[place].offset - RECORDS_MAX),
-            partition_max_bytes=FETCH_BYTES // 4,
-        )
-        for place in places
-        if starts[place].offset < ends[place].offset
-    ]
+    filled = [place for place in places if starts[place].offset < ends[place].offset]
+    wanted = {
+        place: FetchPosition(max(starts[place].offset, ends[place].offset - RECORDS_MAX))
+        for place in filled[:READ_PARTITIONS_MAX]
+    }
     if not wanted:
         return
-    asked = FetchTopic(topic=topic, partitions=wanted[:READ_PARTITIONS_MAX])
-    request = FetchRequest(max_wait_ms=0, min_bytes=0, max_bytes=FETCH_BYTES, topics=[asked])
-    response = await (await cluster.broker(leader)).ask(request, newest=TOPIC_NAMES)
-    for part in (part for each in response.responses for part in each.partitions):
-        with suppress(ClientError, KafkaError, ProtocolError):  # damage in one partition
-            records = islice(_newest_batch_first(memoryview(part.records or b"")), RECORDS_MAX)
-            placed.extend((each.key, part.partition_index) for each in records if each.value is not None)
+    request = fetch_request(wanted, FETCH_BYTES, partition_bytes=FETCH_BYTES // 4)
+    for (_, index), part in (await fetch(await cluster.broker(leader), request)).items():
+        with suppress(ClientError, KafkaError, ProtocolError):  # an error or damage in one partition
+            records = islice(_newest_batch_first(part), RECORDS_MAX)
+            placed.extend((each.key, index) for each in records if each.value is not None)
 
 
-def _newest_batch_first(batches: memoryview) -> Iterator[Record]:
-    for batch in reversed(split_batches(batches, cut_tail=True)):
+def _newest_batch_first(part: FetchResult) -> Iterator[Record]:
+    batches, _ = part.split()
+    for batch in reversed(batches):
         if not batch.is_control:
             yield from decode_body(batch, body_of(batch, DECOMPRESSED_BYTES_MAX), name_errors="replace")

@@ -25,12 +25,12 @@ class Fingerprint(NamedTuple):
     is_intact: bool  # compaction has not changed the content
 
 
-def has_batch(records: bytes) -> bool:
+def has_batch(records: bytes | memoryview) -> bool:
     """Tell whether a Fetch response begins with a whole batch. Kafka cuts a response at any byte."""
     return len(records) >= LOG_OVERHEAD + int.from_bytes(records[8:LOG_OVERHEAD])
 
 
-def batches_in(records: bytes) -> list[RecordBatch]:
+def batches_in(records: bytes | memoryview) -> list[RecordBatch]:
     """Return the whole batches of a Fetch response."""
     try:
         return split_batches(memoryview(records), cut_tail=True)

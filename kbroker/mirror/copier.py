@@ -16,6 +16,7 @@ from functools import partial
 
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
+from kbroker.client.fetch_results import FetchResult, Outcome
 from kbroker.errors import ErrorCode
 from kbroker.mirror import marks, notes
 from kbroker.mirror.batches import Diverged
@@ -23,7 +24,7 @@ from kbroker.mirror.comparison import Progress
 from kbroker.mirror.partition import PartitionCopy
 from kbroker.mirror.reports import Extent
 from kbroker.mirror.rereading import READ_BYTES
-from kbroker.mirror.side import REMOTE_WAIT_MS, Fetched, Side, SideError
+from kbroker.mirror.side import REMOTE_WAIT_MS, Side, SideError
 from kbroker.mirror.topics import Topic
 from kbroker.seams import Clock
 
@@ -252,8 +253,8 @@ class Copier:
         size = sum(len(each.records) for each in answers.values())
         self._charge(size, began)
         for job in jobs:
-            fetched = answers.get(job.partition.place)
-            if fetched is None:
+            fetched = answers[job.partition.place]
+            if fetched.outcome is Outcome.THROTTLED:
                 job.due = self._next(BUSY_SECONDS)
                 continue
             if size and job.partition.skip_if_crowded_out(fetched, asked_ms):
@@ -288,7 +289,7 @@ class Copier:
         await job.partition.locate()
         job.is_located = True
 
-    async def _take(self, job: _Job, fetched: Fetched, asked_ms: int) -> None:
+    async def _take(self, job: _Job, fetched: FetchResult, asked_ms: int) -> None:
         partition = job.partition
         try:
             size = await partition.take(fetched, asked_ms, job.goal)

@@ -11,13 +11,14 @@ from msgspec.structs import replace
 
 from kbroker.client import admin
 from kbroker.client.connection import Connection
+from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome
 from kbroker.client.isolation import READ_COMMITTED
 from kbroker.errors import ErrorCode
 from kbroker.mirror import batches, marks, notes, reports, rereading
 from kbroker.mirror.batches import Diverged, Fingerprint
 from kbroker.mirror.notes import Note
 from kbroker.mirror.reports import Extent
-from kbroker.mirror.side import Fetched, Position, Side
+from kbroker.mirror.side import Side
 from kbroker.mirror.topics import Topic
 from kbroker.observe import logs
 from kbroker.protocol.records import RecordBatch
@@ -121,13 +122,13 @@ class PartitionCopy:
             self._skip_to = latest if first < 0 else first
         return before != (self.end, self._caught_up_ms, self._epoch)
 
-    def position(self, connection: Connection, epoch: int) -> Position:
+    def position(self, connection: Connection, epoch: int) -> FetchPosition:
         """Return where to fetch. After a new connection or epoch that is the last batch, which may be lost."""
         if self._leader != (connection, epoch):
             self._leader, self._is_verified = (connection, epoch), False
-        return Position(self._original.id, self._fetch_offset, epoch)
+        return FetchPosition(self._fetch_offset, self._original.id.bytes, epoch)
 
-    def skip_if_crowded_out(self, fetched: Fetched, asked_ms: int) -> bool:
+    def skip_if_crowded_out(self, fetched: FetchResult, asked_ms: int) -> bool:
         """Tell whether a response with records of other partitions had no room for a batch of this one."""
         if (
             fetched.error_code
@@ -138,7 +139,7 @@ class PartitionCopy:
         self._note_fetch(fetched, asked_ms)
         return True
 
-    def take_if_idle(self, fetched: Fetched, asked_ms: int) -> bool:
+    def take_if_idle(self, fetched: FetchResult, asked_ms: int) -> bool:
         """Take a response that needs no request, and tell whether it was one."""
         if fetched.error_code or fetched.records or max(fetched.start, self._skip_to) > self._start:
             return False
@@ -147,12 +148,12 @@ class PartitionCopy:
         self._note_progress(fetched, asked_ms)
         return True
 
-    async def take(self, fetched: Fetched, asked_ms: int, goal: int | None) -> int:
+    async def take(self, fetched: FetchResult, asked_ms: int, goal: int | None) -> int:
         """Check a response and write its batches, up to `goal`. Return their bytes. Raises Diverged or SideError."""
-        if fetched.error_code not in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
+        if fetched.outcome is Outcome.ERROR:
             self._is_verified = False
             raise self._source.error_at(self.place, fetched.error_code)
-        if fetched.error_code or fetched.high_watermark < self.end:
+        if fetched.outcome is Outcome.OUT_OF_RANGE or fetched.high_watermark < self.end:
             await self._find_range()
             return 0
         found = batches.batches_in(fetched.records)
@@ -220,11 +221,11 @@ class PartitionCopy:
     def _retention_ms(self) -> int:
         return int(self._original.config("delete.retention.ms"))
 
-    def _note_fetch(self, fetched: Fetched, asked_ms: int) -> None:
+    def _note_fetch(self, fetched: FetchResult, asked_ms: int) -> None:
         self._seen = self._start if fetched.start < 0 else fetched.start, fetched.high_watermark
         self.fetched_ms = asked_ms
 
-    def _note_progress(self, fetched: Fetched, asked_ms: int) -> None:
+    def _note_progress(self, fetched: FetchResult, asked_ms: int) -> None:
         self._note_fetch(fetched, asked_ms)
         self.was_checked = True
         self.may_be_remote &= self.end < fetched.high_watermark

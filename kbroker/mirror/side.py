@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Concatenate, NamedTuple, ParamSpec, TypeVar
@@ -24,8 +23,9 @@ from kbroker.client.errors import (
     TooOld,
     code_of,
     error_about,
-    raise_error,
 )
+from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request
+from kbroker.client.fetching import fetch
 from kbroker.client.isolation import READ_UNCOMMITTED
 from kbroker.client.tasks import all_of
 from kbroker.config.topics import TOPIC_OPTIONS
@@ -37,7 +37,6 @@ from kbroker.protocol.messages.configs import (
     DescribeConfigsResource,
     DescribeConfigsResult,
 )
-from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.messages.list_offsets import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderPartition,
@@ -60,7 +59,6 @@ REMOTE_WAIT_MS = 5000
 # The marker of a committed transaction can lie beyond the last stable offset. If the copy lacked it, a forced promotion
 # would abort records that consumers have read.
 ISOLATION = READ_UNCOMMITTED
-_OLDEST, _BY_NAME, _BY_ID = 4, 12, 13  # versions of Fetch
 _ON_TOPICS = {
     SOURCE: (Operation.READ, Operation.DESCRIBE_CONFIGS),
     TARGET: (Operation.READ, Operation.WRITE, Operation.ALTER_CONFIGS),
@@ -101,23 +99,6 @@ class Leader(NamedTuple):
 
     id: int = -1
     epoch: int = -1
-
-
-class Position(NamedTuple):
-    """A partition's entry in a Fetch."""
-
-    topic_id: UUID
-    offset: int
-    leader_epoch: int = -1
-
-
-class Fetched(NamedTuple):
-    """A partition's part of a Fetch response."""
-
-    error_code: int
-    start: int  # -1 before version 5
-    high_watermark: int
-    records: bytes  # a view would keep the whole response in memory while one partition waits
 
 
 @contextmanager
@@ -208,52 +189,35 @@ class Side:
         found = await self.call(admin.offsets_at, dict.fromkeys(places, when), isolation=isolation)
         return {place: each.offset for place, each in found.items()}
 
-    async def read(self, topic: Topic, index: int, offset: int, max_bytes: int = 1) -> Fetched:
+    async def read(self, topic: Topic, index: int, offset: int, max_bytes: int = 1) -> FetchResult:
         """Fetch at least one batch from an offset below a partition's end. An offset out of range gives none."""
-        place, position = (topic.name, index), Position(topic.id, offset)
+        place, position = (topic.name, index), FetchPosition(offset, topic.id.bytes)
         leader = await self.call(Cluster.leader, *place)
-        fetched = (await self.fetch(leader, {place: position}, max_bytes, wait_ms=REMOTE_WAIT_MS)).get(place)
-        if fetched is None:
+        fetched = (await self.fetch(leader, {place: position}, max_bytes, wait_ms=REMOTE_WAIT_MS))[place]
+        if fetched.outcome is Outcome.THROTTLED:
             raise self.error_at(place, ErrorCode.THROTTLING_QUOTA_EXCEEDED)
-        if fetched.error_code not in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
+        if fetched.outcome is Outcome.ERROR:
             raise self.error_at(place, fetched.error_code)
-        if not (fetched.error_code or fetched.records):
+        if fetched.outcome in (Outcome.EMPTY, Outcome.AT_END):
             raise self.no_records_at(place, offset)
         return fetched
 
     async def fetch(
-        self, connection: Connection, positions: Mapping[Place, Position], max_bytes: int, *, wait_ms: int = 0
-    ) -> dict[Place, Fetched]:
-        """Fetch, and wait at most `wait_ms` for any record. A broker that throttles may leave partitions out."""
-        topics: dict[tuple[str, bytes], list[FetchPartition]] = defaultdict(list)
-        for (name, index), at in positions.items():
-            topics[name, at.topic_id.bytes].append(
-                FetchPartition(
-                    partition=index,
-                    current_leader_epoch=at.leader_epoch,
-                    fetch_offset=at.offset,
-                    partition_max_bytes=max_bytes,
-                )
-            )
-        request = FetchRequest(
-            max_wait_ms=wait_ms,
-            min_bytes=min(wait_ms, 1),
-            max_bytes=max_bytes,
-            isolation_level=ISOLATION,
-            topics=[FetchTopic(topic=name, topic_id=id, partitions=of) for (name, id), of in topics.items()],
-        )
-        names = {id: name for name, id in topics}
+        self,
+        connection: Connection,
+        positions: Mapping[Place, FetchPosition],
+        max_bytes: int,
+        *,
+        wait_ms: int = 0,
+    ) -> dict[Place, FetchResult]:
+        """Fetch, and wait at most `wait_ms` for any record."""
+        request = fetch_request(positions, max_bytes, wait_ms=wait_ms, isolation=ISOLATION)
         with errors_of(self.name):
-            answer = await connection.ask(
-                request, oldest=_OLDEST, newest=_BY_NAME if bytes(16) in names else _BY_ID
-            )
-            raise_error(answer)
+            results = await fetch(connection, request)
+        # A view would keep the whole response in memory while one partition waits.
         return {
-            (topic.topic or names[topic.topic_id], each.partition_index): Fetched(
-                each.error_code, each.log_start_offset, each.high_watermark, bytes(each.records or b"")
-            )
-            for topic in answer.responses
-            for each in topic.partitions
+            at: each._replace(records=bytes(each.records)) if each.records else each
+            for at, each in results.items()
         }
 
     async def end_of_epoch(

@@ -12,19 +12,19 @@ from typing import NamedTuple, TypeVar
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import connect
-from kbroker.client.consumer import TOPIC_NAMES
 from kbroker.client.errors import ClientError, LoginRefused, Silent, code_of, error_about, raise_error
-from kbroker.client.isolation import READ_COMMITTED, aborted_batches, aborted_in
-from kbroker.client.producer import ACKS_ALL, body_of
-from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.client.fetch_results import FetchPosition, fetch_request
+from kbroker.client.fetching import fetch
+from kbroker.client.isolation import READ_COMMITTED
+from kbroker.client.producer import ACKS_ALL, TOPIC_NAMES, body_of
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe.logs import get_logger
 from kbroker.protocol import compression
-from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from kbroker.protocol.messages.own import DescribeHistoryRequest
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import Record as BatchRecord
-from kbroker.protocol.records import RecordBatch, split_batches
+from kbroker.protocol.records import RecordBatch
 from kbroker.registry import upkeep
 from kbroker.registry.records import Record
 
@@ -58,7 +58,7 @@ class Fetched(NamedTuple):
 
     batches: list[RecordBatch]
     aborted: set[int]
-    start: int = -1
+    start: int
 
 
 class SchemaTopic:
@@ -199,29 +199,15 @@ class SchemaTopic:
         return await self._retry(ask)
 
     async def fetch(self, offset: int, *, extra_bytes: int = 0) -> Fetched:
-        """Return batches from an offset on, without waiting for new ones."""
-        size = FETCH_BYTES + extra_bytes
-        wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=size)
-        request = FetchRequest(
-            max_wait_ms=0,
-            min_bytes=0,
-            max_bytes=size,
-            isolation_level=READ_COMMITTED,
-            topics=[FetchTopic(topic=self.name, partitions=[wanted])],
+        """Return batches from an offset on, without waiting for new ones or for a quota."""
+        place = self.name, 0
+        request = fetch_request(
+            {place: FetchPosition(offset)}, FETCH_BYTES + extra_bytes, isolation=READ_COMMITTED
         )
 
         async def ask() -> Fetched:
-            answer = await (await self._cluster.leader(self.name, 0)).ask(request, newest=TOPIC_NAMES)
-            raise_error(answer)
-            for part in (part for topic in answer.responses for part in topic.partitions):
-                if part.error_code:
-                    raise error_about(f"the topic {self.name} cannot be read", part.error_code)
-                try:
-                    batches = split_batches(memoryview(part.records or b""), cut_tail=True)
-                except ProtocolError as error:
-                    raise ClientError(f"the topic {self.name} holds what cannot be read: {error}") from None
-                return Fetched(batches, aborted_batches(batches, aborted_in(part)), part.log_start_offset)
-            return Fetched([], set())  # above a quota (KIP-219)
+            part = (await fetch(await self._cluster.leader(*place), request))[place]
+            return Fetched(*part.split(f"the topic {self.name}"), part.start)
 
         return await self._retry(ask)
 

@@ -17,20 +17,14 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
 from kbroker.bootstrap import parse_servers
-from kbroker.client.isolation import aborted_batches, aborted_in, level_of
+from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request, results_of
+from kbroker.client.isolation import level_of
 from kbroker.config.units import without_units
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import host_port
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import RESPONSES
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
-from kbroker.protocol.messages.fetch import (
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
-    PartitionData,
-)
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
@@ -40,7 +34,7 @@ from kbroker.protocol.messages.topics import (
     CreateTopicsRequest,
     DeleteTopicsRequest,
 )
-from kbroker.protocol.records import decode_records, split_batches
+from kbroker.protocol.records import decode_records
 from kbroker.protocol.wire import Message
 from kbroker.testing.contents import NOW, Contents, Stored
 from kbroker.testing.ownership import TEST_REGISTRY_PREFIX, Ownership
@@ -65,8 +59,6 @@ CLIENT_ID = "kbroker.testing"
 METADATA, CREATE_TOPICS, DELETE_TOPICS, LIST_OFFSETS, FETCH = 8, 5, 3, 5, 11
 PRODUCE, FIND_COORDINATOR, ALTER_CONFIGS, DESCRIBE_CONFIGS = 8, 3, 1, 2
 API_VERSIONS, METADATA_WITH_IDS = 0, 10  # the second from Kafka 2.8 on
-# Stands for the response to a client beyond its quota, which has no partitions. The broker delays the next request.
-_THROTTLED = PartitionData()
 
 # Metadata names a leader before that broker has heard of it, and goes on naming the one that it was.
 NOT_THERE = frozenset(
@@ -298,24 +290,15 @@ class ExternalBroker(Contents):
         found: list[Record] = []
         deadline = time.monotonic() + ANSWER_SECONDS_MAX
         while offset < end:
-            asked = FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
-            request = FetchRequest(
-                max_wait_ms=FETCH_WAIT_MS,
-                min_bytes=1,
-                max_bytes=FETCH_BYTES,
-                isolation_level=level,
-                topics=[FetchTopic(topic=topic, partitions=[asked])],
-            )
-            part = self._ask_leader(topic, index, leaders, request, FETCH, _fetched_part)
-            batches = split_batches(memoryview(bytes(part.records or b"")), cut_tail=True)
-            if batches or part is _THROTTLED:
+            part = self._fetch(topic, index, leaders, offset, level)
+            batches, aborted = part.split()
+            if batches or part.outcome is Outcome.THROTTLED:  # the broker delays the next request
                 deadline = time.monotonic() + ANSWER_SECONDS_MAX
             elif time.monotonic() >= deadline:
                 raise TimeoutError(
                     f"offset {offset} of {topic}-{index} has not arrived within {ANSWER_SECONDS_MAX:g} s: "
                     "if the topic is tiered, check its bucket"
                 )
-            aborted = aborted_batches(batches, aborted_in(part))
             for batch in batches:
                 if not batch.is_control and batch.base_offset not in aborted:
                     found += in_partition(
@@ -323,6 +306,16 @@ class ExternalBroker(Contents):
                     )
                 offset = batch.next_offset
         return found
+
+    def _fetch(self, topic: str, index: int, leaders: Leaders, offset: int, level: int) -> FetchResult:
+        place = topic, index
+        request = fetch_request(
+            {place: FetchPosition(offset)}, FETCH_BYTES, wait_ms=FETCH_WAIT_MS, isolation=level
+        )
+        part: FetchResult = self._ask_leader(
+            topic, index, leaders, request, FETCH, lambda answer: results_of(request, answer)[place]
+        )
+        return part
 
     def _offset(self, topic: str, index: int, when: int, leaders: Leaders, level: int) -> int:
         asked = ListOffsetsTopic(
@@ -501,11 +494,3 @@ def until(look: Callable[[], T]) -> T:
             if not passes or time.monotonic() > deadline:
                 raise
         time.sleep(LOOK_SECONDS)
-
-
-def _fetched_part(response: FetchResponse) -> PartitionData:
-    return (
-        _THROTTLED
-        if response.throttle_time_ms and not response.responses
-        else response.responses[0].partitions[0]
-    )

@@ -87,7 +87,7 @@ def test_a_restored_topic_is_not_taken_for_another_while_its_bucket_is_down(save
     def fail(store, block):
         raise BucketUnavailable("down")
 
-    monkeypatch.setattr(target, "FETCH_WAIT_MS", 1)
+    monkeypatch.setattr(target, "REMOTE_SECONDS_MAX", 0)
     with with_bucket(tmp_path) as broker:
         restore(broker, saved.folder, "--at", saved.offloaded_at)
         await_offloaded(broker)

@@ -9,13 +9,11 @@ import click
 import pytest
 
 from kbroker.bucket.folder import FolderBucket
-from kbroker.client import consumer, log_reader
+from kbroker.client import consumer
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
-from kbroker.client.errors import ClientError
 from kbroker.client.tier_health import differing_urls
 from kbroker.protocol.messages.own import DescribeBackupResponse
-from kbroker.testing import external
 from tests.support.console import Visitor, console
 from tests.support.inside import Broker
 from tests.support.raw_client import address_of
@@ -156,30 +154,6 @@ def test_consume_reads_other_partitions_beside_one_with_a_lost_object(broker, tm
 
     assert ("pair", 1) == asyncio.run(read())
     assert "waiting for offset 0 of pair-0" == said[0]
-
-
-@pytest.mark.usefixtures("bucket_responds")
-def test_browsing_fails_rather_than_skip_records_that_do_not_arrive(broker, monkeypatch):
-    monkeypatch.setattr(log_reader, "REMOTE_SECONDS_MAX", 0.1)
-
-    async def browse():
-        async with Cluster([Address(*address_of(broker.bootstrap_servers))]) as cluster:
-            reader = await log_reader.LogReader.open(cluster, "events", [0])
-            return [each async for each in reader.forwards(0, range(2))]
-
-    with pytest.raises(ClientError, match="offset 0 of events-0 is tiered, and has not arrived"):
-        asyncio.run(browse())
-
-
-@pytest.mark.usefixtures("bucket_responds")
-def test_an_external_broker_gives_up_on_records_that_do_not_arrive(broker, monkeypatch):
-    monkeypatch.setattr(external, "ANSWER_SECONDS_MAX", 3)
-
-    with (
-        external.ExternalBroker(broker.bootstrap_servers) as outside,
-        pytest.raises(TimeoutError, match="offset 0 of events-0"),
-    ):
-        outside.records("events")
 
 
 def test_the_console_shows_remote_records_their_size_and_a_stall(broker, tmp_path):

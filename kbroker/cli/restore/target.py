@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from functools import partial
 from uuid import UUID
@@ -17,8 +16,8 @@ from kbroker.cli.restore.origin import Origin
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import TopicError, raise_error
-from kbroker.client.tiers import may_be_remote
+from kbroker.client.errors import NotArrived, TopicError, raise_error
+from kbroker.client.fetching import read_partition
 from kbroker.client.topic_writer import TopicWriter
 from kbroker.cluster import restored_state
 from kbroker.cluster.names import restored_name
@@ -28,7 +27,6 @@ from kbroker.config.topic_state import REPLACED, RESTORE_SOURCE, state_of
 from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import uuid_text
-from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.messages.own import RestoreRecordsRequest
 from kbroker.protocol.records import RecordBatch, split_batches
 from kbroker.security.acls import Operation
@@ -36,7 +34,7 @@ from kbroker.security.acls import Operation
 # A client may create the topic again between the deletion of an empty one and the creation. So many tries are made.
 CREATIONS_MAX = 10
 # The longest wait for a batch that the broker loads from its bucket.
-FETCH_WAIT_MS = 5000
+REMOTE_SECONDS_MAX = 5.0
 _JUST_CREATED = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 
 
@@ -79,21 +77,17 @@ async def is_restored(cluster: Cluster, source: Source, there: TopicWriter | Non
 
 
 async def _has_batch(cluster: Cluster, there: TopicWriter, partition: int, batch: RecordBatch) -> bool:
-    asked = FetchPartition(partition=partition, fetch_offset=batch.last_offset, partition_max_bytes=1)
-    request = FetchRequest(
-        max_wait_ms=FETCH_WAIT_MS, min_bytes=1, topics=[FetchTopic(topic=there.name, partitions=[asked])]
-    )
-    leader = await cluster.leader(there.name, partition)
-    while not (response := await leader.ask(request, newest=12)).responses and response.throttle_time_ms:
-        await asyncio.sleep(response.throttle_time_ms / 1000)  # beyond its quota (KIP-219)
-    part = response.responses[0].partitions[0]
-    found = split_batches(memoryview(part.records or b""), cut_tail=True)[:1]
-    is_empty = not (found or part.error_code)
-    if is_empty and await may_be_remote(leader, (there.name, partition), batch.last_offset):
+    place = there.name, partition
+    try:
+        part = await read_partition(
+            cluster, place, batch.last_offset, 1, remote_seconds_max=REMOTE_SECONDS_MAX
+        )
+    except NotArrived:
         raise Failure(
             f"{there.name} may be restored already, but its tiered records do not arrive from the cluster's bucket. "
             "Nothing is changed: run the command again, or see the leader's log"
-        )
+        ) from None
+    found = [] if part.error_code else part.split()[0][:1]
     return any(
         (each.base_offset, each.max_timestamp, each.records)
         == (batch.base_offset, batch.max_timestamp, batch.records)

@@ -1,0 +1,61 @@
+"""Sends Fetch requests, and reads one partition through a quota or a load from the bucket."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from kbroker.client.admin import Place
+from kbroker.client.cluster import PAUSE_SECONDS, Cluster
+from kbroker.client.connection import Connection
+from kbroker.client.errors import NotArrived
+from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request, results_of
+from kbroker.client.isolation import READ_UNCOMMITTED
+from kbroker.client.tiers import may_be_remote
+from kbroker.protocol.messages.fetch import FetchRequest
+from kbroker.protocol.wire import ZERO_UUID
+
+# The broker's wait for records in one request.
+WAIT_MS = 500
+_BY_NAME, _BY_ID = 12, 13  # versions of Fetch
+
+
+async def fetch(connection: Connection, request: FetchRequest) -> dict[Place, FetchResult]:
+    """Send one request. Topics are named by their ids if all have one."""
+    version = _BY_NAME if any(each.topic_id == ZERO_UUID for each in request.topics) else _BY_ID
+    return results_of(request, await connection.ask(request, newest=version))
+
+
+async def read_partition(
+    cluster: Cluster,
+    place: Place,
+    offset: int,
+    max_bytes: int,
+    *,
+    remote_seconds_max: float,
+    isolation: int = READ_UNCOMMITTED,
+) -> FetchResult:
+    """Fetch from a partition's leader until the result tells about its log: never THROTTLED, and EMPTY only if local.
+
+    Raises NotArrived after `remote_seconds_max` without tiered records. Waiting for a quota starts that time anew.
+    """
+    deadline, wait_ms = time.monotonic() + remote_seconds_max, 0
+    while True:
+        leader = await cluster.leader(*place)
+        request = fetch_request(
+            {place: FetchPosition(offset)}, max_bytes, wait_ms=wait_ms, isolation=isolation
+        )
+        result = (await fetch(leader, request))[place]
+        is_empty = result.outcome is Outcome.EMPTY
+        if result.outcome is Outcome.THROTTLED or (is_empty and result.throttle_ms):
+            await asyncio.sleep(max(result.throttle_ms / 1000, PAUSE_SECONDS))
+            deadline = time.monotonic() + remote_seconds_max
+        elif not (is_empty and await may_be_remote(leader, place, offset)):
+            return result
+        elif time.monotonic() < deadline:
+            wait_ms = WAIT_MS
+        else:
+            raise NotArrived(
+                f"offset {offset} of {place[0]}-{place[1]} is tiered, and has not arrived from the bucket "
+                f"within {remote_seconds_max:g} s: try again, or see the leader's log"
+            )
