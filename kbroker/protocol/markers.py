@@ -82,6 +82,11 @@ def substitute_marker(
     """Build the substitute for a lost marker. The epochs of its producer and its coordinator are unknown."""
     marker = Marker(ABORT if is_aborted else COMMIT, UNKNOWN_EPOCH)
     data = build_marker(marker, producer_id=producer_id, producer_epoch=UNKNOWN_EPOCH, now_ms=now_ms)
+    return stamped(data, offset, epoch)
+
+
+def stamped(data: bytes, offset: int, epoch: int) -> RecordBatch:
+    """Return a copy of a built batch, with its offset and its leader epoch."""
     batch = RecordBatch(memoryview(bytearray(data)))
     batch.stamp(offset, epoch)
     return batch

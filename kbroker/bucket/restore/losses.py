@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from kbroker.cluster.commands import Loss
-from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker, marker_in
+from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker, marker_in, stamped
 from kbroker.protocol.records import RecordBatch
 from kbroker.replication.transaction_rules import producer_in
 from kbroker.storage.log import PartitionLog
@@ -77,7 +77,7 @@ def with_safe_marker(batch: RecordBatch, log: PartitionLog, losses: Sequence[Los
     data = build_marker(
         marker, producer_id=batch.producer_id, producer_epoch=batch.producer_epoch, now_ms=batch.max_timestamp
     )
-    return _placed(data, batch.base_offset, batch.epoch)
+    return stamped(data, batch.base_offset, batch.epoch)
 
 
 def last_marker(
@@ -88,7 +88,7 @@ def last_marker(
     assert known is not None
     marker = Marker(COMMIT if commit else ABORT, max(known.coordinator_epoch, 0))
     data = build_marker(marker, producer_id=producer_id, producer_epoch=known.epoch, now_ms=time_ms)
-    return _placed(data, log.end, epoch)
+    return stamped(data, log.end, epoch)
 
 
 def gaps_of(log: PartitionLog, losses: Sequence[Loss]) -> list[Gap]:
@@ -99,9 +99,3 @@ def gaps_of(log: PartitionLog, losses: Sequence[Loss]) -> list[Gap]:
         first = min((each.first for each in across), default=0)
         gaps.append(Gap(base, end, first, max((each.marker + 1 for each in across), default=0)))
     return gaps
-
-
-def _placed(data: bytes, offset: int, epoch: int) -> RecordBatch:
-    batch = RecordBatch(memoryview(bytearray(data)))
-    batch.stamp(offset, epoch)
-    return batch
