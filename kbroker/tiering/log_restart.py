@@ -30,7 +30,8 @@ from kbroker.cooperative import Resume, Steps, in_thread, sleep, wait, with_time
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.protocol.crc import crc32c
-from kbroker.protocol.records import CRC_START, NO_TIMESTAMP, RecordBatch, seal_batch
+from kbroker.protocol.markers import stamped
+from kbroker.protocol.records import CRC_START, build_batch
 from kbroker.replication.partition import Partition
 from kbroker.storage.checks.spot_checks import check_epochs
 from kbroker.storage.log import PartitionLog
@@ -144,7 +145,8 @@ def _fill_gap(context: TieringContext, partition: Partition, end: int) -> Steps[
     """Return once the log is flushed up to `end`. KafkaError."""
     log, first = partition.log, partition.log.end
     while log.end < end:
-        log.append_fetched(_batch_without_records(log.end, end, partition.leader_epoch))
+        data = build_batch((), last_offset_delta=min(end - log.end, INT32_MAX) - 1)
+        log.append_fetched(stamped(data, log.end, partition.leader_epoch))
     if first < end:
         log.roll()  # Fetch expects no such batch in the leader's active segment
         logger.warning(
@@ -156,20 +158,6 @@ def _fill_gap(context: TieringContext, partition: Partition, end: int) -> Steps[
         if log.end < end or log.broken is not None:
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"the gap up to offset {end} was not written")
         yield sleep(context.clock, FLUSH_POLL_SECONDS)
-
-
-def _batch_without_records(base: int, end: int, epoch: int) -> RecordBatch:
-    data = seal_batch(
-        b"",
-        0,
-        attributes=0,
-        base_timestamp=NO_TIMESTAMP,
-        max_timestamp=NO_TIMESTAMP,
-        base_offset=base,
-        epoch=epoch,
-        last_offset_delta=min(end - base, INT32_MAX) - 1,
-    )
-    return RecordBatch(memoryview(bytearray(data)))
 
 
 def _may_be_foreign(archive: Archive, state: ClusterState) -> bool:
