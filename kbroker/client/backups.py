@@ -78,6 +78,15 @@ async def _ask_controller(cluster: Cluster, seconds: float) -> RestorePoint:
     )
 
 
+async def lacks_bucket(cluster: Cluster) -> bool:
+    """Tell whether a broker says that it has no bucket. Apache Kafka does not say, nor does one that denies the request."""
+    connection = await cluster.any()
+    if not connection.offers(DescribeBackupRequest):
+        return False
+    backup = await connection.ask(DescribeBackupRequest())
+    return not (backup.url or backup.error_code)
+
+
 async def left_out_warnings(cluster: Cluster, changes: Mapping[str, Mapping[str, str | None]]) -> list[str]:
     """Return a sentence for each topic that these new configs take out of the backup. None unsets a config."""
     changes = {topic: values for topic, values in changes.items() if values.keys() & _BACKUP_KEYS}

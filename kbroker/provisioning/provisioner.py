@@ -26,14 +26,13 @@ from dataclasses import replace
 from itertools import groupby
 
 from kbroker.client import acls, admin
-from kbroker.client.backups import left_out_warnings
+from kbroker.client.backups import lacks_bucket, left_out_warnings
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.client.retention import find_losses
 from kbroker.client.schemas.registry import Registry
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, SET_BUCKET, is_tiered
 from kbroker.errors import KafkaError
-from kbroker.protocol.messages.own import DescribeBackupRequest
 from kbroker.provisioning import acl_names, applying, dead_letters, logins, registry_check, rights
 from kbroker.provisioning.changes import ALLOW_DELETE, Change, Plan, Step, some_names
 from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition, label_of
@@ -96,7 +95,7 @@ class Provisioner:
 
     async def plan(self, *, is_preview: bool = False) -> Plan:
         """Return the validated changes. Changes nothing. Raises WrongDefinition and SectionRefused."""
-        if self._may_skip_tiering() and await self._tells_of_no_bucket():
+        if self._may_skip_tiering() and await lacks_bucket(self._cluster):
             self._skip_tiering()
         try:
             return await self._plan(is_preview=is_preview)
@@ -230,13 +229,6 @@ class Provisioner:
         """Tell whether tiering is to be left out if the cluster has no bucket: only for development."""
         is_wanted = any(is_tiered(each.configs) for each in self._wanted.topics)
         return self._choices.dev and is_wanted and REMOTE_STORAGE_ENABLE not in self._choices.skip_config
-
-    async def _tells_of_no_bucket(self) -> bool:
-        connection = await self._cluster.any()
-        if not connection.offers(DescribeBackupRequest):
-            return False
-        backup = await connection.ask(DescribeBackupRequest())
-        return not (backup.url or backup.error_code)
 
     def _skip_tiering(self) -> None:
         choices = self._choices

@@ -13,9 +13,9 @@ from dataclasses import replace
 from kbroker.cli.common import Failure
 from kbroker.cli.restore.origin import Origin
 from kbroker.cli.restore.wish import Wish
+from kbroker.client.backups import lacks_bucket
 from kbroker.client.cluster import Cluster
 from kbroker.config.tiering import COPY_DISABLE, REMOTE_STORAGE_ENABLE, is_tiered
-from kbroker.protocol.messages.own import DescribeBackupRequest
 from kbroker.sizes import size_text
 
 
@@ -38,10 +38,7 @@ def after_records(origin: Origin, present: Mapping[str, str]) -> dict[str, str]:
 
 async def require_bucket(cluster: Cluster, origin: Origin, wish: Wish) -> None:
     """Refuse a tiered topic for a cluster without a bucket, before anything is changed."""
-    if not before_records(origin, wish):
-        return
-    backup = await (await cluster.any()).ask(DescribeBackupRequest())
-    if not (backup.url or backup.error_code):
+    if before_records(origin, wish) and await lacks_bucket(cluster):
         raise refusal("It has no bucket: set kbroker.bucket.url on every broker.", origin, wish)
 
 
