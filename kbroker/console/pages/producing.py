@@ -53,13 +53,14 @@ async def resend(page: Page) -> Response:
     """
     entry = await _record_at(page)
     letter = letter_of(entry)
-    if "topic" not in page.fields and await is_in_its_groups_topic(page, letter):
+    names_topic = "topic" in page.fields
+    if not names_topic and await is_in_its_groups_topic(page, letter):
         return page.redirect(address("groups", letter.group, "resend", record=str(letter.original)))
     if page.is_post:
         with page.attempt():
             return await _send_again(page, entry, entry.record._replace(timestamp=page.now_ms), {})
     shown = await with_schemas(partial(entry.cut, decoder_of(page)))
-    return page.render("resend.html", entry=shown, **await _choices_for(page, entry))
+    return page.render("resend.html", entry=shown, **await _choices_for(page, entry, verify=names_topic))
 
 
 async def edit(page: Page) -> Response:
@@ -74,13 +75,16 @@ async def edit(page: Page) -> Response:
     return page.render("produce.html", fields=fields, entry=entry, draft=draft, formats=_FORMATS, **offered)
 
 
-async def _choices_for(page: Page, entry: Entry) -> dict[str, Any]:
-    """Return a form's partitioners and the topic that it proposes: for a verified letter's copy, that of its job."""
+async def _choices_for(page: Page, entry: Entry, *, verify: bool = True) -> dict[str, Any]:
+    """Return a form's partitioners and the topic that it proposes: for a verified letter's copy, that of its job.
+
+    Without `verify`, the record is known to lie outside its group's dead-letter topic.
+    """
     offered = choices(page, [entry], len((await page.cluster.topic(page.name)).partitions))
     letter = letter_of(entry)
     if not letter.group or not letter.original or letter.topic == page.name:
         return offered | {"letter": None, "target": page.name}
-    if not await is_verified(page, letter):
+    if not (verify and await is_verified(page, letter)):
         return offered | {"letter": letter, "is_verified": False, "target": page.name}
     return offered | {
         "letter": letter,
