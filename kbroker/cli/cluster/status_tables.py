@@ -146,7 +146,7 @@ LEFT_OUT = Table(
     label="left-out",
 )
 IGNORED_ENCRYPTION = Table(
-    "One row for each broker with an option that asks in vain to encrypt the bucket's objects.",
+    "One row for each broker that ignores an option for encrypting the bucket's objects.",
     Column("broker", "broker that does not encrypt", "The broker's id.", NUMBER),
     Column("reason", "reason", "The option, and the fix.", PROSE),
     under="ignored_encryption",

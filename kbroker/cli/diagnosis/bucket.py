@@ -50,8 +50,8 @@ class _Need(Enum):
     NONE = auto()  # a broker has another way
 
 
-class _Dearer(Exception):
-    """A request is refused for which brokers have a dearer substitute."""
+class _NeedsFallback(Exception):
+    """The store refuses a request. Brokers can do without it, at the cost of more requests."""
 
 
 class _Check(NamedTuple):
@@ -135,7 +135,7 @@ class _Objects:
     def finding_of(self, check: _Check) -> Finding:
         try:
             detail, cure = check.run(), _OTHER_STORE
-        except _Dearer as error:
+        except _NeedsFallback as error:
             return warning(check.name, str(error), "expect more requests, or lower kbroker.bucket.keep.ms")
         except BucketError as error:
             if isinstance(error, ObjectProtected) and check.run in self._changes_of_stored:
@@ -237,7 +237,7 @@ class _Objects:
         try:
             names = {each.name for each in self._bucket.list(FOLDER, after=self._small)}
         except BucketRefused as error:
-            raise _Dearer(f"each backup has to list all points: {_parts_of(error)[0]}") from None
+            raise _NeedsFallback(f"each backup has to list all points: {_parts_of(error)[0]}") from None
         if self._large not in names:
             return f"a listing after {self._small} lacks a later name: a backup could miss another cluster's point"
         return ""
