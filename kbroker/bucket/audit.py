@@ -218,9 +218,8 @@ class Auditor:
                 lost[archive.key] = found
 
         yield fan_out(map(check, archives), ARCHIVES_AT_ONCE, self._context.queue)
-        yield from self._lost.hold(
-            lost
-        )  # first, so that the records stay on the disks while chunks are put back
+        # First, so that the records stay on the disks while chunks are put back.
+        yield from self._lost.hold(lost)
         self._describe(lost)
         for key, found in lost.items():
             lost[key] = yield from self._put_back(key, found)

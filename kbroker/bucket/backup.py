@@ -119,9 +119,8 @@ class Backup:
 
     def _tell_saved(self, request: AskSaved, respond: Callable[[Saved], None]) -> None:
         if not request.url and self._context.settings.forbids_tiering:
-            return respond(
-                Saved(NO_BUCKET)
-            )  # version 0.18 asks so before it tiers a topic, and heeds only this
+            # Version 0.18 asks so before it tiers a topic, and heeds only this.
+            return respond(Saved(NO_BUCKET))
         if self._scheduler is None or request.url != self.url:
             return respond(Saved("is not the controller of this backup"))
         respond(Saved("", self._scheduler.points.saved_ends))

@@ -284,9 +284,8 @@ class ErrorNames:
                 f"{url}: the store has answered with {response.with_status}: try again later"
             )
         if _PROTECTED.search(f"{code} {message}"):
-            fix = (
-                "" if operation is Operation.DELETE else ": lift it, or wait for its end"
-            )  # a sweep adds its own
+            # A sweep adds its own fix.
+            fix = "" if operation is Operation.DELETE else ": lift it, or wait for its end"
             return ObjectProtected(
                 f"{url}: a retention policy, a hold or a lock protects an object ({words}){fix}"
             )

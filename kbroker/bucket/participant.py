@@ -327,9 +327,8 @@ class BackupParticipant:
         try:
             pins.keep_only({entry.key for entry in before})
             for archive in request.archives:
-                if archive.key in losses and (
-                    pin := pins.get(archive.key)
-                ):  # as for a first seal, it needs chunks
+                if archive.key in losses and (pin := pins.get(archive.key)):
+                    # As for a first seal, it needs chunks.
                     pins.add(pin[0], replace(pin[1], sealed_to=0, seal_to=archive.end))
             tiered = {each.key: (*pin, each) for each in request.archives if (pin := pins.get(each.key))}
             entries = yield from uploader.run(before)

@@ -118,9 +118,8 @@ class PartitionUploader:
             try:
                 piece = yield from reader.read(entry.end)
             except LogDamaged as damage:
-                if (
-                    reader.partition.config.compacted
-                ):  # a stored batch may have values whose tombstones are gone
+                # A stored batch may have values whose tombstones are gone.
+                if reader.partition.config.compacted:
                     raise
                 piece = yield from self._bypass.next_piece(reader, before, entry.end, damage)
                 entry = staying = yield from self._with_piece(entry, piece, may_pack=False)

@@ -92,9 +92,8 @@ class Survey:
     backups: Sequence[DescribeBackupResponse] = ()  # of the brokers that have a bucket
     bucket_urls: Mapping[int, str] = field(default_factory=dict)  # of those brokers
     lacking_bucket: Sequence[int] = ()  # the brokers without one, if a topic is tiered
-    ignored_encryption: Mapping[int, str] = field(
-        default_factory=dict
-    )  # the option that asks for it, by broker
+    # The option that asks for encryption, by broker.
+    ignored_encryption: Mapping[int, str] = field(default_factory=dict)
     histories: Mapping[int, DescribeHistoryResponse] = field(default_factory=dict)  # by broker
     losses: Sequence[TopicLoss] = ()
     tiers: Mapping[Place, PartitionTiers] = field(default_factory=dict)

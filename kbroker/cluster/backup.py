@@ -57,12 +57,10 @@ class BackupProgress(Struct, frozen=True, array_like=True):
     swept_ms: int = -1  # the `RunningTime` of the last sweep; before the first, that of the first point
     lost_objects: int = 0  # of archives, at the last audit
     lost_offsets: tuple[c.Loss, ...] = ()  # of these objects, as `NoteLostObjects` has them
-    left: tuple[
-        LeftPrefix, ...
-    ] = ()  # the most recent first. `url` is one from a return until its first point
-    closed: tuple[
-        str, ...
-    ] = ()  # the prefixes from before a recovery with tiered topics, until the next point
+    # The most recent first. `url` is one from a return until its first point.
+    left: tuple[LeftPrefix, ...] = ()
+    # The prefixes from before a recovery with tiered topics, until the next point.
+    closed: tuple[str, ...] = ()
     is_copied: bool = False  # somebody else has put objects under `url`, so the borrower checks their bytes
 
     @property

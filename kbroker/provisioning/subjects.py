@@ -150,9 +150,8 @@ class Subjects:
         assert subject.type is not None
         try:
             with suppress(MissingLibrary):  # the registry has the last word anyway
-                parse(
-                    subject.type, subject.schema, texts
-                )  # on no thread, which Ctrl-C would have to wait for
+                # On no thread, which Ctrl-C would have to wait for.
+                parse(subject.type, subject.schema, texts)
         except SchemaError as error:
             raise WrongDefinition(
                 f"{subject} is invalid: {self._fault(subject, error)}", str(subject)

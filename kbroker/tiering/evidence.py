@@ -83,9 +83,8 @@ class Evidence:
 
     def check(self, archive: Archive, start: int, end: int) -> Steps[bool]:
         """Tell whether an archive's offsets from `start` to below `end` may go. BucketError if a chunk is not found."""
-        if not (
-            yield from self._has_prefix()
-        ):  # first, so that an outage costs no request for each partition
+        # First, so that an outage costs no request for each partition.
+        if not (yield from self._has_prefix()):
             return False
         yield partial(self._search, archive.trimmed(start), end)
         return (yield from self._has_prefix())  # again, if the search has taken long
@@ -161,10 +160,8 @@ class Evidence:
     def _check_prefix(self) -> Steps[None]:
         last, progress = self._last, self._state.backup
         problem = yield from self._problem_of(progress)
-        if problem and self._state.backup.token not in (
-            progress.token,
-            b"",
-        ):  # a sweep may have taken that point
+        if problem and self._state.backup.token not in (progress.token, b""):
+            # A sweep may have taken that point.
             problem = yield from self._problem_of(progress := self._state.backup)
         interval_seconds = self._settings.kbroker_bucket_interval_ms * 0.001
         seconds = interval_seconds if problem else min(REUSE_SECONDS, REUSE_INTERVALS * interval_seconds)

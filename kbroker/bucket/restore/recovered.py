@@ -72,9 +72,8 @@ class Outcome:
     taken: list[TopicPartition] = field(default_factory=list)  # their archives are now the point's
     unknown: list[TopicPartition] = field(default_factory=list)  # archived in the point, and not in the state
     deleted: list[TopicPartition] = field(default_factory=list)  # archived in the state, and not in the point
-    switched_off: list[TopicPartition] = field(
-        default_factory=list
-    )  # tiered in the state, and not in the point
+    # Tiered in the state, and not in the point.
+    switched_off: list[TopicPartition] = field(default_factory=list)
 
     @property
     def needs_force(self) -> bool:

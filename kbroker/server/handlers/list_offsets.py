@@ -212,9 +212,8 @@ def _boundary(partition: Partition, timestamp: int, began: float) -> Steps[Offse
         if tier is None:
             return None
         archive = tier.archive
-        if (
-            timestamp == LATEST_TIERED
-        ):  # as in Kafka, a deleted record keeps its offset here, but has no epoch
+        if timestamp == LATEST_TIERED:
+            # As in Kafka, a deleted record keeps its offset here, but has no epoch.
             return archive.sealed_end - 1, UNKNOWN, archive.last_epoch
         offset = archive.end
     elif timestamp == EARLIEST and tier is not None:
