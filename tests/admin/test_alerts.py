@@ -32,7 +32,7 @@ from tests.support.peers import Endpoint
 from tests.support.prometheus import RULES, scraping
 from tests.support.raw_client import RawClient, produce_request
 from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
-from tests.support.routing import coordinator_of
+from tests.support.routing import coordinator_of, until_coordinated
 from tests.support.tiered_broker import TIERED, block_points, lose, offload, tiering_options
 from tests.support.waiting import eventually
 
@@ -434,7 +434,7 @@ def test_a_group_whose_leader_sends_no_assignment_keeps_rebalancing(watched):
         protocols=[JoinGroupRequestProtocol(name="range", metadata=raw_groups.NO_TOPICS)],
     )
 
-    raw_groups.patiently(lambda: client.ask(join, 3), lambda response: response.error_code)
+    until_coordinated(lambda: client.ask(join, 3))
 
     assert 'Group "billing"' in prometheus.fired("KbrokerGroupRebalancing")
 

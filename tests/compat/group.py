@@ -9,6 +9,7 @@ from typing import Any
 
 from tests.compat.driver import CALL_LIMIT_S, Client, ClientFailed, Record
 from tests.support.peers import Endpoint
+from tests.support.routing import UNDER_WAY
 from tests.support.waiting import eventually
 
 # A client's process may stand still for as long, and keeps its partitions: scenarios say who reads what, how often.
@@ -16,7 +17,6 @@ SESSION_MS = 30_000
 SHORT_SESSION_MS = 6_000  # the shortest that brokers allow, for members whose end is waited for
 HEARTBEAT_MS = 500
 LIMIT_S = 60.0
-UNDER_WAY = {14, 15, 16}  # the coordinator is loading, not available, elsewhere: ask again
 
 Place = tuple[int, int]  # partition, offset
 _numbers = itertools.count(1)

@@ -5,7 +5,6 @@ A group is made when a request needs one: `at.group` has a member, or has only c
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -36,9 +35,8 @@ from kbroker.protocol.messages.offsets import (
 )
 from kbroker.protocol.wire import Message
 from tests.support.raw_client import error_codes
+from tests.support.routing import find, until_coordinated
 
-LIMIT_S = 60.0
-UNDER_WAY = {14, 15, 16}  # the coordinator is not there yet
 MEMBER_ID_REQUIRED = 79
 NAMED_MEMBERS_FROM = 3  # LeaveGroup
 MANY_GROUPS_FROM = 8  # OffsetFetch
@@ -52,16 +50,6 @@ class At(Protocol):
     id: bytes
     ask: Callable[[Message, int], Any]
     member: tuple[str, int] | None
-
-
-def _asked(at: At, request: Message, version: int) -> object:
-    """The answer once there is a coordinator."""
-    deadline = time.monotonic() + LIMIT_S
-    while True:
-        answer = at.ask(request, version)
-        if not UNDER_WAY & set(error_codes(answer)) or time.monotonic() > deadline:
-            return answer
-        time.sleep(0.02)
 
 
 def _join(at: At, member_id: str) -> JoinGroupRequest:
@@ -89,8 +77,8 @@ def _sync(at: At, version: int, member_id: str, generation: int) -> SyncGroupReq
 def member(at: At) -> tuple[str, int]:
     """The only member of the group, and the generation; it joins when first asked for."""
     if at.member is None:
-        _asked(at, FindCoordinatorRequest(key=at.name), 3)
-        given = _asked(at, _join(at, ""), 5)
+        find(at, at.name)
+        given = until_coordinated(lambda: at.ask(_join(at, ""), 5))
         assert MEMBER_ID_REQUIRED == given.error_code  # type: ignore[attr-defined]
         joined = at.ask(_join(at, given.member_id), 5)  # type: ignore[attr-defined]
         assert 0 == joined.error_code
@@ -101,8 +89,8 @@ def member(at: At) -> tuple[str, int]:
 
 def committed(at: At) -> str:
     """The group, without members, with an offset."""
-    _asked(at, FindCoordinatorRequest(key=at.name), 3)
-    assert {0} == set(error_codes(_asked(at, _commit(8, at), 8)))
+    find(at, at.name)
+    assert {0} == set(error_codes(until_coordinated(lambda: at.ask(_commit(8, at), 8))))
     return at.name
 
 
@@ -144,7 +132,7 @@ def _commit(version: int, at: At) -> Message:
 
 
 def _first_commit(version: int, at: At) -> Message:
-    _asked(at, FindCoordinatorRequest(key=at.name), 3)
+    find(at, at.name)
     return _commit(version, at)
 
 

@@ -1,10 +1,10 @@
 """The smallest request of each API of share groups, for the test of every version. The group has the topic's name."""
 
-from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.share_fetch import ShareAcknowledgeRequest
 from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
 from tests.support import raw_share
 from tests.support.raw_client import error_codes
+from tests.support.routing import find
 from tests.support.waiting import eventually
 
 MEMBER = "AAAAAAAAAAAAAAAAAAAAAQ"
@@ -15,7 +15,7 @@ def _asked(at, request, version):
 
 
 def _named(at):
-    _asked(at, FindCoordinatorRequest(key=at.name), 3)
+    find(at, at.name)
     return at.name
 
 

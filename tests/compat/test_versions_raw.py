@@ -5,7 +5,6 @@ The same requests go to Apache Kafka with `--peer=kafka`: what kbroker's codec w
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -21,6 +20,7 @@ from kbroker.server.apis import APIS
 from tests.compat.smallest_requests import API_VERSIONS, FETCH, PRODUCE, REQUESTS, Place, batch
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of, error_codes
+from tests.support.routing import until_coordinated
 
 UNSUPPORTED_VERSION = 35
 ILLEGAL_SASL_STATE = 34
@@ -32,10 +32,6 @@ REFUSED = {
     **dict.fromkeys((29, 30, 31), SECURITY_DISABLED),  # no authorizer is configured
     **dict.fromkeys((69, 89), ErrorCode.GROUP_ID_NOT_FOUND),  # no member has joined
 }
-# LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE,
-# NOT_COORDINATOR: ask again
-UNDER_WAY = {5, 6, 14, 15, 16}
-LIMIT_S = 60.0
 
 
 SERVED = [
@@ -63,12 +59,8 @@ def place(raw: RawClient, topic: str, coordinator: Endpoint) -> Place:
 def settled(raw: RawClient, key: int, version: int, at: Place) -> Any:
     """The answer once the broker has caught up with what it acknowledged: Kafka takes a moment after a new topic, and
     before its first producer id."""
-    deadline = time.monotonic() + LIMIT_S
-    while True:
-        response = raw.ask(REQUESTS[key](version, at), version)
-        if not UNDER_WAY & set(error_codes(response)) or time.monotonic() > deadline:
-            return response
-        time.sleep(0.02)
+    no_leader = ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.NOT_LEADER_OR_FOLLOWER
+    return until_coordinated(lambda: raw.ask(REQUESTS[key](version, at), version), also=no_leader)
 
 
 @pytest.mark.parametrize(("key", "version"), SERVED)

@@ -12,8 +12,9 @@ from kbroker.protocol.messages.produce import PartitionProduceData, ProduceReque
 from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.protocol.wire import Message
-from tests.compat.group_requests import At, _asked, committed
+from tests.compat.group_requests import At, committed
 from tests.support.raw_client import error_codes
+from tests.support.routing import until_coordinated
 
 MANY_TRANSACTIONS_FROM = 4  # AddPartitionsToTxn
 TIMEOUT_MS = 600_000
@@ -105,7 +106,7 @@ def begun(at: At) -> Producer:
 
 
 def _granted(at: At, request: Message, version: int) -> Any:
-    answer = _asked(at, request, version)
+    answer = until_coordinated(lambda: at.ask(request, version))
     assert not any(error_codes(answer)), answer
     return answer
 

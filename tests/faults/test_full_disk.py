@@ -8,7 +8,7 @@ import pytest
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import build_batch, record
-from tests.support import raw_groups
+from tests.support import raw_groups, routing
 from tests.support.broker_process import BrokerProcess
 from tests.support.histories import produce
 from tests.support.raw_client import RawClient
@@ -176,7 +176,7 @@ def test_topics_are_refused_while_the_disk_is_full_and_made_afterwards(broker, d
 
 
 def test_commits_are_refused_while_the_disk_is_full_and_groups_go_on(broker, disk, monkeypatch):
-    monkeypatch.setattr(raw_groups, "NOT_YET", (14, 15))  # 16 is what a refused commit is answered
+    monkeypatch.setattr(routing, "UNDER_WAY", (14, 15))  # 16 is what a refused commit is answered
     with broker.admin() as admin:
         admin.create_topic("t")
     at, answered = ("t", 0), -1

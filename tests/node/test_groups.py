@@ -9,7 +9,7 @@ from kbroker.coordination.state_machine_loading import Loading
 from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol
 from kbroker.protocol.messages.offsets import OffsetFetchRequest, OffsetFetchRequestGroup
 from kbroker.testing import ErrorCode
-from tests.support import raw_groups
+from tests.support import raw_groups, routing
 from tests.support.inside import Broker
 from tests.support.raw_client import RawClient, address_of
 
@@ -55,7 +55,7 @@ def test_a_start_reads_the_groups_before_anybody_is_served(broker, monkeypatch):
     with raw_of(broker) as raw:
         for number in range(100):
             raw_groups.commit(raw, "simple", {T: number})
-    monkeypatch.setattr(raw_groups, "NOT_YET", ())
+    monkeypatch.setattr(routing, "UNDER_WAY", ())
 
     broker.restart()
 

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import time
-
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import consumer_groups as cg
 from kbroker.protocol.messages import metadata, offsets, producers, topics, transactions
-from tests.support import raw_client
 from tests.support.raw_client import RawClient, address_of
-from tests.support.routing import coordinator_of
+from tests.support.routing import coordinator_of, until_coordinated
 
-# The coordinator is loading, not available or elsewhere, or a transaction is being changed: ask again.
-UNDER_WAY = {14, 15, 16, 51}
+ENDING = (ErrorCode.CONCURRENT_TRANSACTIONS,)  # the previous transaction is not complete yet
 
 
 class Scene:
@@ -29,8 +25,11 @@ class Scene:
         asked = metadata.MetadataRequest(
             topics=[metadata.MetadataRequestTopic(name=name)], allow_auto_topic_creation=False
         )
-        self.topic_id = bytes(_settled(lambda: self.ask(asked, 12).topics[0], {3, 5}).topic_id)
-        _settled(self.describe)
+        no_leader = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE
+        self.topic_id = bytes(
+            until_coordinated(lambda: self.ask(asked, 12).topics[0], also=no_leader).topic_id
+        )
+        until_coordinated(self.describe)
 
     def __enter__(self):
         return self
@@ -70,7 +69,7 @@ class Scene:
         if self._producer is None:
             init = producers.InitProducerIdRequest(transactional_id=self.name, transaction_timeout_ms=60_000)
             with RawClient(address_of(coordinator_of(self._at, self.name, key_type=1).servers)) as client:
-                self._producer = _settled(lambda: client.ask(init, 5))
+                self._producer = until_coordinated(lambda: client.ask(init, 5), also=ENDING)
         one = transactions.TxnOffsetCommitRequestPartition(partition_index=partition, committed_offset=7)
         topic = transactions.TxnOffsetCommitRequestTopic(
             name=self.name, topic_id=topic_id or self.topic_id, partitions=[one]
@@ -84,14 +83,9 @@ class Scene:
             member_id=member_id,
             topics=[topic],
         )
-        return _settled(lambda: self.ask(request, version).topics[0].partitions[0]).error_code
-
-
-def _settled(ask, under_way=UNDER_WAY):
-    deadline = time.monotonic() + raw_client.LIMIT_S
-    while (answer := ask()).error_code in under_way and time.monotonic() < deadline:
-        time.sleep(0.02)
-    return answer
+        return until_coordinated(
+            lambda: self.ask(request, version).topics[0].partitions[0].error_code, also=ENDING
+        )
 
 
 class RawConsumer:
@@ -128,7 +122,7 @@ class RawConsumer:
 
     def join(self):
         """Join, and return itself."""
-        answer = _settled(lambda: self.beat(**self.joining))
+        answer = until_coordinated(lambda: self.beat(**self.joining))
         assert ErrorCode.NONE == answer.error_code, answer
         return self
 

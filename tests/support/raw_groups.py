@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from kbroker.protocol.messages.groups import (
-    FindCoordinatorRequest,
     HeartbeatRequest,
     JoinGroupRequest,
     JoinGroupRequestProtocol,
@@ -21,26 +20,9 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequestGroup,
 )
 from tests.support.raw_client import RawClient
-from tests.support.waiting import eventually
+from tests.support.routing import find, until_coordinated
 
-# The group is being looked for or read: ask again.
-NOT_YET = (14, 15, 16)
-RETRY_S = 0.002
 NO_TOPICS = b"\0\0\0\0\0\0\xff\xff\xff\xff"  # a subscription
-
-
-def patiently(ask: Callable[[], Any], error: Callable[[Any], int]) -> Any:
-    """Ask until there is a coordinator that knows the group."""
-    return eventually(
-        ask, "a coordinator", such_that=lambda answer: error(answer) not in NOT_YET, pause_s=RETRY_S
-    )
-
-
-def find(raw: RawClient, group: str) -> None:
-    """Find its coordinator; the topic of all groups is made."""
-    asked = FindCoordinatorRequest(key_type=0, coordinator_keys=[group])
-    found = patiently(lambda: raw.ask(asked, 4).coordinators[0], lambda answer: int(answer.error_code))
-    assert 0 == found.error_code, found
 
 
 def join(raw: RawClient, group: str, assignment: bytes = b"", session_ms: int = 60_000) -> Any:
@@ -53,7 +35,7 @@ def join(raw: RawClient, group: str, assignment: bytes = b"", session_ms: int = 
         protocol_type="consumer",
         protocols=[JoinGroupRequestProtocol(name="range", metadata=NO_TOPICS)],
     )
-    joined = patiently(lambda: raw.ask(request, 5), lambda answer: int(answer.error_code))
+    joined = until_coordinated(lambda: raw.ask(request, 5))
     assert 79 == joined.error_code, joined
     request.member_id = joined.member_id
     joined = raw.ask(request, 5)
@@ -71,7 +53,7 @@ def join(raw: RawClient, group: str, assignment: bytes = b"", session_ms: int = 
 def beat(raw: RawClient, group: str, joined: Any) -> int:
     """A heartbeat; its error."""
     request = HeartbeatRequest(group_id=group, generation_id=joined.generation_id, member_id=joined.member_id)
-    return int(patiently(lambda: raw.ask(request, 4), lambda answer: int(answer.error_code)).error_code)
+    return int(until_coordinated(lambda: raw.ask(request, 4)).error_code)
 
 
 def commit(raw: RawClient, group: str, offsets: Mapping[tuple[str, int], int], joined: Any = None) -> int:
@@ -94,13 +76,13 @@ def commit(raw: RawClient, group: str, offsets: Mapping[tuple[str, int], int], j
         [code] = {each.error_code for topic in answer.topics for each in topic.partitions}
         return int(code)
 
-    return error(patiently(lambda: raw.ask(request, 8), error))
+    return error(until_coordinated(lambda: raw.ask(request, 8)))
 
 
 def committed(raw: RawClient, group: str) -> dict[tuple[str, int], int]:
     """All offsets of a group."""
     request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])
-    found = patiently(lambda: raw.ask(request, 8).groups[0], lambda answer: int(answer.error_code))
+    found = until_coordinated(lambda: raw.ask(request, 8).groups[0])
     assert 0 == found.error_code, found
     return {
         (topic.name, each.partition_index): each.committed_offset

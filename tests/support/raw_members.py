@@ -29,10 +29,10 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequestGroup,
 )
 from tests.support.raw_client import RawClient
+from tests.support.routing import until_coordinated
 from tests.support.waiting import eventually
 
 MEMBER_ID_REQUIRED = 79
-UNDER_WAY = {14, 15, 16}  # the coordinator is not there yet
 
 
 def subscription(*topics: str) -> bytes:
@@ -175,16 +175,7 @@ class Group:
     def find(self) -> None:
         """Wait for the coordinator: Apache Kafka makes the topic of groups after it has answered, and both read it."""
         asked = FindCoordinatorRequest(key=self.group_id)
-        eventually(
-            lambda: {self.client.ask(asked, 3).error_code, self._probe()},
-            "a coordinator",
-            such_that=UNDER_WAY.isdisjoint,
-            pause_s=0.002,
-        )
-
-    def _probe(self) -> int:
-        code: int = self.describe().error_code
-        return code
+        until_coordinated(lambda: [self.client.ask(asked, 3), self.describe()])
 
     def describe(self, version: int = 6) -> Any:
         """The group, as DescribeGroups shows it."""

@@ -27,12 +27,11 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.record import Record
 from kbroker.protocol.records import build_batch
 from tests.support.raw_client import RawClient, address_of, produce_request
-from tests.support.routing import coordinator_of, leader_of
+from tests.support.routing import coordinator_of, leader_of, until_coordinated
 from tests.support.waiting import eventually
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 TAKES_LETTERS = {"errors.deadletterqueue.group.enable": "true"}
-UNDER_WAY = (14, 15, 16)  # the coordinator is not there yet
 
 _numbers = itertools.count(1)
 
@@ -159,9 +158,7 @@ class Queue(ExitStack):
 
     def heartbeat(self, member_id, epoch=0, topics=None):
         request = heartbeat_request(self.name, member_id, epoch, topics)
-        return eventually(
-            lambda: self.coordinator.ask(request, 1), such_that=lambda told: told.error_code not in UNDER_WAY
-        )
+        return until_coordinated(lambda: self.coordinator.ask(request, 1))
 
     def worker(self):
         """Return a member that has been assigned partitions."""

@@ -6,7 +6,8 @@ from kbroker.config import ResourceType
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import configs, groups
 from kbroker.protocol.messages import streams_groups as sg
-from tests.support.raw_consumers import Scene, _settled
+from tests.support.raw_consumers import Scene
+from tests.support.routing import until_coordinated
 from tests.support.waiting import eventually
 
 # A broker whose streams groups rebalance within a second, and soon notice a killed member.
@@ -132,7 +133,7 @@ class RawStreamer:
         return self._take(self.scene.ask(sg.StreamsGroupHeartbeatRequest(**given | fields), version))
 
     def try_to_join(self, version=1):
-        return _settled(lambda: self._take(self.scene.ask(self.joining, version)))
+        return until_coordinated(lambda: self._take(self.scene.ask(self.joining, version)))
 
     def join(self):
         """Join, and return itself."""

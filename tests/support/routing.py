@@ -1,4 +1,4 @@
-"""Find the broker to which a raw client must connect, as stock clients do by themselves."""
+"""Find the broker to which a raw client must connect, and wait for a coordinator, as stock clients do by themselves."""
 
 from __future__ import annotations
 
@@ -6,8 +6,30 @@ from dataclasses import replace
 
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tests.support.raw_client import RawClient, address_of
+from tests.support.raw_client import RawClient, address_of, error_codes
 from tests.support.waiting import eventually
+
+# COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR: a client asks again.
+UNDER_WAY = {14, 15, 16}
+
+
+def until_coordinated(ask, *, also=()):
+    """Call `ask` until its response, or the error code that it returns, has no error of UNDER_WAY or `also`."""
+
+    def is_final(response):
+        return {*UNDER_WAY, *also}.isdisjoint(
+            [response] if isinstance(response, int) else error_codes(response)
+        )
+
+    return eventually(ask, "a coordinator", such_that=is_final, pause_s=0.005)
+
+
+def find(client, key, *, key_type=0):
+    """Wait until a group, or with `key_type=1` a transactional id, has a coordinator, and return that broker."""
+    request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
+    [found] = until_coordinated(lambda: client.ask(request, 4)).coordinators
+    assert 0 == found.error_code, found
+    return found
 
 
 def leader_of(at, topic, partition=0):
@@ -19,13 +41,9 @@ def leader_of(at, topic, partition=0):
 
 
 def coordinator_of(at, key, *, key_type=0):
-    """Wait until a group, or with `key_type=1` a transactional id, has a coordinator, and return its endpoint."""
-    return _endpoint(
-        at,
-        _ask_until(
-            at, FindCoordinatorRequest(key=key, key_type=key_type), 2, lambda told: not told.error_code
-        ),
-    )
+    """Return the endpoint of the coordinator that `find` waits for."""
+    with RawClient(address_of(at.servers)) as client:
+        return _endpoint(at, find(client, key, key_type=key_type))
 
 
 def until_brokers(at, count):
