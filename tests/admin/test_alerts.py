@@ -21,7 +21,7 @@ from confluent_kafka import Producer
 from kbroker.cli import main
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.cluster import ElectLeadersRequest
-from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol, LeaveGroupRequest
+from kbroker.protocol.messages.groups import LeaveGroupRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Cluster
 from tests.admin.conftest import LIMIT_S, OPTIONS, connect, exchange, fetch, port_of, produce, tls_options
@@ -426,13 +426,7 @@ def test_a_cluster_in_two_racks_cannot_lose_the_larger_one(stack, unused_targets
 def test_a_group_whose_leader_sends_no_assignment_keeps_rebalancing(watched):
     _, client, prometheus = watched()
     raw_groups.find(client, "billing")
-    join = JoinGroupRequest(
-        group_id="billing",
-        session_timeout_ms=120_000,
-        rebalance_timeout_ms=120_000,
-        protocol_type="consumer",
-        protocols=[JoinGroupRequestProtocol(name="range", metadata=raw_groups.NO_TOPICS)],
-    )
+    join = raw_groups.join_request("billing", session_timeout_ms=120_000, rebalance_timeout_ms=120_000)
 
     until_coordinated(lambda: client.ask(join, 3))
 

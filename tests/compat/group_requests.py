@@ -14,7 +14,6 @@ from kbroker.protocol.messages.groups import (
     FindCoordinatorRequest,
     HeartbeatRequest,
     JoinGroupRequest,
-    JoinGroupRequestProtocol,
     LeaveGroupRequest,
     ListGroupsRequest,
     MemberIdentity,
@@ -34,10 +33,10 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequestTopics,
 )
 from kbroker.protocol.wire import Message
-from tests.support.raw_client import error_codes
+from tests.support import raw_groups
+from tests.support.raw_client import RawClient, error_codes
 from tests.support.routing import find, until_coordinated
 
-MEMBER_ID_REQUIRED = 79
 NAMED_MEMBERS_FROM = 3  # LeaveGroup
 MANY_GROUPS_FROM = 8  # OffsetFetch
 TOPIC_IDS_FROM = 10  # OffsetCommit, OffsetFetch
@@ -48,19 +47,13 @@ class At(Protocol):
 
     name: str
     id: bytes
+    raw: RawClient
     ask: Callable[[Message, int], Any]
     member: tuple[str, int] | None
 
 
 def _join(at: At, member_id: str) -> JoinGroupRequest:
-    return JoinGroupRequest(
-        group_id=at.name,
-        session_timeout_ms=30_000,
-        rebalance_timeout_ms=30_000,
-        member_id=member_id,
-        protocol_type="consumer",
-        protocols=[JoinGroupRequestProtocol(name="range", metadata=b"\0\0\0\0\0\0\xff\xff\xff\xff")],
-    )
+    return raw_groups.join_request(at.name, member_id=member_id)
 
 
 def _sync(at: At, version: int, member_id: str, generation: int) -> SyncGroupRequest:
@@ -77,13 +70,8 @@ def _sync(at: At, version: int, member_id: str, generation: int) -> SyncGroupReq
 def member(at: At) -> tuple[str, int]:
     """The only member of the group, and the generation; it joins when first asked for."""
     if at.member is None:
-        find(at, at.name)
-        given = until_coordinated(lambda: at.ask(_join(at, ""), 5))
-        assert MEMBER_ID_REQUIRED == given.error_code  # type: ignore[attr-defined]
-        joined = at.ask(_join(at, given.member_id), 5)  # type: ignore[attr-defined]
-        assert 0 == joined.error_code
-        at.member = joined.member_id, joined.generation_id
-        assert 0 == at.ask(_sync(at, 3, *at.member), 3).error_code
+        joined = raw_groups.join(at.raw, at.name, b"\0\0")
+        at.member = joined.member_id, joined.generation
     return at.member
 
 

@@ -101,7 +101,7 @@ class Place:
     def __init__(self, name: str, topic_id: bytes, raw: RawClient) -> None:
         self.name = name
         self.id = topic_id
-        self.ask = raw.ask
+        self.raw, self.ask = raw, raw.ask
         self.member: tuple[str, int] | None = None  # the only one of the group of this name
 
 

@@ -10,13 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from kbroker.protocol.messages.groups import (
-    JoinGroupRequest,
-    JoinGroupRequestProtocol,
-    LeaveGroupRequest,
-    SyncGroupRequest,
-    SyncGroupRequestAssignment,
-)
 from kbroker.testing import Cluster
 from tests.compat.conftest import _Running
 from tests.compat.driver import Client, Record
@@ -34,6 +27,7 @@ from tests.compat.tools import (
 )
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
+from tests.support.raw_groups import Member, subscription
 from tests.support.routing import coordinator_of, leader_of
 from tests.support.waiting import eventually
 
@@ -465,31 +459,16 @@ def member(at: Endpoint, topic: str) -> Iterator[str]:
     """A member of the group named as the topic, with all of its two partitions; its id."""
     name = len(topic).to_bytes(2, "big") + topic.encode()
     none, one, two = (number.to_bytes(4, "big", signed=True) for number in (-1, 1, 2))
-    subscription = b"\0\0" + one + name + none
     assignment = b"\0\0" + one + name + two + bytes(4) + one + none
     with RawClient(address_of(coordinator_of(at, topic).servers)) as raw:
-        joining = JoinGroupRequest(
-            group_id=topic,
-            session_timeout_ms=LONG_MS,
-            rebalance_timeout_ms=LONG_MS,
-            protocol_type="consumer",
-            protocols=[JoinGroupRequestProtocol(name="range", metadata=subscription)],
+        joined, timeouts = (
+            Member(raw, topic),
+            {"session_timeout_ms": LONG_MS, "rebalance_timeout_ms": LONG_MS},
         )
-        joined = raw.ask(joining, 3)
-        assert 0 == joined.error_code
-        mine = SyncGroupRequestAssignment(member_id=joined.member_id, assignment=assignment)
-        synced = raw.ask(
-            SyncGroupRequest(
-                group_id=topic,
-                generation_id=joined.generation_id,
-                member_id=joined.member_id,
-                assignments=[mine],
-            ),
-            2,
-        )
-        assert 0 == synced.error_code
+        assert 0 == joined.join(metadata=subscription(topic), **timeouts).error_code
+        assert 0 == joined.sync({joined.member_id: assignment})[0]
         yield joined.member_id
-        raw.ask(LeaveGroupRequest(group_id=topic, member_id=joined.member_id), 2)
+        joined.leave()
 
 
 def test_quotas(run: Run, fail: Run, topic: str) -> None:

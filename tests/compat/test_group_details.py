@@ -13,7 +13,7 @@ from tests.compat.group import Member, places, settled, until, write
 from tests.compat.scenario import each_client
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
-from tests.support.raw_members import Group, JoinGroupRequestProtocol, subscription
+from tests.support.raw_groups import Group, JoinGroupRequestProtocol, subscription
 from tests.support.routing import coordinator_of
 
 STICKY = "cooperative-sticky"

@@ -37,7 +37,7 @@ from kbroker.protocol.messages.offsets import (
 from tests.compat.transcript import NotingClient, Transcript
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
-from tests.support.raw_members import Group, subscription
+from tests.support.raw_groups import Group, subscription
 from tests.support.waiting import eventually
 
 LONG_STRING = "x" * 30_000

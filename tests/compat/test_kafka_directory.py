@@ -26,7 +26,7 @@ from tests.support.peers import Certificates, free_ports
 from tests.support.peers import Endpoint as At
 from tests.support.raw_client import RawClient, address_of, fetch_request, stored
 from tests.support.raw_consumers import RawConsumer, Scene
-from tests.support.raw_members import Group
+from tests.support.raw_groups import Group
 from tests.support.raw_share import ACCEPT, REJECT, RELEASE, Queue
 from tests.support.raw_streams import RawStreamer, StreamsScene, word_count
 from tests.support.waiting import eventually

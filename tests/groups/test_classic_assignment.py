@@ -7,7 +7,8 @@ import pytest
 from kbroker.errors import ErrorCode
 from kbroker.groups.classic.group import GroupState
 from kbroker.groups.events import GroupRecord, MemberRecord, Write, Written
-from tests.support.group_stage import START_MS, Stage, subscription
+from tests.support.group_stage import START_MS, Stage
+from tests.support.raw_groups import subscription
 
 NONE = ErrorCode.NONE
 UNKNOWN = ErrorCode.UNKNOWN_MEMBER_ID

@@ -9,7 +9,8 @@ from kbroker.groups.classic import group as classic
 from kbroker.groups.classic.group import GroupState
 from kbroker.groups.events import Leave, LeavingMember
 from kbroker.groups.limits import GroupLimits
-from tests.support.group_stage import Asked, Stage, subscription
+from tests.support.group_stage import Asked, Stage
+from tests.support.raw_groups import subscription
 
 NONE = ErrorCode.NONE
 UNKNOWN = ErrorCode.UNKNOWN_MEMBER_ID

@@ -21,7 +21,8 @@ from kbroker.groups.events import (
     Sync,
     SyncResult,
 )
-from tests.support.groups import GroupBroker, subscription
+from tests.support.groups import GroupBroker
+from tests.support.raw_groups import subscription
 
 MEMBERS = 45
 SLICE = 10

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from kbroker.groups.classic import subscriptions
 from kbroker.groups.classic.subscriptions import topics_of
-from tests.support.group_stage import subscription
+from tests.support.raw_groups import subscription
 
 
 def test_topics_are_read_whatever_the_version_adds_behind_them():

@@ -6,7 +6,6 @@ import pytest
 
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.coordination.state_machine_loading import Loading
-from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol
 from kbroker.protocol.messages.offsets import OffsetFetchRequest, OffsetFetchRequestGroup
 from kbroker.testing import ErrorCode
 from tests.support import raw_groups, routing
@@ -142,14 +141,7 @@ def test_a_start_opens_only_partitions_that_hold_something(broker):
 def test_a_stop_answers_members_that_wait_for_a_rebalance(broker):
     with raw_of(broker) as raw, raw_of(broker) as second:
         raw_groups.join(raw, "group")
-        request = JoinGroupRequest(
-            group_id="group",
-            session_timeout_ms=60_000,
-            rebalance_timeout_ms=60_000,
-            protocol_type="consumer",
-            protocols=[JoinGroupRequestProtocol(name="range", metadata=raw_groups.NO_TOPICS)],
-        )
-        second.send(request, 3)
+        second.send(raw_groups.join_request("group"), 3)
         broker.call(lambda node: None)
         while "PreparingRebalance" != broker.call(lambda node: node.groups.describe("group").state):
             pass

@@ -14,12 +14,10 @@ import pytest
 from kbroker.protocol.messages.groups import (
     DescribeGroupsRequest,
     FindCoordinatorRequest,
-    JoinGroupRequest,
-    JoinGroupRequestProtocol,
 )
 from kbroker.testing import Broker
 from tests.support.raw_client import RawClient, address_of
-from tests.support.raw_members import LONG_MS, OTHERS, TOPICS, Group
+from tests.support.raw_groups import LONG_MS, OTHERS, TOPICS, Group, join_request
 
 ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, INVALID_SESSION_TIMEOUT, REBALANCE_IN_PROGRESS = 22, 25, 26, 27
 MEMBER_ID_REQUIRED, FENCED_INSTANCE_ID = 79, 82
@@ -306,13 +304,7 @@ def test_q46_nothing_was_committed_yet(group):
 def test_q47_a_coordinator_is_found_the_second_the_broker_is_up(topic):
     with Broker() as broker, RawClient(address_of(broker.bootstrap_servers)) as client:
         found = client.ask(FindCoordinatorRequest(key=topic), 3)
-        asked = JoinGroupRequest(
-            group_id=topic,
-            session_timeout_ms=LONG_MS,
-            rebalance_timeout_ms=LONG_MS,
-            protocol_type="consumer",
-            protocols=[JoinGroupRequestProtocol(name="range", metadata=b"")],
-        )
+        asked = join_request(topic, b"")
 
         assert (0, MEMBER_ID_REQUIRED) == (found.error_code, client.ask(asked, 9).error_code)
 

@@ -37,13 +37,6 @@ from kbroker.groups.limits import GroupLimits
 START_MS = 1_700_000_000_000
 
 
-def subscription(*topics: str) -> bytes:
-    """What a consumer says when it joins: version 0, its topics, no user data."""
-    encoded = [topic.encode() for topic in topics]
-    names = b"".join(len(topic).to_bytes(2) + topic for topic in encoded)
-    return b"\x00\x00" + len(topics).to_bytes(4) + names + b"\xff\xff\xff\xff"
-
-
 @dataclass
 class Asked:
     """One request of one member."""

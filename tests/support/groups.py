@@ -24,6 +24,7 @@ from kbroker.groups.share.events import ShareHeartbeat
 from kbroker.protocol.records import Record, decode_records, split_batches
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.memory_disk import MemoryDisk
+from tests.support.raw_groups import subscription
 from tests.support.storage import region_bytes
 
 NO_ID = bytes(16)
@@ -181,12 +182,6 @@ class GroupBroker(InMemoryBroker):
                 found += decode_records(batch)
                 offset = batch.next_offset
         return found
-
-
-def subscription(*topics: str) -> bytes:
-    """ConsumerProtocolSubscription, version 0."""
-    names = b"".join(len(name).to_bytes(2, "big") + name.encode() for name in topics)
-    return b"\0\0" + len(topics).to_bytes(4, "big") + names + b"\xff\xff\xff\xff"
 
 
 def write(house, written):

@@ -10,7 +10,7 @@ from tests.support.orders import values, write
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of, fetch_request
 from tests.support.raw_consumers import RawConsumer, Scene
-from tests.support.raw_members import Group
+from tests.support.raw_groups import Group
 from tests.support.raw_streams import RawStreamer, StreamsScene
 
 HOUR_MS = 3_600_000
