@@ -49,7 +49,6 @@ from kbroker.protocol.messages.metadata import (
     MetadataRequestTopic,
     TopicRequest,
 )
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.protocol.messages.quotas import (
     AlterClientQuotasEntryData,
@@ -88,7 +87,7 @@ from kbroker.protocol.records import Record, build_batch
 from kbroker.protocol.wire import Message
 from tests.compat import group_requests, share_requests, transaction_requests
 from tests.support import raw_streams
-from tests.support.raw_client import RawClient
+from tests.support.raw_client import RawClient, produce_request
 
 TOPIC = 2  # a type of resources, of configs and of ACLs
 ANY, READ, ALLOW = 1, 3, 3  # in ACLs and filters of them
@@ -111,16 +110,8 @@ def batch() -> bytes:
 
 # The smallest request of each API that has something to answer.
 REQUESTS: dict[int, Callable[[int, Place], Message]] = {
-    PRODUCE: lambda version, at: ProduceRequest(
-        acks=-1,
-        timeout_ms=5000,
-        topic_data=[
-            TopicProduceData(
-                name=at.name,
-                topic_id=at.id,
-                partition_data=[PartitionProduceData(index=0, records=batch())],
-            )
-        ],
+    PRODUCE: lambda version, at: produce_request(
+        at.id if version >= 13 else at.name, batch(), timeout_ms=5000
     ),
     FETCH: lambda version, at: FetchRequest(
         max_wait_ms=0,

@@ -8,12 +8,11 @@ from typing import Any, NamedTuple
 from kbroker.protocol.messages import transactions as messages
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.protocol.wire import Message
 from tests.compat.group_requests import At, committed
-from tests.support.raw_client import error_codes
+from tests.support.raw_client import error_codes, produce_request
 from tests.support.routing import until_coordinated
 
 MANY_TRANSACTIONS_FROM = 4  # AddPartitionsToTxn
@@ -49,10 +48,7 @@ def produce(producer: Producer, topic: str) -> Message:
         base_sequence=0,
         transactional=True,
     )
-    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=1, records=batch)])
-    return ProduceRequest(
-        transactional_id=producer.transactional_id, acks=-1, timeout_ms=60_000, topic_data=[data]
-    )
+    return produce_request(topic, batch, partition=1, transactional_id=producer.transactional_id)
 
 
 def add_offsets(producer: Producer, group: str) -> Message:

@@ -17,15 +17,13 @@ from kbroker.node.node import Node
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from kbroker.protocol.messages.produce import (
-    PartitionProduceData,
-    ProduceRequest,
     ProduceResponse,
-    TopicProduceData,
 )
 from kbroker.protocol.records import build_batch, record
 from kbroker.storage.log_writer import SLOW_WRITE_SECONDS
 from kbroker.turn import Turn
 from tests.support.memory_disk import MemoryDisk
+from tests.support.raw_client import produce_request
 
 WAIT_S = 60
 VERSION = 9
@@ -81,9 +79,9 @@ class Client:
     def send(self, size, acks=-1, timeout_ms=WAIT_S * 1000, **producer):
         self.values.append(self._chance.randbytes(size))
         batch = build_batch([record(self.values[-1], timestamp=int(time.time() * 1000))], **producer)
-        data = PartitionProduceData(index=self._partition, records=batch)
-        topic = TopicProduceData(name="orders", partition_data=[data])
-        self.send_request(ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=[topic]))
+        self.send_request(
+            produce_request("orders", batch, partition=self._partition, acks=acks, timeout_ms=timeout_ms)
+        )
 
     async def acknowledged_offset(self, error=ErrorCode.NONE):
         [answer] = (await self._response(ProduceResponse)).partition_responses

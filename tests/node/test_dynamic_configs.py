@@ -23,10 +23,9 @@ from kbroker.protocol.messages.configs import (
     IncrementalAlterConfigsResource,
 )
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import build_batch, record, split_batches
 from tests.support.inside import Broker
-from tests.support.raw_client import RawClient, address_of
+from tests.support.raw_client import RawClient, address_of, produce_request
 
 NODE = "1"
 SET, DELETE = 0, 1
@@ -51,11 +50,7 @@ class Place:
         """The answer to one record."""
         when = now_ms() if timestamp is None else timestamp
         batch = build_batch([record(value, key=key, timestamp=when)])
-        data = PartitionProduceData(index=0, records=batch)
-        request = ProduceRequest(
-            acks=-1, timeout_ms=60_000, topic_data=[TopicProduceData(name=self.topic, partition_data=[data])]
-        )
-        return self.ask(request, 9).responses[0].partition_responses[0]
+        return self.ask(produce_request(self.topic, batch), 9).responses[0].partition_responses[0]
 
     def refused(self, code: ErrorCode, **how: Any) -> bool:
         """Whether a record is refused so; otherwise it must have been taken."""

@@ -11,7 +11,7 @@ from kbroker.cooperative import SLICE
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import new_uuid
 from kbroker.protocol.messages import metadata, quotas, security, topics
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from kbroker.protocol.messages.produce import ProduceRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.server.handlers.fetch import READ_AT_ONCE, handle_fetch
 from kbroker.server.handlers.produce import STEP_BYTES, WRITE_BYTES
@@ -19,6 +19,7 @@ from kbroker.server.handlers.topics import DELETION_ITEMS
 from kbroker.server.large_requests import Driver
 from tests.server.many_partitions import fetch, stored, told
 from tests.support.in_memory_broker import InMemoryBroker
+from tests.support.raw_client import produce_batches
 from tests.support.served import Served
 from tests.support.storage import scheduler_on
 
@@ -70,12 +71,8 @@ async def in_turns(house: InMemoryBroker, request, version: int, done):
 
 
 def production(names: str, partitions: int) -> ProduceRequest:
-    batches = [
-        PartitionProduceData(index=index, records=build_batch([record(b"%d" % index, timestamp=1)]))
-        for index in range(partitions)
-    ]
-    data = [TopicProduceData(name=name, partition_data=batches) for name in names]
-    return ProduceRequest(acks=1, timeout_ms=5_000, topic_data=data)
+    batches = [(index, build_batch([record(b"%d" % index, timestamp=1)])) for index in range(partitions)]
+    return produce_batches([(name, batches) for name in names], acks=1, timeout_ms=5_000)
 
 
 # -- Produce and Fetch

@@ -7,10 +7,9 @@ import pytest
 from kbroker.net.buffers import DECODED_SIZE_MIN, SHARED_SIZE
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import build_batch, record
 from tests.support.in_memory_broker import InMemoryBroker
-from tests.support.raw_client import produce_request
+from tests.support.raw_client import produce_batches, produce_request
 from tests.support.served import LIMIT, TURNS_MAX, Stand, pieces
 
 [SMALL] = pieces(ApiVersionsRequest(), 0)
@@ -60,12 +59,10 @@ def test_large_requests_are_decoded_one_after_the_other_and_answered_in_order(st
 
 
 def test_the_answers_to_many_refused_batches_count_until_they_are_encoded(stand):
-    topic = TopicProduceData(
-        name="t", partition_data=[PartitionProduceData(index=9)] * (DECODED_SIZE_MIN // 8)
-    )
+    request = produce_batches([("t", [(9, None)] * (DECODED_SIZE_MIN // 8))], acks=1, timeout_ms=0)
     wires = [stand.wire(), stand.wire()]
     for wire in wires:
-        wire.arrive(*pieces(ProduceRequest(acks=1, topic_data=[topic]), 8))
+        wire.arrive(*pieces(request, 8))
 
     assert 1 == serve(stand, wires, answers=1)
 

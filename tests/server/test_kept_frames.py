@@ -13,14 +13,13 @@ from kbroker.protocol.messages.offsets import (
     OffsetCommitRequestTopic,
 )
 from kbroker.protocol.messages.produce import (
-    PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
-    TopicProduceData,
 )
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.protocol.validation import BIG_RECORDS
 from tests.support.in_memory_broker import InMemoryBroker
+from tests.support.raw_client import produce_request
 from tests.support.served import LIMIT, Stand, pieces
 from tests.support.storage import region_bytes
 
@@ -37,10 +36,7 @@ def stand() -> Stand:
 def big(value: bytes, size: int = 85) -> ProduceRequest:
     """A batch that is checked in slices."""
     records = build_batch([record(value * size, timestamp=1) for _ in range(RECORDS)])
-    data = PartitionProduceData(index=0, records=records)
-    return ProduceRequest(
-        acks=1, timeout_ms=5_000, topic_data=[TopicProduceData(name="t", partition_data=[data])]
-    )
+    return produce_request("t", records, acks=1, timeout_ms=5_000)
 
 
 def values(stand: Stand) -> list[bytes]:

@@ -29,7 +29,7 @@ from kbroker.protocol.messages.offsets import (
     OffsetDeleteRequestPartition,
     OffsetDeleteRequestTopic,
 )
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from kbroker.protocol.messages.produce import ProduceRequest
 from kbroker.protocol.messages.topics import (
     CreatableTopic,
     CreatePartitionsRequest,
@@ -48,6 +48,7 @@ from tests.server.many_partitions import MANY, SLICES, fetch, stored, told
 from tests.support.fake_groups import FakeGroups
 from tests.support.fake_net import Wire
 from tests.support.in_memory_broker import InMemoryBroker
+from tests.support.raw_client import produce_batches
 from tests.support.served import Served, pieces
 from tests.support.storage import batch
 
@@ -268,14 +269,11 @@ async def test_many_offsets_are_deleted(house, error):
 
 def produce(acks: int, **fields: Any) -> ProduceRequest:
     """A batch for each partition that there is, and none for the others."""
-    asked = [
-        PartitionProduceData(
-            index=index, records=build_batch([record(b"%d" % index, timestamp=1)]) if index < THERE else None
-        )
+    batches = [
+        (index, build_batch([record(b"%d" % index, timestamp=1)]) if index < THERE else None)
         for index in range(MANY)
     ]
-    data = [TopicProduceData(name="t", partition_data=asked)]
-    return ProduceRequest(acks=acks, timeout_ms=5_000, topic_data=data, **fields)
+    return produce_batches([("t", batches)], acks=acks, timeout_ms=5_000, **fields)
 
 
 @pytest.mark.parametrize("acks", [1, -1])

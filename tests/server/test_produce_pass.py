@@ -6,7 +6,6 @@ import dataclasses
 import errno
 import random
 from collections import Counter
-from collections.abc import Iterable
 
 import pytest
 
@@ -16,10 +15,8 @@ from kbroker.protocol import compression
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.produce import (
-    PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
-    TopicProduceData,
 )
 from kbroker.protocol.records import build_batch, record
 from kbroker.server.apis import APIS
@@ -30,6 +27,7 @@ from tests.support.batches import NOW, with_crc, with_fields, with_records
 from tests.support.fake_net import frame
 from tests.support.in_memory_broker import NODE, InMemoryBroker
 from tests.support.long import long_except
+from tests.support.raw_client import Batches, produce_batches
 from tests.support.served import LIMIT, Stand, passed
 from tests.support.twins import Twin, Twins
 
@@ -48,8 +46,6 @@ TOPICS = {
 }
 DENIAL = deny("WRITE", "TOPIC", "plain", user="ANONYMOUS")
 
-Batches = Iterable[tuple[int, bytes | None]]
-
 
 def batch(size: int = 10, count: int = 1, **options) -> bytes:
     return build_batch([record(b"v" * size, key=b"k", timestamp=NOW + n) for n in range(count)], **options)
@@ -58,13 +54,10 @@ def batch(size: int = 10, count: int = 1, **options) -> bytes:
 def request_of(
     house: InMemoryBroker, version: int, topics: list[tuple[str, Batches]], acks: int = -1
 ) -> ProduceRequest:
-    data = []
-    for name, batches in topics:
-        known = house.state.topics.get(name)
-        named = {"name": name} if version < 13 else {"topic_id": known.id.bytes if known else b"?" * 16}
-        partitions = [PartitionProduceData(index=index, records=records) for index, records in batches]
-        data.append(TopicProduceData(partition_data=partitions, **named))
-    return ProduceRequest(acks=acks, timeout_ms=1000, topic_data=data)
+    if version >= 13:
+        known = house.state.topics
+        topics = [(known[name].id.bytes if name in known else b"?" * 16, batches) for name, batches in topics]
+    return produce_batches(topics, acks=acks, timeout_ms=1000)
 
 
 def encoded(request: ProduceRequest, version: int, client_id: str | None = "app", number: int = 7) -> bytes:

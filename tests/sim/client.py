@@ -31,6 +31,7 @@ from tests.sim.broker import SimBroker
 from tests.sim.connection import ClientConnection
 from tests.sim.world.network import SimNet
 from tests.sim.world.scheduler import WALL_MS_AT_START
+from tests.support.raw_client import produce_request
 
 T = TypeVar("T")
 At = SimBroker | None
@@ -275,12 +276,7 @@ class SimClient:
     async def produce_batch(
         self, topic: str, partition: int, batch: bytes, *, acks: int = -1, at: At = None
     ) -> int:
-        data = produce.PartitionProduceData(index=partition, records=batch)
-        request = produce.ProduceRequest(
-            acks=acks,
-            timeout_ms=self._timeout_ms,
-            topic_data=[produce.TopicProduceData(name=topic, partition_data=[data])],
-        )
+        request = produce_request(topic, batch, partition=partition, acks=acks, timeout_ms=self._timeout_ms)
         leader = partial(self.leader, topic, partition)
         result = await self.call(
             request, lambda response: response.responses[0].partition_responses[0], at, leader

@@ -9,13 +9,14 @@ from typing import Any
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.markers import ABORT, marker_in
-from kbroker.protocol.messages import fetch, groups, offsets, produce, producers
+from kbroker.protocol.messages import fetch, groups, offsets, producers
 from kbroker.protocol.messages import transactions as messages
 from kbroker.protocol.records import Record, build_batch, decode_records, record, split_batches
 from kbroker.protocol.wire import Message
 from tests.sim.broker import SimBroker
 from tests.sim.client import At, SimClient, checked
 from tests.sim.cluster import SimCluster
+from tests.support.raw_client import produce_request
 
 READ_COMMITTED = 1
 # The versions of Produce, TxnOffsetCommit and EndTxn that Java uses at each transaction.version.
@@ -97,12 +98,9 @@ class SimProducer:
         return build_batch([record(value, key=key, timestamp=self.client.now_ms)], **usual | fields)
 
     async def produce(self, topic: str, partition: int, batch: bytes, *, version: int | None = None) -> int:
-        data = produce.PartitionProduceData(index=partition, records=batch)
-        request = produce.ProduceRequest(
-            transactional_id=self.name,
-            acks=-1,
-            timeout_ms=int(self.client.timeout_seconds * 750),
-            topic_data=[produce.TopicProduceData(name=topic, partition_data=[data])],
+        timeout_ms = int(self.client.timeout_seconds * 750)
+        request = produce_request(
+            topic, batch, partition=partition, timeout_ms=timeout_ms, transactional_id=self.name
         )
         result = await self.call(
             request,

@@ -19,11 +19,11 @@ from kbroker.protocol.messages.list_offsets import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record, split_batches
 from kbroker.testing.external import Wire
 from tests.support.broker_process import BrokerProcess
+from tests.support.raw_client import produce_request
 
 PRODUCE, FETCH, LIST_OFFSETS, INIT_PRODUCER_ID, EPOCH_ENDS = 9, 11, 5, 4, 3
 LATEST = -1
@@ -37,10 +37,7 @@ Where = tuple[int, int]  # partition, offset
 
 def produce(wire: Wire, topic: str, partition: int, batch: bytes, *, acks: int = -1):
     """Send one batch, with acks=all if nothing else is said; the partition's answer."""
-    data = TopicProduceData(
-        name=topic, partition_data=[PartitionProduceData(index=partition, records=memoryview(batch))]
-    )
-    answer = wire.ask(ProduceRequest(acks=acks, timeout_ms=60_000, topic_data=[data]), PRODUCE)
+    answer = wire.ask(produce_request(topic, batch, partition=partition, acks=acks), PRODUCE)
     return answer.responses[0].partition_responses[0]
 
 

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import socket
 import ssl
+from collections.abc import Iterable
 from types import TracebackType
 from typing import Any, Self
 
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import RESPONSES
 from kbroker.protocol.messages.metadata import MetadataRequest
+from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.messages.topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -23,6 +25,8 @@ from kbroker.protocol.messages.topics import (
     CreateTopicsRequest,
 )
 from tests.support.waiting import LIMIT_S, eventually
+
+Batches = Iterable[tuple[int, bytes | memoryview | None]]  # each with its partition
 
 
 def address_of(bootstrap_servers: str) -> tuple[str, int]:
@@ -174,22 +178,25 @@ class RawClient:
 # requests that many tests send
 
 
-def produce_request(
-    topic: str | bytes, records: bytes | None, *, acks: int = -1, partition: int = 0, timeout_ms: int = 60_000
-) -> Any:
-    """A Produce of one batch; to a topic's id (v13) if `topic` is bytes."""
-    from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-
-    data = [PartitionProduceData(index=partition, records=None if records is None else memoryview(records))]
-    return ProduceRequest(
-        acks=acks,
-        timeout_ms=timeout_ms,
-        topic_data=[
-            TopicProduceData(topic_id=topic, partition_data=data)
-            if isinstance(topic, bytes)
-            else TopicProduceData(name=topic, partition_data=data)
-        ],
+def produce_request(topic: str | bytes, records: bytes | None, *, partition: int = 0, **fields: Any) -> Any:
+    """A Produce of one batch."""
+    return produce_batches(
+        [(topic, [(partition, None if records is None else memoryview(records))])], **fields
     )
+
+
+def produce_batches(
+    topics: Iterable[tuple[str | bytes, Batches]], *, acks: int = -1, timeout_ms: int = 60_000, **fields: Any
+) -> Any:
+    """A Produce of these batches, in this order. A topic in bytes is an id (v13)."""
+    data = [
+        TopicProduceData(
+            **{"topic_id" if isinstance(topic, bytes) else "name": topic},
+            partition_data=[PartitionProduceData(index=index, records=records) for index, records in batches],
+        )
+        for topic, batches in topics
+    ]
+    return ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=data, **fields)
 
 
 def fetch_request(

@@ -8,10 +8,10 @@ from kbroker.errors import KafkaError
 from kbroker.protocol.markers import COMMIT, marker_in
 from kbroker.protocol.messages import transactions as messages
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import split_batches
 from kbroker.transactions.permits import Applicant
 from tests.sim.transactional import SimProducer
+from tests.support.raw_client import produce_batches
 
 BOTH = pytest.mark.parametrize("version", [1, 2])
 
@@ -369,13 +369,8 @@ def test_a_produce_of_very_many_partitions_adds_them_slice_by_slice(scene, monke
     monkeypatch.setattr(
         permits, "ask", lambda who, some, done: (asked.append(len(some)), ask(who, some, done))
     )
-    data = [
-        TopicProduceData(
-            name=name, partition_data=[PartitionProduceData(records=producer.batch(name, 0, b"x"))]
-        )
-        for name in "tu"
-    ]
-    request = ProduceRequest(transactional_id=producer.name, acks=-1, timeout_ms=5000, topic_data=data)
+    batches = [(name, [(0, producer.batch(name, 0, b"x"))]) for name in "tu"]
+    request = produce_batches(batches, timeout_ms=5000, transactional_id=producer.name)
 
     scene.wait(
         producer.call(request, lambda response: response.responses[1].partition_responses[0], version=12)

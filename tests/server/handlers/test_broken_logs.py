@@ -17,7 +17,7 @@ from kbroker.protocol.messages.list_offsets import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from kbroker.protocol.messages.produce import ProduceRequest
 from kbroker.replication.partition import Partition
 from kbroker.server.handlers.fetch import handle_fetch
 from kbroker.server.handlers.leader_epochs import handle_offset_for_leader_epoch
@@ -25,6 +25,7 @@ from kbroker.server.handlers.list_offsets import handle_list_offsets
 from kbroker.server.handlers.produce import handle_produce
 from tests.support.fake_net import Wire
 from tests.support.in_memory_broker import InMemoryBroker
+from tests.support.raw_client import produce_batches
 from tests.support.storage import batch
 
 BROKEN, WHOLE = 0, 1
@@ -55,16 +56,11 @@ def fetch_request(*partitions: int, **fields: Any) -> FetchRequest:
 
 
 def produce_request(*partitions: int, producer_id: int = -1) -> ProduceRequest:
-    def data(index: int) -> PartitionProduceData:
-        sequence = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": 0}
-        made = batch(b"a", **(sequence if producer_id >= 0 else {}))
-        return PartitionProduceData(index=index, records=memoryview(bytearray(made.view)))
-
-    return ProduceRequest(
-        acks=1,
-        timeout_ms=1000,
-        topic_data=[TopicProduceData(name="topic", partition_data=[data(index) for index in partitions])],
+    sequence = (
+        {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": 0} if producer_id >= 0 else {}
     )
+    batches = [(index, memoryview(bytearray(batch(b"a", **sequence).view))) for index in partitions]
+    return produce_batches([("topic", batches)], acks=1, timeout_ms=1000)
 
 
 async def test_produce_answers_each_partition(house, caplog):

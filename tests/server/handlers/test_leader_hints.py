@@ -15,6 +15,7 @@ from kbroker.server.handlers.leader_epochs import handle_offset_for_leader_epoch
 from kbroker.server.handlers.list_offsets import handle_list_offsets
 from kbroker.server.handlers.produce import handle_produce
 from tests.support.in_memory_broker import NODE, PLAIN, InMemoryBroker
+from tests.support.raw_client import produce_request
 from tests.support.served import Stand, passed, pieces
 from tests.support.storage import batch
 
@@ -31,10 +32,8 @@ def house():
 
 
 def producing(house: InMemoryBroker, name: str, version: int = 12, acks: int = 1) -> produce.ProduceRequest:
-    data = produce.PartitionProduceData(index=0, records=memoryview(bytearray(batch(b"v").view)))
-    named = {"topic_id": house.state.topics[name].id.bytes} if version >= 13 else {"name": name}
-    topic = produce.TopicProduceData(partition_data=[data], **named)
-    return produce.ProduceRequest(acks=acks, timeout_ms=1000, topic_data=[topic])
+    topic = house.state.topics[name].id.bytes if version >= 13 else name
+    return produce_request(topic, bytearray(batch(b"v").view), acks=acks, timeout_ms=1000)
 
 
 def addresses(response) -> list[tuple]:

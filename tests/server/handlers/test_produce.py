@@ -8,10 +8,9 @@ import pytest
 from kbroker.errors import ErrorCode
 from kbroker.protocol import compression
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import build_batch, record, split_batches
 from tests.support.batches import three, with_crc, with_fields, with_records
-from tests.support.raw_client import fetch_request, produce_request, stored
+from tests.support.raw_client import fetch_request, produce_batches, produce_request, stored
 
 ACKS_ALL = -1
 
@@ -59,17 +58,9 @@ def test_many_requests_in_one_write_are_answered_in_order(client, topic):
 
 def test_partitions_of_one_request_succeed_or_fail_independently(client, topic):
     client.create(topic, 3)
-    parts = [
-        PartitionProduceData(index=index, records=None if records is None else memoryview(records))
-        for index, records in ((2, batch(b"two")), (0, None), (9, batch(b"nine")), (1, batch(b"one")))
-    ]
+    parts = [(2, batch(b"two")), (0, None), (9, batch(b"nine")), (1, batch(b"one"))]
 
-    response = client.ask(
-        ProduceRequest(
-            acks=-1, timeout_ms=5000, topic_data=[TopicProduceData(name=topic, partition_data=parts)]
-        ),
-        9,
-    )
+    response = client.ask(produce_batches([(topic, parts)], timeout_ms=5000), 9)
 
     assert {
         2: ErrorCode.NONE,

@@ -9,7 +9,7 @@ import pytest
 
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from kbroker.protocol.messages.produce import ProduceRequest
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.replication.partition import WRITTEN
 from kbroker.server import fetch_sessions
@@ -19,6 +19,7 @@ from kbroker.server.read_step import WAIT_MS_MAX
 from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
 from tests.support.cycles import cyclic_garbage
 from tests.support.in_memory_broker import CALLER, NODE, FakeConnection, InMemoryBroker
+from tests.support.raw_client import produce_request
 from tests.support.served import wires
 from tests.support.storage import region_bytes
 
@@ -116,8 +117,7 @@ def requests(*messages: FetchRequest | ProduceRequest) -> bytes:
 def large(value: bytes) -> ProduceRequest:
     """A batch that is not copied: it is written from where it lies."""
     records = build_batch([record(value * COPIED_BATCH_BYTES_MAX)])
-    data = TopicProduceData(name="data", partition_data=[PartitionProduceData(index=0, records=records)])
-    return ProduceRequest(acks=-1, timeout_ms=5_000, topic_data=[data])
+    return produce_request("data", records, timeout_ms=5_000)
 
 
 def test_a_session_taken_over_by_another_connection_corrupts_no_pipelined_produce(house):
