@@ -3,7 +3,8 @@
 import pytest
 
 from tests.support.acls import AUTHORIZER, JAAS
-from tests.support.peers import Endpoint, KafkaPeer, KbrokerPeer
+from tests.support.kbroker_peers import KbrokerPeer
+from tests.support.peers import Endpoint, KafkaPeer
 
 
 @pytest.fixture(scope="module")

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
-from tests.support.peers import Certificates, KbrokerPeer
+from tests.support.kbroker_peers import KbrokerPeer
+from tests.support.peers import Certificates
 from tests.support.peers import Endpoint as At
 
 
@@ -18,7 +18,4 @@ class Successor(KbrokerPeer):
         self.plain = At(f"127.0.0.1:{port}")
         self.settings["listeners"] = f"PLAINTEXT://{self.plain.servers}"
         self.settings["advertised.listeners"] = f"PLAINTEXT://{self.plain.servers}"
-
-    def argv(self, properties: Path) -> list[str]:
-        """Nothing but the file."""
-        return [sys.executable, "-P", "-m", "kbroker", "start", "--config", str(properties)]
+        self.process.options = ["--config", str(self.properties)]

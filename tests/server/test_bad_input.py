@@ -5,14 +5,12 @@ from __future__ import annotations
 import gzip
 import os
 import random
-import re
 import socket
 import ssl
 import struct
-import subprocess
-import sys
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -22,6 +20,7 @@ from kbroker.protocol.frames import encode_request
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.protocol.records import build_batch, record
 from tests.support.batches import with_fields, with_records
+from tests.support.broker_process import BrokerProcess
 from tests.support.peers import Certificates
 from tests.support.raw_client import LIMIT_S, RawClient, address_of, fetch_request, produce_request, stored
 
@@ -269,60 +268,29 @@ def test_big_answers_and_requests_go_through_tls(tls_broker, topic):
 # -- memory, of a broker in a process of its own
 
 
-class Process:
+class Process(BrokerProcess):
     """`kbroker start` in a process, and its memory."""
 
-    def __init__(self, folder: Path) -> None:
-        config = folder / "server.properties"
-        config.write_text("kbroker.fsync.before.ack=false\n")
-        argv = [
-            sys.executable,
-            "-P",
-            "-m",
-            "kbroker",
-            "start",
-            "--port",
-            "0",
-            "--data-dir",
-            str(folder / "data"),
-        ]
-        self.log = (folder / "log").open("wb+")
-        self._process = subprocess.Popen(
-            [*argv, "--config", str(config)], stdout=subprocess.PIPE, stderr=self.log
-        )
-        assert self._process.stdout is not None
-        line = self._process.stdout.readline().decode()
-        found = re.search(r"localhost:(\d+)", line)
-        if found is None:
-            self.stop()
-            raise AssertionError(f"the broker says {line!r}")
-        self.address = ("127.0.0.1", int(found[1]))
+    @property
+    def address(self) -> tuple[str, int]:
+        return "127.0.0.1", self.port
 
     def rss_kb(self) -> int:
         """Resident memory that is not files."""
-        for line in Path(f"/proc/{self._process.pid}/status").read_text().splitlines():
+        for line in Path(f"/proc/{self.pid}/status").read_text().splitlines():
             if line.startswith("RssAnon:"):
                 return int(line.split()[1])
         raise AssertionError("no RssAnon")
-
-    def stop(self) -> None:
-        self._process.terminate()
-        try:
-            self._process.wait(60)
-        finally:
-            self._process.kill()
-            self._process.wait()
-            self._process.stdout.close()
-            self.log.close()
 
 
 @pytest.fixture
 def process(tmp_path) -> Iterator[Process]:
     if not Path("/proc/self/status").exists():
         pytest.skip("memory is read from /proc")
-    started = Process(tmp_path)
-    yield started
-    started.stop()
+    with closing(Process(tmp_path, kbroker_fsync_before_ack="false")) as started:
+        started.start()
+        yield started
+        started.stop()
 
 
 def settled_kb(process: Process) -> int:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import selectors
 import signal
 import subprocess
 import sys
@@ -11,7 +9,7 @@ from pathlib import Path
 
 from kbroker.testing import ExternalBroker
 from kbroker.testing.external import Wire
-from tests.support.peers import ROOT, free_ports
+from tests.support.peers import ROOT, free_ports, line_within
 
 LIMIT_S = 60.0
 CLEAN_MARKER = ".kafka_cleanshutdown"
@@ -21,14 +19,22 @@ class BrokerProcess:
     """One broker: its folder and port stay, its processes come and go."""
 
     def __init__(
-        self, folder: Path, *, data: Path | None = None, launcher: tuple[str, ...] = (), **settings: str
+        self,
+        folder: Path,
+        *,
+        data: Path | None = None,
+        port: int = 0,
+        launcher: tuple[str, ...] = (),
+        **settings: str,
     ) -> None:
         self._launcher = launcher  # a command that ends by executing its further arguments
         self.data = data or folder / "data"
         self.log = folder / "broker.log"
-        self.port = free_ports(1)[0]
+        self.port = port or free_ports(1)[0]
         self.starts = 0
-        self._settings = {name.replace("_", "."): value for name, value in settings.items()}
+        self.options = ["--port", str(self.port), "--data-dir", str(self.data)]  # of its next start
+        for name, value in settings.items():
+            self.options += ["--set", f"{name.replace('_', '.')}={value}"]
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -40,12 +46,13 @@ class BrokerProcess:
         assert self._process is not None
         return self._process.pid
 
+    @property
+    def alive(self) -> bool:
+        return self._process is not None and self._process.poll() is None
+
     def spawn(self) -> None:
         """Begin to start it."""
-        argv = [*self._launcher, sys.executable, "-P", "-m", "kbroker", "start", "--port", str(self.port)]
-        argv += ["--data-dir", str(self.data)]
-        for name, value in self._settings.items():
-            argv += ["--set", f"{name}={value}"]
+        argv = [*self._launcher, sys.executable, "-P", "-m", "kbroker", "start", *self.options]
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(
                 argv, stdout=subprocess.PIPE, stderr=log, stdin=subprocess.DEVNULL, cwd=ROOT
@@ -54,19 +61,13 @@ class BrokerProcess:
     def start(self) -> None:
         """Start it and wait until it serves."""
         self.spawn()
-        assert self._serves(), f"kbroker does not serve:\n{self.log_text()[-3000:]}"
+        assert line_within(self._process, LIMIT_S), f"kbroker does not serve:\n{self.log_text()[-3000:]}"
         self.starts += 1
-
-    def _serves(self) -> bool:
-        assert self._process is not None
-        assert self._process.stdout is not None
-        with selectors.DefaultSelector() as selector:
-            selector.register(self._process.stdout, selectors.EVENT_READ)
-            return bool(selector.select(LIMIT_S)) and bool(self._process.stdout.readline())
 
     def send(self, number: signal.Signals) -> None:
         """A signal; it need not end it."""
-        os.kill(self.pid, number)
+        assert self._process is not None
+        self._process.send_signal(number)
 
     def kill(self) -> None:
         """SIGKILL, and wait."""
@@ -74,13 +75,15 @@ class BrokerProcess:
         self.wait()
 
     def wait(self) -> int:
-        """Wait for its end; the exit status."""
+        """Wait for its end; the exit status. A process that outlasts the limit is killed, and the wait fails."""
         process, self._process = self._process, None
         assert process is not None
-        status = process.wait(LIMIT_S)
-        assert process.stdout is not None
-        process.stdout.close()
-        return status
+        try:
+            return process.wait(LIMIT_S)
+        finally:
+            process.kill()
+            process.wait(LIMIT_S)
+            process.stdout.close()
 
     def stop(self) -> int:
         """SIGTERM, and wait; the exit status."""

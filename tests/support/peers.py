@@ -7,10 +7,8 @@ address of a RecordingProxy, so that a client that came in through the proxy sta
 from __future__ import annotations
 
 import selectors
-import signal
 import socket
 import subprocess
-import sys
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -23,8 +21,6 @@ from tests.support.clients import require
 from tests.support.recording_proxy import RecordingProxy
 from tools.kafka import Kafka, free_port
 
-START_LIMIT_S = 60.0  # a JVM on a busy two-core machine; kbroker needs well under one second
-STOP_LIMIT_S = 60.0
 # Scenarios write records of years ago, which the retention of a week would delete whenever it looks.
 RETENTION_CHECK_MS = 24 * 3_600_000
 ROOT = Path(__file__).resolve().parents[2]
@@ -79,13 +75,12 @@ class Certificates:
 
 
 class Peer:
-    """One broker process; `restart` keeps its data and ports."""
+    """One broker's listeners and settings. A subclass has `start`, `stop`, `kill` and `alive` for its process."""
 
     name = "?"
 
     def __init__(self, folder: Path, certificates: Certificates, settings: dict[str, str]) -> None:
         self.folder = folder
-        self.log = folder / "broker.log"
         plain, tls, recorded, self._spare = free_ports(4)
         self.proxy = RecordingProxy(("127.0.0.1", recorded))
         self.plain = Endpoint(f"127.0.0.1:{plain}")
@@ -106,7 +101,6 @@ class Peer:
             "log.retention.check.interval.ms": str(RETENTION_CHECK_MS),
             **settings,
         }
-        self._process: subprocess.Popen[bytes] | None = None
 
     def add_listener(self, name: str, protocol: str) -> str:
         """Give it a further listener at its next start. Return the address."""
@@ -115,34 +109,6 @@ class Peer:
         self.settings["advertised.listeners"] += f",{name}://{servers}"
         self.settings["listener.security.protocol.map"] += f",{name}:{protocol}"
         return servers
-
-    def start(self) -> None:
-        """Start it and wait until it serves."""
-        raise NotImplementedError
-
-    def stop(self) -> None:
-        """SIGTERM, and SIGKILL when that does not end it in time."""
-        process, self._process = self._process, None
-        if process is None:
-            return
-        process.send_signal(signal.SIGTERM)
-        try:
-            process.wait(STOP_LIMIT_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait(STOP_LIMIT_S)
-        if process.stdout is not None:
-            process.stdout.close()
-
-    def kill(self) -> None:
-        """SIGKILL: it ends as in a crash of its process."""
-        process, self._process = self._process, None
-        if process is None:
-            return
-        process.kill()
-        process.wait(STOP_LIMIT_S)
-        if process.stdout is not None:
-            process.stdout.close()
 
     def restart(self) -> None:
         """Stop and start on the same data."""
@@ -154,55 +120,11 @@ class Peer:
         self.stop()
         self.proxy.close()
 
-    @property
-    def alive(self) -> bool:
-        """Whether the process runs."""
-        return self._process is not None and self._process.poll() is None
-
-    def log_tail(self, lines: int = 30) -> str:
-        """The last lines it logged, for a failure's message."""
-        return (
-            "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:]) if self.log.exists() else ""
-        )
-
-    def _write_properties(self, extra: dict[str, str]) -> Path:
-        path = self.folder / "server.properties"
-        lines = [f"{name}={value}" for name, value in {**self.settings, **extra}.items()]
-        path.write_text("\n".join(lines) + "\n")
-        return path
-
-
-class KbrokerPeer(Peer):
-    """`python -m kbroker start`: what a user starts, with a config file."""
-
-    name = "kbroker"
-
-    def start(self) -> None:
-        properties = self._write_properties({})
-        with self.log.open("ab") as log:
-            self._process = subprocess.Popen(
-                self.argv(properties), stdout=subprocess.PIPE, stderr=log, stdin=subprocess.DEVNULL, cwd=ROOT
-            )
-        if not line_within(self._process, START_LIMIT_S):
-            self.stop()
-            raise AssertionError(
-                f"kbroker said nothing on stdout within {START_LIMIT_S} s:\n{self.log_tail()}"
-            )
-
-    def argv(self, properties: Path) -> list[str]:
-        """The command line."""
-        argv = [sys.executable, "-P", "-m", "kbroker", "start", "--port", str(self.port)]
-        return [*argv, "--data-dir", str(self.folder / "data"), "--config", str(properties)]
-
 
 class KafkaPeer(Peer):
     """Apache Kafka in KRaft mode, broker and controller in one process."""
 
     name = "kafka"
-
-    def __init__(self, folder: Path, certificates: Certificates, settings: dict[str, str]) -> None:
-        super().__init__(folder, certificates, settings)
-        self.log = folder / "kafka.log"
 
     @cached_property
     def _kafka(self) -> Kafka:
@@ -264,7 +186,7 @@ def line_within(process: subprocess.Popen[bytes], limit_s: float) -> bytes:
 
 def make_peer(kind: str, folder: Path, certificates: Certificates, settings: dict[str, str]) -> Peer:
     """A peer of `kind` (kbroker, cluster or kafka) that is not started yet."""
-    from tests.support.cluster_peer import ClusterPeer
+    from tests.support.kbroker_peers import ClusterPeer, KbrokerPeer
 
     if kind == "kafka":
         require("java", "apt-get install default-jdk-headless maven")

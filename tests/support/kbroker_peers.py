@@ -1,19 +1,52 @@
-"""Three kbroker processes in the place of one `Peer`. Clients get the address of one broker and find the others."""
+"""kbroker as the `Peer` of the compat tests: one process, or three in the place of one."""
 
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import replace
+from subprocess import TimeoutExpired
 
-from tests.support.peers import KbrokerPeer
+from tests.support.broker_process import BrokerProcess
+from tests.support.peers import Peer
 from tests.support.routing import until_brokers
 
 BROKERS = 3
 REPLICAS = 3
 
 
+class KbrokerPeer(Peer):
+    """`python -m kbroker start`: what a user starts, with a config file."""
+
+    name = "kbroker"
+
+    def __init__(self, folder, certificates, settings):
+        super().__init__(folder, certificates, settings)
+        self.properties = folder / "server.properties"
+        self.process = BrokerProcess(folder, port=self.port)
+        self.process.options += ["--config", str(self.properties)]
+
+    def start(self):
+        self.properties.write_text("".join(f"{name}={value}\n" for name, value in self.settings.items()))
+        self.process.start()
+
+    def stop(self):
+        """SIGTERM, and SIGKILL when that does not end it in time."""
+        if self.alive:
+            with suppress(TimeoutExpired):
+                self.process.stop()
+        self.kill()
+
+    def kill(self):
+        self.process.close()
+
+    @property
+    def alive(self):
+        return self.process.alive
+
+
 class ClusterPeer:
-    """A cluster whose brokers start, stop and are killed together."""
+    """Brokers that start, stop and are killed together. Clients get the address of one, and find the others."""
 
     name = "kbroker"
 
@@ -59,9 +92,6 @@ class ClusterPeer:
     @property
     def alive(self):
         return all(broker.alive for broker in self.brokers)
-
-    def log_tail(self, lines=30):
-        return "\n\n".join(broker.log_tail(lines) for broker in self.brokers)
 
     def _each(self, act):
         """Act on all brokers at once: one that starts waits for the others."""
