@@ -19,7 +19,7 @@ from tests.compat import registry
 from tests.compat.acl_peer import acl_peer  # noqa: F401 - a fixture
 from tests.compat.driver import Client
 from tests.compat.group import leave_all
-from tests.compat.tools import CLUSTER, Done, Run, Tools
+from tests.compat.tools import CLUSTER, Done, Run, RunningTools
 from tests.support import raw_streams
 from tests.support.peers import Certificates, Endpoint, Peer, start_peer
 from tests.support.routing import coordinator_of
@@ -252,39 +252,21 @@ def topic(request: pytest.FixtureRequest) -> str:
     return f"{words[:80]}-{os.getpid()}-{next(_numbers)}"
 
 
-class _Running:
-    """The tools' process, started on first use and again after it died."""
-
-    def __init__(self, folder: Path) -> None:
-        self._log = folder / "tools.log"
-        self._tools: Tools | None = None
-
-    def get(self) -> Tools:
-        if self._tools is None or not self._tools.alive:
-            self.close()
-            self._tools = Tools([*registry.CLIENTS["java"].argv()[:-1], "Tools"], self._log)
-        return self._tools
-
-    def close(self) -> None:
-        if self._tools is not None:
-            self._tools.close()
-
-
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_Running]:
-    made = _Running(tmp_path_factory.mktemp("tools"))
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningTools]:
+    made = RunningTools(tmp_path_factory.mktemp("tools"))
     yield made
     made.close()
 
 
-def _run(running: _Running, at: Endpoint, name: str, args: tuple[str, ...]) -> Done:
+def _run(running: RunningTools, at: Endpoint, name: str, args: tuple[str, ...]) -> Done:
     server = ("--bootstrap-server", at.servers)
     words = (*args, *server) if name == CLUSTER else (*server, *args)  # the verb comes first there
     return running.get()(name, *words)
 
 
 @pytest.fixture
-def run(running: _Running, at: Endpoint) -> Run:
+def run(running: RunningTools, at: Endpoint) -> Run:
     """`run(TOPICS, "--list")`: what the tool printed; it must have succeeded."""
 
     def succeeds(name: str, *args: str) -> str:
@@ -296,7 +278,7 @@ def run(running: _Running, at: Endpoint) -> Run:
 
 
 @pytest.fixture
-def fail(running: _Running, at: Endpoint) -> Run:
+def fail(running: RunningTools, at: Endpoint) -> Run:
     """`fail(TOPICS, ...)`: what the tool complained of; it must not have succeeded."""
 
     def fails(name: str, *args: str) -> str:

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from kbroker.testing import Cluster
-from tests.compat.conftest import _Running
 from tests.compat.driver import Client, Record
 from tests.compat.tools import (
     ACLS,
@@ -24,6 +23,7 @@ from tests.compat.tools import (
     TOOLS,
     TOPICS,
     Run,
+    RunningTools,
 )
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
@@ -323,7 +323,7 @@ def test_the_metadata_quorum(run: Run, nodes: dict[str, str]) -> None:
 
 
 def test_a_vote_is_given_and_taken_by_the_quorum_tool(
-    running: _Running, peer_kind: str, tmp_path: Path
+    running: RunningTools, peer_kind: str, tmp_path: Path
 ) -> None:
     if peer_kind == "kafka":
         pytest.skip("Kafka's brokers cannot vote")

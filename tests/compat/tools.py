@@ -10,6 +10,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.compat import registry
+
 RUN_LIMIT_S = 90.0
 
 
@@ -75,3 +77,21 @@ Run = Callable[..., str]
 LOG_ENTRY = re.compile(
     r"^(\d{4}-\d\d-\d\d .*|\tat .*| \(org\.apache\..*|org\.apache\.\S*Exception.*)\n", re.MULTILINE
 )
+
+
+class RunningTools:
+    """The tools' process, started on first use and again after it died."""
+
+    def __init__(self, folder: Path) -> None:
+        self._log = folder / "tools.log"
+        self._tools: Tools | None = None
+
+    def get(self) -> Tools:
+        if self._tools is None or not self._tools.alive:
+            self.close()
+            self._tools = Tools([*registry.CLIENTS["java"].argv()[:-1], "Tools"], self._log)
+        return self._tools
+
+    def close(self) -> None:
+        if self._tools is not None:
+            self._tools.close()

@@ -20,7 +20,6 @@ from tests.support.reloads import (
     BOB,
     CLIENTS,
     ISSUING,
-    LIMIT_S,
     MIDDLE,
     NOW,
     ROOT,
@@ -31,6 +30,7 @@ from tests.support.reloads import (
 )
 from tests.support.tls import handshake, shaken
 from tests.support.trust import client_that_sends, issue
+from tests.support.waiting import LIMIT_S
 
 pytestmark = pytest.mark.slow
 

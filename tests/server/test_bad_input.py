@@ -21,6 +21,7 @@ from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.protocol.records import build_batch, record
 from tests.support.batches import with_fields, with_records
 from tests.support.broker_process import BrokerProcess
+from tests.support.fake_net import frame
 from tests.support.peers import Certificates
 from tests.support.raw_client import LIMIT_S, RawClient, address_of, fetch_request, produce_request, stored
 
@@ -29,10 +30,6 @@ MIB = 1 << 20
 
 def request(message, version: int, number: int = 1) -> bytes:
     return b"".join(encode_request(message, version, number, "raw"))
-
-
-def frame(body: bytes) -> bytes:
-    return len(body).to_bytes(4, "big") + body
 
 
 def serves(connect) -> None:

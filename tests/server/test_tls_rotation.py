@@ -16,9 +16,10 @@ from kbroker.security.tls_failures import explain_connect
 from kbroker.security.watched_tls import WatchedTls
 from kbroker.server.tls_listener import TlsListener
 from tests.support.inside import Broker
-from tests.support.reloads import API_VERSIONS, LIMIT_S, NOW, Calendar, refusal
+from tests.support.reloads import API_VERSIONS, NOW, Calendar, refusal
 from tests.support.storage import scheduler_on
 from tests.support.tls import shake_hands
+from tests.support.waiting import LIMIT_S
 
 YEAR = timedelta(days=366)
 AUTHORITY, STRANGER = new_authority(now=NOW), new_authority(now=NOW)

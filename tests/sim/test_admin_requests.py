@@ -2,8 +2,9 @@
 
 import pytest
 
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import cluster, groups, metadata, producers
+from tests.sim.replicated import refusal
 
 QUORUM = cluster.DescribeQuorumRequest(
     topics=[cluster.TopicData(topic_name="__cluster_metadata", partitions=[cluster.PartitionData()])]
@@ -12,12 +13,6 @@ QUORUM = cluster.DescribeQuorumRequest(
 
 def ask(sim, broker, request):
     return sim.wait(sim.client.ask(broker, request))
-
-
-def refusal(sim, work):
-    with pytest.raises(KafkaError) as raised:
-        sim.wait(work)
-    return raised.value.code
 
 
 def unregister(sim, id):

@@ -19,15 +19,12 @@ from kbroker.replication.follower.role import (
     SYNCING,
     TRUNCATING,
 )
+from tests.sim.replicated import view
 from tests.support.cycles import cyclic_garbage
 
 
 def write(sim, value):
     return sim.wait(sim.client.produce("t", 0, value))
-
-
-def view(sim):
-    return sim.newest.state.topics["t"].partitions[0]
 
 
 def create(sim):

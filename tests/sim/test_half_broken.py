@@ -12,6 +12,7 @@ from kbroker.node.membership import REACHED_SECONDS
 from kbroker.protocol.messages import fetch, list_offsets
 from tests.sim.client import EARLIEST
 from tests.sim.cluster import SimCluster
+from tests.sim.replicated import view
 
 SESSION_SECONDS = 9
 GROUPS = "__consumer_offsets"
@@ -48,10 +49,6 @@ def coordinate_at(sim, broker):
 
 def write(sim, value, seconds=3 * SESSION_SECONDS):
     return sim.wait(sim.client.produce("t", 0, value), seconds)
-
-
-def view(sim):
-    return sim.newest.state.topics["t"].partitions[0]
 
 
 def is_ready(broker):

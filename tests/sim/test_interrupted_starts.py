@@ -8,6 +8,7 @@ from kbroker.errors import StartError
 from kbroker.node.registration import Registration
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
+from tests.sim.replicated import view
 
 SEGMENT = f"{DATA_DIR}/t-0/{0:020}.log"
 
@@ -15,10 +16,6 @@ SEGMENT = f"{DATA_DIR}/t-0/{0:020}.log"
 def write(sim, value):
     sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 2]]))
     return sim.wait(sim.client.produce("t", 0, value))
-
-
-def view(sim):
-    return sim.newest.state.topics["t"].partitions[0]
 
 
 def interrupt_start(sim, signal):

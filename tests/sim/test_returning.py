@@ -10,6 +10,7 @@ from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.errors import KafkaError, StartError
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
+from tests.sim.replicated import view
 
 SEGMENT = f"{DATA_DIR}/t-0/{0:020}.log"
 
@@ -20,10 +21,6 @@ def create(sim, config=None):
 
 def produce(sim, value):
     sim.wait(sim.client.produce("t", 0, value))
-
-
-def view(sim):
-    return sim.newest.state.topics["t"].partitions[0]
 
 
 def lines(sim, part):

@@ -12,10 +12,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from kbroker.config import Settings
 from kbroker.security.watched_tls import WatchedTls
 from tests.support.trust import issue
+from tests.support.waiting import LIMIT_S
 
 NOW = datetime.now(UTC)
 API_VERSIONS = bytes.fromhex("0000000a 0012 0000 00000007 0000")
-LIMIT_S = 60
 
 
 class Calendar:

@@ -43,13 +43,17 @@ def shaken(side):
 
 
 def handshake(server, client):
-    """Both ends in memory; the client's session, after the server has seen everything the client sent."""
+    """Return the client's session, after the server has seen everything that the client sent."""
+    return _both_sides(server, client)[0]
+
+
+def _both_sides(server, client):
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     server_side = server.wrap_bio(to_server, to_client, server_side=True)
     client_side = client.wrap_bio(to_client, to_server, server_hostname="localhost")
     for _ in range(10):
         if shaken(server_side) & shaken(client_side):
-            return client_side
+            return client_side, server_side
     raise AssertionError("no handshake after 10 rounds")
 
 
@@ -57,10 +61,6 @@ def refusal(options):
     with pytest.raises(StartError) as caught:
         build_server_context(options)
     return str(caught.value)
-
-
-# A handshake in TLS 1.3 takes three turns of each side, and one to read what the client's certificate is answered with.
-TURNS_MAX = 6
 
 
 def strict(context):
@@ -71,16 +71,7 @@ def strict(context):
 
 def shake_hands(server, client):
     """The names of the server's and the client's certificate, as the other side sees them; SSLError where one refuses."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    served = server.wrap_bio(to_server, to_client, server_side=True)
-    asking = client.wrap_bio(to_client, to_server, server_hostname="localhost")
-    for _ in range(TURNS_MAX):
-        for side in (asking, served):
-            try:
-                side.do_handshake()
-            except ssl.SSLWantReadError:
-                continue
-    return tuple(name_of(side.getpeercert()) for side in (asking, served))
+    return tuple(name_of(side.getpeercert()) for side in _both_sides(server, client))
 
 
 def name_of(certificate):
