@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import shlex
-
 import click
 
 from kbroker.cli.common import CONNECTION_OPTIONS
-from kbroker.cli.output import printable
+from kbroker.client.shell import shell_line
 
 
 def command_line(*words: str) -> str:
     """Return a command of kbroker with these words."""
-    return printable(shlex.join(["kbroker", *words]))
+    return shell_line(["kbroker", *words])
 
 
 def connection_words() -> tuple[str, ...]:

@@ -11,6 +11,7 @@ import msgspec
 from kbroker.client.record_json import document
 from kbroker.client.schemas.settings import INHERIT, RegistrySettings
 from kbroker.client.settings import ClientSettings
+from kbroker.client.shell import shell_line
 from kbroker.console.display import visible
 from kbroker.protocol.record import Record
 
@@ -87,17 +88,4 @@ class Commands:
     def _line(self, verb: str, words: list[str]) -> str:
         inherits = self._inherits_login and self._registry[0] in words
         variable = [f"KBROKER_SCHEMA_REGISTRY_LOGIN={INHERIT}"] * inherits
-        return " ".join(map(_quoted, [*variable, "kbroker", *verb.split(), *words]))
-
-
-def _quoted(word: str) -> str:
-    """Return a word for a shell. A terminal obeys pasted control characters even in quotes, so they are escaped."""
-    if word.isprintable():
-        return shlex.quote(word)
-    escaped = (
-        each
-        if each.isprintable() and each not in "'\\"
-        else "".join(f"\\{byte:03o}" for byte in each.encode())
-        for each in word
-    )
-    return "$'" + "".join(escaped) + "'"
+        return shell_line([*variable, "kbroker", *verb.split(), *words])
