@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 
 from bench.client import Address
-from bench.stalls.stage import TOPIC, Stage, alteration, check, description, scenes
+from bench.stalls.stage import TOPIC, Connection, Stage, alteration, check, description, scenes
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import api_versions, cluster, configs, metadata, own, quotas, security
 from kbroker.security.acls import ANY, Operation, Pattern, Permission, Resource
@@ -110,6 +111,17 @@ def client_quotas(stage: Stage) -> None:
             stage.measure("# users", quotas.DescribeClientQuotasRequest(components=[users]))
 
 
+def clients(stage: Stage) -> None:
+    hello = api_versions.ApiVersionsRequest(client_software_name="bench", client_software_version="1")
+    with contextlib.ExitStack() as stack:
+        for name in stage.names("client"):
+            stack.enter_context(contextlib.closing(Connection(stage.broker.plain, name))).ask(hello)
+        listed = stage.measure(
+            "# connections, each with its own id", own.DescribeClientsRequest(interval_ms=500)
+        )
+    check("all clients are counted", True, len(listed.clients) + listed.left_out >= stage.size)
+
+
 def logins(stage: Stage) -> None:
     names, salted = (
         stage.names("user")[:CREDENTIALS_MAX],
@@ -132,4 +144,4 @@ def logins(stage: Stage) -> None:
     stage.measure("the proof", security.SaslAuthenticateRequest(auth_bytes=proof), on=connection)
 
 
-SCENES = scenes(descriptions, topic_configs, acls, client_quotas, logins)
+SCENES = scenes(descriptions, topic_configs, acls, client_quotas, clients, logins)

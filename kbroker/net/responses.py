@@ -85,6 +85,7 @@ class ResponseQueue(Sender, Sharer):
         "_turn",
         "open",
         "scheduled",
+        "sent_bytes",
         "socket_full",
         "stamp",
         "unsent_bytes",
@@ -109,6 +110,7 @@ class ResponseQueue(Sender, Sharer):
         self.waiting: deque[Any] = deque()
         # bytes in the queue, without regions and without small responses in slots behind the first
         self.unsent_bytes = 0
+        self.sent_bytes = 0  # that the socket has taken since it was opened, with regions
         self.scheduled = False  # `send_out` will be called at the end of this turn
         self.socket_full = False  # nothing is sent until the socket is writable
         self._loading = False  # a thread reads the next piece of a region into the page cache
@@ -234,6 +236,7 @@ class ResponseQueue(Sender, Sharer):
                 except OSError as error:
                     return self.close(error)
                 self._active = True
+                self.sent_bytes += sent
                 if sent == len(first):
                     self.scheduled = False
                     self.unsent_bytes = 0
@@ -283,6 +286,7 @@ class ResponseQueue(Sender, Sharer):
                     sent = self._send_one(first)
                     self.unsent_bytes -= sent
                     self._active = True
+                    self.sent_bytes += sent
                     if sent == len(first):
                         waiting.clear()
                         break
@@ -364,6 +368,7 @@ class ResponseQueue(Sender, Sharer):
                         break
                     if (sent := send_piece(item, self._stream)) >= 0:
                         self._active = True
+                        self.sent_bytes += sent
                         item.skip(sent)
                         if not item.size:
                             waiting.popleft()
@@ -394,6 +399,7 @@ class ResponseQueue(Sender, Sharer):
         else:
             sent = self._stream.send(pieces)
         self._active = True
+        self.sent_bytes += sent
         return sent if self._remove_sent(pieces, sent) and not must_load else -1
 
     def _remove_sent(self, pieces: list[Buffer], sent: int) -> bool:

@@ -317,6 +317,7 @@ class Node:
             driver=self._driver,
             quotas=self.quotas,
             health=self.health,
+            connections=self.connections,
             bucket=bucket,
             open_bucket=self._open_bucket,
         )

@@ -28,6 +28,7 @@ from kbroker.replication.replicas import Replicas
 from kbroker.retention.disk_retention import DiskRetention
 from kbroker.seams import Clock
 from kbroker.server.background import BackgroundWorker
+from kbroker.server.connections import Connections
 from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.large_requests import Driver
 from kbroker.server.metadata_cache import MetadataCache
@@ -67,6 +68,7 @@ def build_services(
     driver: Driver,
     quotas: Quotas,
     health: Health,
+    connections: Connections | tuple[()] = (),
     bucket: Bucket | None = None,
     open_bucket: backups.OpenBucket | None = None,
 ) -> Services:
@@ -175,6 +177,7 @@ def build_services(
         background=BackgroundWorker(threads),
         driver=driver,
         propose=partial(_propose, cluster),
+        connections=connections,
         authenticator=_authenticator(settings, state, directory),
         authorizer=_authorizer(settings, state, clock),
         seat=membership.seat,

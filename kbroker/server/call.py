@@ -79,6 +79,7 @@ class Caller(Protocol):
     principal: str
     client_id: str | None
     ip: str
+    software: tuple[str, str]
 
 
 class RequestTrace(Protocol):
@@ -144,6 +145,10 @@ class Call:
     def trace_with(self, trace: RequestTrace) -> None:
         """Let the handler add spans to `trace`."""
         self.trace = trace
+
+    def note_software(self, software: tuple[str, str]) -> None:
+        """Remember the name and version of the client's software for its connection."""
+        self._caller.software = software
 
     def allows(self, resource: Resource, name: str | bytes) -> bool:
         """Tell whether the client has the operation that the table of APIs declares. A denial is counted and audited.

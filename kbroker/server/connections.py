@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from kbroker.config import Settings
@@ -122,6 +122,9 @@ class Connections:
 
     def __len__(self) -> int:
         return len(self._open)
+
+    def __iter__(self) -> Iterator[Connection]:
+        return iter(self._open)
 
     def authenticate_with(self, authenticator: Authenticator) -> None:
         """Let `authenticator` authenticate the connections of its listeners, until `close_all` stops it."""

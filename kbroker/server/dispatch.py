@@ -67,7 +67,7 @@ class Interceptor(Protocol):
 
 
 class Peer:
-    """The client of a connection: its principal, address, client id and listener."""
+    """The client of a connection: its principal, address, client id and listener, and how much it has sent."""
 
     __slots__ = (
         "accesses",
@@ -79,6 +79,9 @@ class Peer:
         "lost",
         "prefix",
         "principal",
+        "received_bytes",
+        "requests",
+        "software",
     )
 
     def __init__(
@@ -96,6 +99,8 @@ class Peer:
         self.accesses: dict[int, Access] = {}  # by api key, where there is an authorizer
         self.client_bytes = b""  # the client id as it came in the latest request
         self.client_id: str | None = None
+        self.software = ("", "")  # name and version, as ApiVersions has told them
+        self.requests = self.received_bytes = 0  # since the connection was opened
         # of the last Produce, if it had one batch and this client id
         self.prefix: RequestPrefix | None = None
         # open responses whose `on_lost` is called if the connection ends before them
@@ -149,6 +154,8 @@ class Dispatcher:
         """Serve the request in `buffer[start:end]`: decode it, call its handler, queue the response."""
         key_and_version, correlation_id, client_size = _HEADER(buffer, start)
         peer: Peer = connection.context
+        peer.requests += 1
+        peer.received_bytes += end - start
         row = self._served.get(key_and_version)
         if row is None:
             row = self._load_api(connection, buffer, start, end)
@@ -174,6 +181,8 @@ class Dispatcher:
             produce = None if row.fast_path is None else row.fast_path.read(call, buffer[body:end])
             if produce is None and not self._is_logging_in(connection, row):
                 connection.defer_frame(buffer, start, end)
+                peer.requests -= 1  # it comes again
+                peer.received_bytes -= end - start
                 return
         produce = self._handle(connection, call, row, correlation_id, buffer[body:end], produce)
         if produce is not None and row.fast_path is not None:
@@ -334,7 +343,7 @@ class Dispatcher:
 
     def on_close(self, connection: Connection) -> None:
         """End the share sessions of a closed connection, and call `on_lost` of the responses that it waited for."""
-        self._quotas.throttled.forget(connection)
+        self._quotas.forget(connection)
         sessions = self._services.share_sessions
         for session in sessions.of_connection(connection):
             self._driver.queue.add(sessions.closing(session))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from kbroker.coordination.feature_gate import FeatureGate
     from kbroker.groups.coordinator import GroupCoordinator
     from kbroker.model import BrokerId
+    from kbroker.net.connection import Connection
     from kbroker.replication.replicas import Replicas
     from kbroker.retention.disk_retention import DiskRetention
     from kbroker.seams import Clock, Random
@@ -69,6 +70,7 @@ class Services:
     driver: Driver
     # gives a command to the cluster's log; the wait ends with its result once the command is durable and applied
     propose: Callable[[Any], Awaited[Any]]
+    connections: Iterable[Connection] = ()  # the open ones of clients
     authenticator: Authenticator | None = None  # None: all listeners are PLAINTEXT
     authorizer: Authorizer | None = None  # None: no ACLs and no audit log
     seat: Seat | None = None  # None: the broker runs alone

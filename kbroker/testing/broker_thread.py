@@ -323,6 +323,7 @@ class _Test:
     principal = "User:ANONYMOUS"
     client_id: str | None = "kbroker.testing"
     ip = "127.0.0.1"
+    software = ("", "")
 
     def __init__(self, listener: str = "PLAINTEXT") -> None:
         self.listener = listener

@@ -11,6 +11,7 @@ from kbroker.protocol.wire import (
     Struct,
     array,
     boolean,
+    float64,
     int8,
     int16,
     int32,
@@ -433,3 +434,38 @@ class ReuseOffsetsResponse(Message, key=27532, valid="0", flexible=0):
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", default=None)
     partitions: list[WaitingPartition] = array(WaitingPartition)
+
+
+class DescribeClientsRequest(Message, key=27540, valid="0", flexible=0):
+    """The clients of this broker, and their load in the time that begins now."""
+
+    interval_ms: int = int32()
+
+
+class ConnectedClient(Struct):
+    user: str | None = string(nullable="0+")  # None: it has yet to log in
+    client_id: str = string()
+    is_user_shortened: bool = boolean()
+    is_client_id_shortened: bool = boolean()
+    software: str = string()
+    version: str = string()
+    address: str = string()
+    connections: int = int32()
+    throttled_share: float = float64()  # of the interval, for the connection with the most
+    requests: float = float64()  # per second, like all that follow
+    received_bytes: float = float64()
+    sent_bytes: float = float64()
+    # The usage as the quota of that name counts it, but no more than the client's present limit.
+    producer_byte_rate: float = float64()
+    consumer_byte_rate: float = float64()
+    request_percentage: float = float64()
+
+
+class DescribeClientsResponse(Message, key=27540, valid="0", flexible=0):
+    """The clients that are connected at the interval's end."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)
+    clients: list[ConnectedClient] = array(ConnectedClient)
+    left_out: int = int32()  # clients beyond the broker's limit, which have the least load

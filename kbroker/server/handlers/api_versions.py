@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 
 from kbroker.cluster import features
 from kbroker.errors import ErrorCode
@@ -21,6 +22,7 @@ from kbroker.server.call import Call
 from kbroker.server.services import Services
 
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")  # KIP-511
+SOFTWARE_CHARS_MAX = 64  # of a name or a version; a connection keeps no more
 
 # The features spoken of, with Kafka 4.4's levels. Clients change what they do on sight of one.
 METADATA_VERSION = "metadata.version"
@@ -56,6 +58,9 @@ def handle_api_versions(
         return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
     if error := _misrouted(services, request):
         return ApiVersionsResponse(error_code=error)
+    if call.version >= 3:
+        name, version = request.client_software_name, request.client_software_version
+        call.note_software(_shared(name[:SOFTWARE_CHARS_MAX], version[:SOFTWARE_CHARS_MAX]))
     supported = [
         SupportedFeatureKey(
             name=METADATA_VERSION, min_version=METADATA_VERSION_MIN, max_version=METADATA_VERSION_MAX
@@ -83,6 +88,12 @@ def handle_api_versions(
             for name, level in levels.items()
         ],
     )
+
+
+@lru_cache(maxsize=128)
+def _shared(name: str, version: str) -> tuple[str, str]:
+    """Return one pair for all connections of the same software, which saves each of them 170 bytes."""
+    return name, version
 
 
 def _misrouted(services: Services, request: ApiVersionsRequest) -> ErrorCode:

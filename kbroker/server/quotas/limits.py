@@ -6,11 +6,14 @@ that long (KIP-219). Without any quota this costs one check of `active`.
 Bytes of records are counted, when they arrive and when they are read for a response; Kafka counts headers too. A request's
 time is that of its decoding and its handler. Writing, syncing and sending serve many requests at once and are not counted.
 Loads from the bucket count as fetched bytes: see `loads`.
+
+While DescribeClients measures, the usage of each connection is counted too, with or without a limit.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import NamedTuple, Protocol
 
 from kbroker.config.addresses import plain
@@ -77,9 +80,12 @@ class Quotas:
     """The quotas of this broker's clients. `load` takes them from the cluster's state."""
 
     def __init__(self, clock: Clock, *, windows: Windows, mutation_windows: Windows) -> None:
-        self.active = False  # there are quotas for users or clients
-        self.timed = False  # one of them limits request time
+        self.active = False  # there are quotas for users or clients, or a measurement runs
+        self.timed = False  # one of them limits request time, or a measurement runs
         self.for_addresses = False  # there are quotas for addresses
+        self.measurements = 0  # that are running
+        self.usage: dict[Pausable, dict[str, float]] = {}  # by connection and key, while any of them runs
+        self._keys: set[str] = set()  # of all limits
         self.now = clock.monotonic
         self._windows = windows
         self._mutation_windows = mutation_windows
@@ -94,13 +100,42 @@ class Quotas:
         self._limits = {
             (key, _normalized(entity)): value for entity, of in quotas.items() for key, value in of.items()
         }
-        keys = {key for key, _ in self._limits}
-        self.active = bool(keys - {CONNECTION})
-        self.timed = REQUEST in keys
-        self.for_addresses = CONNECTION in keys
+        self._keys = {key for key, _ in self._limits}
+        self._choose_counting()
         self._clients.clear()
         if not self._limits:
             self._meters.clear()
+
+    def _choose_counting(self) -> None:
+        self.active = self.measurements > 0 or bool(self._keys - {CONNECTION})
+        self.timed = self.measurements > 0 or REQUEST in self._keys
+        self.for_addresses = CONNECTION in self._keys
+
+    def forget(self, connection: Pausable) -> None:
+        """Drop a connection that has closed."""
+        self.throttled.forget(connection)
+        self.usage.pop(connection, None)
+
+    # -- measurements
+
+    @contextmanager
+    def measuring(self) -> Iterator[None]:
+        """Add what each connection uses to `usage` during a block."""
+        self.measurements += 1
+        self._choose_counting()
+        try:
+            yield
+        finally:
+            self.measurements -= 1
+            self._choose_counting()
+            if not self.measurements:
+                self.usage.clear()
+
+    def measure(self, connection: Pausable | None, key: str, amount: float) -> None:
+        """Add to a connection's usage, if a measurement runs."""
+        if self.measurements and connection is not None and connection.open:
+            used = self.usage.setdefault(connection, {})
+            used[key] = used.get(key, 0.0) + amount
 
     # -- limits
 
@@ -142,6 +177,7 @@ class Quotas:
 
     def produced(self, call: CountedCall, size: int) -> None:
         """Count bytes of records that a client has sent."""
+        self.measure(call.connection, PRODUCE, size)
         limit = self.limit_for(PRODUCE, call)
         if limit is not None:
             now = self.now()
@@ -158,6 +194,7 @@ class Quotas:
 
     def fetched(self, call: CountedCall, size: int) -> bool:
         """Count bytes of records that a client would get. False: it is throttled, and must not get them now."""
+        self.measure(call.connection, FETCH, size)
         limit = self.limit_for(FETCH, call)
         if limit is None or not size:
             return True
@@ -199,6 +236,7 @@ class Quotas:
 
     def handled(self, call: CountedCall, seconds: float) -> None:
         """Count the time that the event loop has spent on a client's request."""
+        self.measure(call.connection, REQUEST, seconds * 100)
         limit = self.limit_for(REQUEST, call)
         if limit is not None:
             now = self.now()

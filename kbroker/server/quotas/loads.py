@@ -58,6 +58,7 @@ class RequestMeter:
 
         The request's own loads do not keep it from its local records, which it could otherwise never get.
         """
+        self._quotas.measure(self._connection, FETCH, size)
         if self._limit is None or (is_loading and not size):
             return True
         is_within = (self._has_loaded and size > 0) or self._take(0) <= 0.0

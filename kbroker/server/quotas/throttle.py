@@ -17,6 +17,7 @@ class ThrottledConnections:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._muted: dict[Pausable, _Mute] = {}
+        self._seconds: dict[Pausable, float] = {}  # of all throttling so far, to its planned end
 
     def __len__(self) -> int:
         return len(self._muted)
@@ -28,7 +29,15 @@ class ThrottledConnections:
         mute = self._muted.get(connection)
         if mute is None:
             mute = self._muted[connection] = _Mute(self, connection, self._clock)
-        mute.extend(now + min(seconds, THROTTLE_MS_MAX / 1000))
+        until = now + min(seconds, THROTTLE_MS_MAX / 1000)
+        added = max(until - max(mute.until, now), 0.0)
+        self._seconds[connection] = self._seconds.get(connection, 0.0) + added
+        mute.extend(until)
+
+    def seconds_of(self, connection: Pausable, now: float) -> float:
+        """Return the time for which a connection has been throttled until now."""
+        mute = self._muted.get(connection)
+        return self._seconds.get(connection, 0.0) - (0.0 if mute is None else max(mute.until - now, 0.0))
 
     def end(self, connection: Pausable) -> None:
         """Read from the connection again."""
@@ -38,6 +47,7 @@ class ThrottledConnections:
 
     def forget(self, connection: Pausable) -> None:
         """Drop a connection that has closed."""
+        self._seconds.pop(connection, None)
         mute = self._muted.pop(connection, None)
         if mute is not None:
             mute.cancel()
@@ -46,21 +56,21 @@ class ThrottledConnections:
 class _Mute:
     """The throttling of one connection."""
 
-    __slots__ = ("_clock", "_connection", "_throttled", "_timer", "_until")
+    __slots__ = ("_clock", "_connection", "_throttled", "_timer", "until")
 
     def __init__(self, throttled: ThrottledConnections, connection: Pausable, clock: Clock) -> None:
         self._throttled = throttled
         self._connection = connection
         self._clock = clock
-        self._until = 0.0
+        self.until = 0.0
         self._timer: Timer | None = None
         connection.stamp_with(self._stamp)
         connection.pause()
 
     def extend(self, until: float) -> None:
         """Throttle until `until` at least."""
-        if until > self._until:
-            self._until = until
+        if until > self.until:
+            self.until = until
             self.cancel()
             self._timer = self._clock.call_at(until, self._end)
 
@@ -74,5 +84,5 @@ class _Mute:
 
     def _stamp(self, response: Any) -> None:
         if hasattr(response, "throttle_time_ms"):
-            left = self._until - self._clock.monotonic()
+            left = self.until - self._clock.monotonic()
             response.throttle_time_ms = max(round(left * 1000), 1)

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from kbroker.server.call import Call
 from kbroker.server.handlers.api_versions import handle_api_versions, unsupported_version
 
 RANGES = {18: (0, 4), 3: (0, 13), 0: (0, 13)}
 
 
 def ask(name: str = "librdkafka", release: str = "2.15.0", *, version: int = 4) -> ApiVersionsResponse:
-    call: Any = SimpleNamespace(version=version)
+    call = Call(version, SimpleNamespace())
     request = ApiVersionsRequest(client_software_name=name, client_software_version=release)
     return handle_api_versions(
         SimpleNamespace(cluster=SimpleNamespace(state=ClusterState())), call, request, RANGES

@@ -1,0 +1,135 @@
+"""DescribeClients: the clients that are connected to this broker, and their load.
+
+Recent rates for each connection would cost memory and a timer while nobody asks. So a connection only has counters,
+and a request reads them twice, an interval apart. Meanwhile `Quotas` counts each connection's records and request
+time too: a limit that was derived from the bytes on the wire might be above all that a quota counts.
+
+Connections with the same names and address are one client. Those between brokers are not among `Services.connections`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kbroker.cooperative import Steps, Work, sleep, slices
+from kbroker.errors import ErrorCode
+from kbroker.net.connection import Connection
+from kbroker.protocol.frames import SIZE_BYTES
+from kbroker.protocol.messages.own import ConnectedClient, DescribeClientsRequest, DescribeClientsResponse
+from kbroker.server.call import Call, Caller
+from kbroker.server.quotas.limits import FETCH, PRODUCE, REQUEST
+from kbroker.server.services import Services
+
+INTERVAL_MS_MAX = 30_000
+# Requests that measure at a time. Each holds some hundred bytes for each connection; a further one is refused.
+MEASUREMENTS_MAX = 16
+# Clients in a response. Those with the least load are left out.
+CLIENTS_MAX = 10_000
+# A longer user or client id, which may have 32 KiB, is shortened and marked.
+NAME_CHARS_MAX = 256
+CONNECTION_ITEMS = 3
+
+# The fields of `ConnectedClient` that are sums over its connections, in the order of `_counters`.
+_RATES = ("requests", "received_bytes", "sent_bytes", PRODUCE, FETCH, REQUEST)
+Counters = tuple[float, ...]  # the time, the seconds throttled, and a total for each rate
+
+
+def handle_describe_clients(
+    services: Services, call: Call, request: DescribeClientsRequest
+) -> Steps[DescribeClientsResponse]:
+    """DescribeClients: v0.
+
+    Responds after the interval. Leaves out connections that have closed by then, and the idle ones of the asking client.
+    A connection that has opened meanwhile counts with all its traffic.
+    """
+    if not 0 < request.interval_ms <= INTERVAL_MS_MAX:
+        return DescribeClientsResponse(
+            error_code=ErrorCode.INVALID_REQUEST, error_message=f"the interval is 1 to {INTERVAL_MS_MAX} ms"
+        )
+    if services.quotas.measurements >= MEASUREMENTS_MAX:
+        return DescribeClientsResponse(
+            error_code=ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+            error_message=f"{MEASUREMENTS_MAX} others are listing its clients; try again",
+        )
+    with services.quotas.measuring():
+        began = services.clock.monotonic()
+        before: dict[Connection, Counters] = {}
+        for connection in list(services.connections):
+            before[connection] = _counters(services, connection)
+            yield 1
+        yield sleep(services.clock, request.interval_ms / 1000)
+        clients = yield from _clients(services, call, before, began)
+    kept = clients[:CLIENTS_MAX]
+    for some in slices(clients[CLIENTS_MAX:]):
+        kept = sorted(kept + some, key=_load, reverse=True)[:CLIENTS_MAX]
+        yield len(kept)
+    return DescribeClientsResponse(clients=kept, left_out=len(clients) - len(kept))
+
+
+def _counters(services: Services, connection: Connection) -> Counters:
+    peer = connection.context
+    now, used = services.clock.monotonic(), services.quotas.usage.get(connection, {})
+    return (
+        now,
+        services.quotas.throttled.seconds_of(connection, now),
+        peer.requests,
+        peer.received_bytes + SIZE_BYTES * peer.requests,
+        connection.responses.sent_bytes,
+        used.get(PRODUCE, 0.0),
+        used.get(FETCH, 0.0),
+        used.get(REQUEST, 0.0),
+    )
+
+
+def _clients(
+    services: Services, call: Call, before: dict[Connection, Counters], began: float
+) -> Work[list[ConnectedClient]]:
+    """Add up the open connections of each client, with their traffic since `before`."""
+    clients: dict[tuple[Any, ...], ConnectedClient] = {}
+    asking, unused = (call.principal, call.client_id, call.client_host), (began, 0, *[0] * len(_RATES))
+    for connection in list(services.connections):
+        yield CONNECTION_ITEMS
+        peer: Caller = connection.context
+        now, then = _counters(services, connection), before.pop(connection, unused)
+        seconds, throttled, *totals = (last - first for last, first in zip(now, then, strict=True))
+        is_own = not totals[0] and (peer.principal, peer.client_id, f"/{peer.ip}") == asking
+        if is_own or not connection.open:
+            continue
+        names = _names(services, connection)
+        client = clients.get(key := tuple(names.values()))
+        if client is None:
+            client = clients[key] = ConnectedClient(**names)
+        client.connections += 1
+        client.throttled_share = max(client.throttled_share, throttled / seconds)
+        if any(totals):
+            _add_rates(services, client, peer, [total / seconds for total in totals])
+    return list(clients.values())
+
+
+def _names(services: Services, connection: Connection) -> dict[str, Any]:
+    peer: Caller = connection.context
+    user, client_id, logins = peer.principal.partition(":")[2], peer.client_id or "", services.authenticator
+    is_stranger = logins is not None and connection in logins.pending and user == "ANONYMOUS"
+    return {
+        "user": None if is_stranger else user[:NAME_CHARS_MAX],
+        "client_id": client_id[:NAME_CHARS_MAX],
+        "is_user_shortened": len(user) > NAME_CHARS_MAX,
+        "is_client_id_shortened": len(client_id) > NAME_CHARS_MAX,
+        "software": peer.software[0],
+        "version": peer.software[1],
+        "address": peer.ip,
+    }
+
+
+def _add_rates(services: Services, client: ConnectedClient, peer: Caller, rates: list[float]) -> None:
+    """Add a connection's rates. A burst above a quota counts as that quota, so that no proposal raises it."""
+    for field, rate in zip(_RATES, rates, strict=True):
+        total = getattr(client, field) + rate
+        if rate and field in (PRODUCE, FETCH, REQUEST):
+            limit = services.quotas.limit_of(field, peer.principal.partition(":")[2], peer.client_id or "")
+            total = total if limit is None else min(total, limit.value)
+        setattr(client, field, total)
+
+
+def _load(client: ConnectedClient) -> tuple[float, float]:
+    return client.received_bytes + client.sent_bytes, client.throttled_share
