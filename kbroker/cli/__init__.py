@@ -66,6 +66,7 @@ VERBS = {
     "acl": Verb(
         "kbroker.cli.acl", "acl", "Create, list and remove ACLs, which allow or deny operations to users."
     ),
+    "client": Verb("kbroker.cli.client", "client", "List the connected clients and their load."),
     "quota": Verb(
         "kbroker.cli.quota",
         "quota",

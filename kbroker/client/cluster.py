@@ -11,8 +11,8 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from kbroker.client.changes import Changes, Effect, effect_of
@@ -215,6 +215,16 @@ class Cluster:
                 f"there is no broker {node_id}: choose among {', '.join(map(str, sorted(self.brokers)))}"
             )
         return await self._reach(node_id, address, patient=patient)
+
+    @asynccontextmanager
+    async def unshared(self, node_id: int) -> AsyncIterator[Connection]:
+        """Open a further connection to a known broker, for a slow request that must hold up no other."""
+        connection = await self._connect(self.brokers[node_id])
+        connection.admit = self._admit
+        try:
+            yield await self._checked(connection)
+        finally:
+            await connection.close()
 
     async def _reach(self, node: int, address: Address, *, patient: bool) -> Connection:
         if not self._impatient:

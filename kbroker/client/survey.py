@@ -116,7 +116,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
     moves = await _moves(cluster) if can_catch_up else None
     plan = await _plan(cluster, quorum.leader) if with_plan and moves is not None else None
     return Survey(
-        members=dict(sorted((await _fenced(cluster) | members).items())),
+        members=dict(sorted((await fenced_brokers(cluster) | members).items())),
         topics=sorted(answer.topics, key=lambda topic: topic.name or ""),
         quorum=quorum,
         controller=cluster.controller_id if quorum.leader is None and quorum.has_majority else quorum.leader,
@@ -166,7 +166,8 @@ async def _quorum(cluster: Cluster) -> Quorum:
     return Quorum(False, None, frozenset(each.node_id for each in answer.nodes) or None)
 
 
-async def _fenced(cluster: Cluster) -> dict[int, Member]:
+async def fenced_brokers(cluster: Cluster) -> dict[int, Member]:
+    """Return the registered brokers that Metadata leaves out."""
     connection = await cluster.any()
     if connection.versions.get(DescribeClusterRequest.API_KEY, (0, 0))[1] < WITH_FENCED_BROKERS:
         return {}

@@ -21,6 +21,7 @@ from kbroker.console import display, record_display
 from kbroker.console.page import Console, Missing, Page, status_of
 from kbroker.console.pages import (
     brokers,
+    clients,
     failed_jobs,
     forwarding,
     group_changes,
@@ -88,6 +89,7 @@ PAGES: list[tuple[str, Handler, Use]] = [
     ("/schemas/{name}", schemas.show, Use.READ),
     ("/schemas/{name}/difference", schemas.compare, Use.READ),
     ("/schema-ids/{name}", schemas.show_id, Use.READ),
+    ("/clients", clients.list_all, Use.READ),
     ("/users", security.users, Use.READ),
     ("/acls", security.acls, Use.READ),
 ]

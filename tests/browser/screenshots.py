@@ -41,6 +41,7 @@ PAGES = {
     "reset": "/groups/shipping/reset?to=beginning",
     "share-group": "/groups/jobs",
     "failed-jobs": "/groups/jobs/resend",
+    "clients": "/clients",
     "users": "/users",
     "acls": "/acls",
     "error": "/topics/missing",

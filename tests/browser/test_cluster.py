@@ -84,6 +84,7 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
             "/groups/annes",
             "/acls",
             "/users",
+            "/clients",
         ):
             assert 403 == bob.goto(path).status
             assert "for anne alone" not in bob.content()

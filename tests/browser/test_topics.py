@@ -179,6 +179,7 @@ def test_records_are_read_without_javascript_in_a_narrow_window(open_page, runni
         "/",
         "/topics",
         "/groups",
+        "/clients",
         "/users",
         "/acls",
         f"/topics/{topic}/configs",

@@ -52,6 +52,7 @@ cluster remove 7 --dry-run
 * acl list
 * acl remove ann read --group NAME-more
 * quota list
+* client list --interval 1
 * apply kafka.yaml --dry-run --prune
 * import kafka.yaml --dry-run
 profile list

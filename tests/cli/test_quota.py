@@ -88,8 +88,8 @@ def test_a_mistake_is_named_and_sets_nothing(quota):
     assert [] == quota("list").rows
 
 
-def test_the_commands_of_the_manual_leave_one_default(quota):
+def test_the_commands_of_the_manual_leave_one_default(quota, cli):
     for command, _ in commands_in((ROOT / "docs/quotas.md").read_text()):
-        quota(command.removeprefix("kbroker quota "))
+        cli(*shlex.split(command)[1:])
 
     assert [["<default>", "-", "-", "request_percentage", "50"]] == quota("list").rows

@@ -1,0 +1,55 @@
+"""The rows of connected clients, and the quota that each proposes."""
+
+import pytest
+
+from kbroker.client.connected import rows_of
+from kbroker.protocol.messages.own import ConnectedClient
+
+
+def client(**fields):
+    return ConnectedClient(**{"user": "ann", "client_id": "app", "address": "a", "connections": 1} | fields)
+
+
+def test_a_client_is_added_up_over_the_brokers_and_the_busiest_comes_first():
+    rows = rows_of(
+        {
+            0: [client(client_id="reader", sent_bytes=50), client(received_bytes=40, throttled_share=0.1)],
+            2: [client(received_bytes=20, throttled_share=0.3)],
+        }
+    )
+
+    keys = "client_id", "connections", "brokers", "bytes_in_per_second", "throttled_percent"
+    assert [["app", 2, [0, 2], 60, 30], ["reader", 1, [0], 0, 0]] == [
+        [row[key] for key in keys] for row in rows
+    ]
+
+
+def test_the_proposal_halves_what_all_addresses_send_to_the_busiest_broker():
+    rate = {"producer_byte_rate": 1 << 20}
+
+    rows = rows_of({0: [client(**rate)], 1: [client(**rate), client(address="b", **rate)]})
+
+    words = ["--user", "ann", "--client-id", "app", "producer_byte_rate=1024KiB"]
+    assert [words, words] == [row["quota_words"] for row in rows]
+
+
+@pytest.mark.parametrize(
+    "usage, limits",
+    [
+        ({"consumer_byte_rate": 900, "request_percentage": 1}, "consumer_byte_rate=450"),
+        ({"producer_byte_rate": 1, "request_percentage": 50}, "producer_byte_rate=1 request_percentage=25"),
+        ({"sent_bytes": 1e6, "request_percentage": 0.5}, "request_percentage=0.25"),
+        ({}, "producer_byte_rate=1MiB consumer_byte_rate=1MiB"),
+        ({"throttled_share": 1.0}, ""),
+    ],
+)
+def test_the_proposal_limits_what_the_client_uses(usage, limits):
+    assert limits.split() == rows_of({0: [client(**usage)]})[0]["quota_words"][4:]
+
+
+@pytest.mark.parametrize("user", [{"is_user_shortened": True}, {"user": "*"}, {"user": "User:ann"}])
+def test_a_user_that_no_command_can_name_gets_the_default_and_a_warning(user):
+    [row] = rows_of({0: [client(**user)]})
+
+    assert ["--default-user", "--client-id", "app"] == row["quota_words"][:3]
+    assert "limits each user" in row["quota_note"]
