@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from kbroker.cluster.state import ClusterState
     from kbroker.config import Settings
     from kbroker.cooperative import Places, Queue
-    from kbroker.model import BrokerId
+    from kbroker.model import BrokerId, TopicPartition
+    from kbroker.replication.leader.slowdown import Slowdown
     from kbroker.replication.log_checks import LogChecks
     from kbroker.replication.replicas import Replicas
     from kbroker.replication.roles import ReplicationCounters
@@ -36,3 +37,6 @@ class ReplicationContext:
     move_throttle: Throttle
     cuts: Places  # of truncations
     checks: LogChecks
+    slowdown: Slowdown
+    # replicas of this broker that have fetched with an empty log, and have not been in sync since
+    began_empty: set[TopicPartition] = field(default_factory=set)

@@ -18,8 +18,10 @@ from kbroker.cooperative import Places, Queue
 from kbroker.model import NO_BROKER, BrokerId
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.follower.fetcher import Fetcher
+from kbroker.replication.follower.lag_watch import LagWatch
 from kbroker.replication.follower.role import Following
 from kbroker.replication.leader.followers import Followers
+from kbroker.replication.leader.slowdown import Slowdown
 from kbroker.replication.leader.tombstones import TombstoneBounds
 from kbroker.replication.log_checks import LogChecks
 from kbroker.replication.partition import Partition
@@ -69,12 +71,14 @@ class Replicator:
             move_throttle=Throttle(lambda: settings.kbroker_move_bytes_per_second),
             checks=LogChecks(repair_throttle, replicas.directory, queue),
             cuts=Places(1, queue),
+            slowdown=Slowdown(replicas.directory.admission, self.counters, clock),
         )
         self._connections = connections
         self._followers = Followers(self._context, log)
         self.tombstones = TombstoneBounds(self._context, log)
         self._repairs = Repairs(self._context, log, replicas.directory)
         self._fetchers: dict[BrokerId, Fetcher] = {}
+        self._lag_watch = LagWatch(self._context, self._fetchers)
         self._broker_epoch: int | None = None  # None before the start and after the stop
         replicas.replicate_with(self)
 
@@ -158,6 +162,10 @@ class Replicator:
         seconds = max(long_session_seconds(self._context.settings) / 2, UNREACHED_SECONDS_MIN)
         return [broker for broker, fetcher in self._fetchers.items() if fetcher.silent_seconds > seconds]
 
+    def slowed_for(self) -> list[int]:
+        """Return the followers for whose catch-up this broker slows its producers."""
+        return self._context.slowdown.followers
+
     def not_reached_by(self) -> list[int]:
         """Return the partners that have not connected to this broker. Older versions connect only to leaders."""
         state = self._context.state
@@ -183,7 +191,9 @@ class Replicator:
     def _fetcher_of(self, leader: BrokerId) -> Fetcher:
         fetcher = self._fetchers.get(leader)
         if fetcher is None:
-            fetcher = self._fetchers[leader] = Fetcher(leader, self._context, self._connections)
+            fetcher = self._fetchers[leader] = Fetcher(
+                leader, self._context, self._connections, self._lag_watch.start
+            )
             if self._broker_epoch is not None:
                 fetcher.start(self._broker_epoch)
         return fetcher

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -22,6 +23,7 @@ from kbroker.replication.frames import (
     ENTRIES_MAX,
     FORGET,
     INVITATION,
+    LAG,
     PART_BYTES,
     PRODUCERS,
     REQUEST,
@@ -29,11 +31,13 @@ from kbroker.replication.frames import (
     THROTTLED_RECORDS,
     VERSION,
     frame_of,
+    pack_progress,
     unpack_part,
 )
 from kbroker.replication.throttle import PORTION_SECONDS
 from kbroker.storage.log_writer import COPIED_BATCH_BYTES_MAX
-from kbroker.storage.pacing.admission import Admission, Ticket
+from kbroker.storage.pacing.admission import Admission
+from kbroker.storage.pacing.fair_queue import Ticket
 from kbroker.turn import Settler
 
 # Ticks of the link between two tries of a partition whose records could not be appended.
@@ -45,7 +49,14 @@ _NO_RECORDS: Final = memoryview(b"")
 class Fetcher(Fetching, LinkUser, Settler):
     """Fetches the open partitions that one broker leads, and opens those that it has records of."""
 
-    def __init__(self, leader: BrokerId, context: ReplicationContext, connections: PeerConnections) -> None:
+    def __init__(
+        self,
+        leader: BrokerId,
+        context: ReplicationContext,
+        connections: PeerConnections,
+        on_behind: Callable[[], None],
+    ) -> None:
+        self._leader = leader
         self._context = context
         self._turn = context.turn
         self._counters = context.counters
@@ -66,6 +77,9 @@ class Fetcher(Fetching, LinkUser, Settler):
         self._taken = 0  # answers with records that are not confirmed yet
         self._portion = 0  # of the throttle, as the leader is told
         self._ticks = 0
+        self._on_behind = on_behind  # a replica outside its in-sync set has made progress
+        self._lag_entry: bytes | None = None  # for the next request
+        self.lag_bytes: int | None = None  # as the leader last told it
         self._request_due = self._ping_due = self._settle_asked = self._portion_timer_set = False
 
     def start(self, broker_epoch: int) -> None:
@@ -82,6 +96,21 @@ class Fetcher(Fetching, LinkUser, Settler):
         """The time since the leader last sent anything."""
         return self._link.silent_seconds
 
+    def fetches(self) -> Iterable[Following]:
+        """Return the roles whose fetches are open."""
+        return self._fetching.values()
+
+    def ask_for_lag(self, *, wants_slowdown: bool) -> None:
+        """Have the leader tell `lag_bytes`, and slow its producers if wanted."""
+        if self._connection is not None:
+            self._lag_entry = pack_progress(LAG, 0, 0, wants_slowdown)
+            self._request_due = True
+            self._ask_turn()
+
+    def forget_lag(self) -> None:
+        """Drop `lag_bytes`: it is no longer asked for."""
+        self.lag_bytes = None
+
     # -- calls from roles
 
     def fetch(self, following: Following) -> None:
@@ -96,6 +125,8 @@ class Fetcher(Fetching, LinkUser, Settler):
     def report(self, following: Following) -> None:
         """Report a partition's progress with the next request."""
         self._to_report[following] = None
+        if not following.in_sync:
+            self._on_behind()
         self._ask_turn()
 
     def forget(self, following: Following) -> None:
@@ -156,7 +187,7 @@ class Fetcher(Fetching, LinkUser, Settler):
     def _wait_for_room(self, answer: memoryview, parts: int) -> None:
         """Keep an answer's parts until the disk has room for their records, and read no further answer before."""
         self._link.pause()
-        ticket = self._ticket = self._admission.ask(len(answer), is_leader=True)
+        ticket = self._ticket = self._admission.ask(self._leader, len(answer), is_leader=True)
         ticket.when_granted(partial(self._take_admitted, answer, parts))
 
     def _take_admitted(self, answer: memoryview, parts: int) -> None:
@@ -195,6 +226,8 @@ class Fetcher(Fetching, LinkUser, Settler):
                 throttled += size
             following = self._fetching.get(number)
             if following is None:  # rule 14: the epoch or the log has changed since that fetch
+                if number == LAG:
+                    self.lag_bytes = offset
                 continue
             if kind == DIVERGED:
                 following.on_diverged(epoch, offset)
@@ -292,6 +325,9 @@ class Fetcher(Fetching, LinkUser, Settler):
         for following in self._to_report:
             pieces.append(following.progress())
         self._to_report.clear()
+        if self._lag_entry is not None:
+            pieces.append(self._lag_entry)
+            reports, self._lag_entry = reports + 1, None
         taken = 0 if self._congested else self._taken
         self._taken -= taken
         pieces[0] = REQUEST.pack(

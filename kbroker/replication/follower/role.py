@@ -197,6 +197,7 @@ class Following(FollowerRole):
         if in_sync:
             self.partition.note_in_sync()
             self._catch_up_start = None
+            self._context.began_empty.discard(self.partition.tp)
         return before != in_sync
 
     def end(self) -> None:
@@ -276,6 +277,8 @@ class Following(FollowerRole):
         except OSError as error:
             self._back_off(error)
             return None
+        if not log.size and not self.in_sync:
+            self._context.began_empty.add(partition.tp)
         self._become(STREAMING)
         self.number, self._fetch_end, self._reported_flushed = number, log.end, log.flushed
         return FETCH.pack(

@@ -75,6 +75,13 @@ class Feed:
         return self.position in self.leading.in_sync.counted
 
     @property
+    def lag_bytes(self) -> int:
+        """The bytes that the follower has not flushed, estimated by the log's average for an offset."""
+        log = self.leading.partition.log
+        offsets = log.end - max(self.position.flushed, log.start)
+        return offsets * log.size // (log.end - log.start) if offsets > 0 else 0
+
+    @property
     def is_move(self) -> bool:
         """Whether the controller's planner adds this replica, and no producer waits for it."""
         return self.position.broker in self.leading.in_sync.view.moved_in and self.leading.shortage is None

@@ -10,6 +10,7 @@ from collections import deque
 from itertools import islice
 from typing import Any, Final
 
+from kbroker.cooperative import Work
 from kbroker.errors import KafkaError, ProtocolError
 from kbroker.net.connection import Connection
 from kbroker.net.regions import REGION_MAP_MIN
@@ -24,6 +25,7 @@ from kbroker.replication.frames import (
     FETCH,
     FORGET,
     INVITATION,
+    LAG,
     PART_BYTES,
     PRODUCERS,
     PROGRESS_BYTES,
@@ -71,7 +73,10 @@ class FollowerSession(Session, Settler):
         self._early: dict[int, Fetch] = {}
         self._queued: dict[int, None] = {}  # those of `_early` that begin in the next turns
         self._begun = 0  # since the last turn that was left to `_queued`
-        self._ready: dict[Feed, None] = {}  # with something to send, in the order of their turns
+        # with something to send, in the order of their turns: those that commits wait for, and those that catch up
+        self._ready: dict[Feed, None] = {}
+        self._behind: dict[Feed, None] = {}
+        self._is_behind_due = False  # the last answer had no room for the latter, so they begin the next
         self._later: dict[Feed, int] = {}  # with a new watermark alone, and the round in which that began
         self._round = 0
         self._is_round_quiet = False  # no partition was put into an answer in this round
@@ -118,7 +123,7 @@ class FollowerSession(Session, Settler):
         at += REQUEST.size
         if at + forgets * FORGET.size + fetches * FETCH.size + reports * PROGRESS_BYTES != end:
             raise ProtocolError("the size of a follower's request is not that of its entries")
-        if fetches or reports:
+        if fetches:
             self._quiet_reviews = 0
         self._in_flight -= taken
         self._throttles.grant(portion)
@@ -129,12 +134,15 @@ class FollowerSession(Session, Settler):
             self._begin_soon(Fetch(*FETCH.unpack_from(frame, at)))
             at += FETCH.size
         for _ in range(reports):
-            number, flushed, start, has_readers = unpack_progress(frame, at)
-            self._report(number, flushed, start, has_readers)
+            number, flushed, start, flag = unpack_progress(frame, at)
+            if number == LAG:
+                self._context.queue.add(self._tell_lag(wants_slowdown=flag))
+            else:
+                self._report(number, flushed, start, flag)
             at += PROGRESS_BYTES
         if ping:
             self._sign_of_life_due = True
-        if ping or self._ready:
+        if ping or self._ready or self._behind:
             self._ask_turn()
 
     def _forget(self, number: int) -> None:
@@ -143,6 +151,7 @@ class FollowerSession(Session, Settler):
             self.remove(self._feeds[number])
 
     def _report(self, number: int, flushed: int, start: int, has_readers: bool) -> None:
+        self._quiet_reviews = 0
         feed = self._feeds.get(number)
         if feed is not None:
             if flushed > feed.next_offset:
@@ -150,6 +159,16 @@ class FollowerSession(Session, Settler):
             feed.report(flushed, start, has_readers)
         elif number in self._early:
             self._early[number] = self._early[number]._replace(flushed=flushed, start=start)
+
+    def _tell_lag(self, *, wants_slowdown: bool) -> Work[None]:
+        if wants_slowdown:
+            self._context.slowdown.ask(self.broker)
+        lag_bytes = 0
+        for feed in list(self._feeds.values()):
+            lag_bytes += feed.lag_bytes
+            yield 1
+        self._corrections.append(pack_part(LAG, RECORDS, -1, lag_bytes, 0, 0, 0))
+        self._ask_turn()
 
     def begin_early(self) -> None:
         """Try the fetches again that came before this broker knew their epoch."""
@@ -234,16 +253,21 @@ class FollowerSession(Session, Settler):
     def remove(self, feed: Feed) -> None:
         """End a fetch."""
         del self._feeds[feed.number]
-        self._ready.pop(feed, None)
+        self._unqueue(feed)
         self._later.pop(feed, None)
         self._held.pop(feed, None)
         feed.leading.remove(feed)
 
     def send_soon(self, feed: Feed) -> None:
         """Put a partition into the next answer."""
-        self._ready[feed] = None
+        (self._ready if feed.is_counted else self._behind)[feed] = None
         if self._in_flight < ANSWERS_IN_FLIGHT_MAX:
             self._ask_turn()
+
+    def _unqueue(self, feed: Feed) -> None:
+        self._ready.pop(feed, None)
+        if self._behind:
+            self._behind.pop(feed, None)
 
     def send_later(self, feed: Feed) -> None:
         """Put a partition into an answer within three times WATERMARK_SECONDS."""
@@ -305,18 +329,30 @@ class FollowerSession(Session, Settler):
             for part in _first_of(self._corrections):
                 answer.add_correction(part)
             responses.put_pieces(answer.frame())
-        while self._ready and self._in_flight < ANSWERS_IN_FLIGHT_MAX:
+        while (self._ready or self._behind) and self._in_flight < ANSWERS_IN_FLIGHT_MAX:
             if self._is_round_quiet:
                 self._add_old_watermarks()
             answer = _Answer([])
-            for feed in list(islice(self._ready, ENTRIES_MAX)):
-                if not self._add(feed, answer):
-                    break
+            if self._is_behind_due:
+                self._is_behind_due = False
+                if self._fill(answer, self._behind):
+                    self._fill(answer, self._ready)
+            elif not self._fill(answer, self._ready):
+                self._is_behind_due = bool(self._behind)
+            elif self._behind:
+                self._fill(answer, self._behind)
             if answer.record_bytes:
                 self._in_flight += 1
                 self._counters.sent(answer.record_bytes)
             if answer.parts:
                 responses.put_pieces(answer.frame())
+
+    def _fill(self, answer: _Answer, feeds: dict[Feed, None]) -> bool:
+        """Add the first of these partitions to an answer. Tell whether it has room left."""
+        for feed in list(islice(feeds, ENTRIES_MAX - answer.parts)):
+            if not self._add(feed, answer):
+                return False
+        return answer.parts < ENTRIES_MAX
 
     def _add(self, feed: Feed, answer: _Answer) -> bool:
         """Add what a follower lacks of one partition. False: it does not fit, and is the first of the next answer."""
@@ -348,10 +384,10 @@ class FollowerSession(Session, Settler):
                     return False
         except KafkaError:  # the log has said why
             return self._hold(feed)
-        del self._ready[feed]
+        self._unqueue(feed)
         self._later.pop(feed, None)
         if region is not None and offset < log.readable:
-            self._ready[feed] = None
+            (self._behind if is_throttled else self._ready)[feed] = None
         size = 0 if region is None else region.size
         kind = self._throttles.charge(feed, size, offset) if is_throttled else RECORDS
         if feed.mark_sent(log.start, partition.high_watermark, offset):
@@ -362,7 +398,7 @@ class FollowerSession(Session, Settler):
         return answer.record_bytes < ANSWER_BYTES_MAX
 
     def _hold(self, feed: Feed) -> bool:
-        del self._ready[feed]
+        self._unqueue(feed)
         self._held[feed] = None
         self._retry_later()
         return True

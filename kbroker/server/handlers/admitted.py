@@ -8,7 +8,7 @@ from kbroker.cooperative import Resume, Steps, with_timeout
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock
-from kbroker.storage.pacing.admission import Ticket
+from kbroker.storage.pacing.fair_queue import Ticket
 
 # Time between two looks at the partition. A disk that hangs grants nothing, and its clients must learn of the next leader.
 LOOK_SECONDS = 0.25

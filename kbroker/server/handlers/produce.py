@@ -39,7 +39,8 @@ from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.produce_permits import ProducePermits
 from kbroker.server.large_requests import Answer, Filler
 from kbroker.server.services import Services
-from kbroker.storage.pacing.admission import Admission, Ticket
+from kbroker.storage.pacing.admission import Admission
+from kbroker.storage.pacing.fair_queue import Ticket
 
 FIRST_WITH_TOPIC_IDS: Final = 13
 ACKS_NONE: Final = 0
@@ -211,7 +212,7 @@ class Produce:
             self._permits = ProducePermits(call, transactional_id)
         # numbers of batches
         self._asked = 0  # that the transaction's coordinator was asked about
-        self._admitted = 0  # that the admission has let pass while it was full
+        self._admitted = 0  # that a ticket of the admission covers
         self._done = 0  # that are appended or refused
         self._done_before_pause = 0
         self._failures = 0
@@ -301,8 +302,8 @@ class Produce:
             self._step_bytes += size + WRITE_BYTES
             try:
                 partition = self._partition_of(batch, True)
-                must_ask = context.admission.is_full and self._done >= self._admitted
-                if must_ask or partition.is_slow(batch.records) or partition.is_congested(size):
+                is_slow = partition.is_slow(batch.records) or partition.is_congested(size)
+                if is_slow or (context.admission.is_contended and not self._is_admitted(size)):
                     self._slow = partition
                     return
                 permit = self._begin_append(batch, partition)
@@ -311,6 +312,9 @@ class Produce:
                 self._refuse(batch, error)
             if self._done < len(batches) and context.monotonic() > until:
                 return
+
+    def _is_admitted(self, size: int) -> bool:
+        return self._done < self._admitted or self._context.admission.lets_pass(self._call.connection, size)
 
     def _append_slowly(self, batch: Batch, partition: Partition) -> Steps[None]:
         """Append the batch that has suspended the loop: the disk or its log is behind, or its check needs pauses."""
@@ -334,10 +338,12 @@ class Produce:
     def _ask_for_room(self) -> Ticket:
         """Ask once for the batches of a whole step: a producer with keys sends hundreds of small ones."""
         size, self._admitted = 0, self._done
-        while self._admitted < len(self.batches) and size < STEP_BYTES:
-            size += len(self.batches[self._admitted].records) + WRITE_BYTES
+        write_bytes = 0
+        while self._admitted < len(self.batches) and size + write_bytes < STEP_BYTES:
+            size += len(self.batches[self._admitted].records)
+            write_bytes += WRITE_BYTES
             self._admitted += 1
-        return self._context.admission.ask(size)
+        return self._context.admission.ask(self._call.connection, size)
 
     def _until_room(self, partition: Partition, size: int, ticket: Ticket | None) -> Steps[None]:
         """Wait for the ticket, and while the log is congested. When the request's time is over, the rest is refused."""

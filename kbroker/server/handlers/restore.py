@@ -76,7 +76,7 @@ def handle_restore_records(
         batches = _batches_of(call, request)
         yield from _await_mark(services, request)
         partition = services.partitions.hosted(request.topic_id, request.partition)
-        restoring = _Restoring(services, request, partition)
+        restoring = _Restoring(services, call, request, partition)
         with _audited(call, request, partition):
             if batches:
                 yield from _check_room(services, partition)
@@ -213,7 +213,10 @@ def _check_restored_by(services: Services, request: RestoreRecordsRequest) -> No
 class _Restoring:
     """One request at its partition's leader. After each pause it checks that it may go on."""
 
-    def __init__(self, services: Services, request: RestoreRecordsRequest, partition: Partition) -> None:
+    def __init__(
+        self, services: Services, call: Call, request: RestoreRecordsRequest, partition: Partition
+    ) -> None:
+        self._connection = call.connection
         self._services = services
         self._request = request
         self._partition = partition
@@ -296,8 +299,8 @@ class _Restoring:
 
     def _until_admitted(self, size: int) -> Steps[None]:
         admission, clock = self._services.directory.admission, self._services.clock
-        if admission.is_full:
-            with closing(admission.ask(size)) as ticket:
+        if admission.is_contended:
+            with closing(admission.ask(self._connection, size)) as ticket:
                 deadline = clock.monotonic() + WAIT_MS / 1000
                 if not (yield from until_granted(ticket, self._partition, clock, deadline)):
                     raise disk_is_behind(self._partition)

@@ -12,22 +12,29 @@ Order of the grants
 -------------------
 - Leaders' records go before producers' records. They are appended at the leader already, and the commit waits for them.
   Producers still get `PRODUCERS_SHARE_MIN` of the bytes.
-- Within each kind, connections get equal bytes (self-clocked fair queuing). So a small request overtakes large ones.
+- Within each kind, connections get equal bytes (`FairQueue`).
+
+Room comes in bursts, when a flush ends, and a connection's next request is read only after its last. By tickets alone a
+producer with small requests would get one request for each flush. So a part of the room is a *reserve*, from which a
+producer below its share appends without a wait. Flushed bytes refill the reserve first, and its size follows its use.
+
+A leader can also `limit_producers` to a rate, so that a follower catches up. Producers below their share are not held.
 
 Invariants
 ----------
-- A ticket is granted only below the limit, whatever its size. So the backlog exceeds the limit by one ticket at most.
+- A ticket is granted only below the limit, whatever its size, and the reserve counts as backlog. So the backlog
+  exceeds the limit by one ticket at most, with any number of senders.
 - Each byte that was added is removed, also if its batch is dropped. Else the admission would stay full.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from heapq import heappop, heappush
 from math import exp, inf
 from typing import Final
 
 from kbroker.seams import Clock
+from kbroker.storage.pacing.fair_queue import FairQueue, Ticket
 from kbroker.turn import Settler, Turn
 
 # The disk's time for the backlog. With less, a disk whose syncs take tens of milliseconds would idle between them.
@@ -40,67 +47,13 @@ MEASURED_SECONDS: Final = 1.0
 PRODUCERS_SHARE_MIN: Final = 0.2
 # A disk counts as saturated for so long after a sender has waited for it.
 SATURATED_SECONDS: Final = 2.0
-
-_WAITS: Final = 0
-_GRANTED: Final = 1
-_CLOSED: Final = 2
-
-
-class Ticket:
-    """A sender's request for room. Once granted, it counts as backlog until the sender has appended and closed it."""
-
-    __slots__ = ("_admission", "_on_granted", "size", "state")
-
-    def __init__(self, admission: Admission, size: int) -> None:
-        self._admission = admission
-        self.size = size
-        self.state = _WAITS
-        self._on_granted: Callable[[], None] | None = None
-
-    @property
-    def is_granted(self) -> bool:
-        """Whether the sender may append."""
-        return self.state == _GRANTED
-
-    def when_granted(self, call: Callable[[], None]) -> None:
-        """Call `call` at the end of the turn in which this waiting ticket is granted, in place of an earlier one."""
-        self._on_granted = call
-
-    def grant(self) -> None:
-        """Let the sender append. The admission calls this."""
-        self.state = _GRANTED
-        if self._on_granted is not None:
-            self._on_granted()
-
-    def close(self) -> None:
-        """Give the room back, or stop waiting for it. Idempotent."""
-        was_granted = self.state == _GRANTED
-        self.state, self._on_granted = _CLOSED, None
-        self._admission.ticket_closed(self.size if was_granted else 0)
-
-
-class _FairQueue:
-    """The waiting tickets of one kind of sender. Each sender has one at most."""
-
-    __slots__ = ("_count", "_heap", "_served_bytes")
-
-    def __init__(self) -> None:
-        self._heap: list[tuple[int, int, Ticket]] = []
-        self._served_bytes = 0  # that a sender has got which has always waited
-        self._count = 0
-
-    def push(self, ticket: Ticket) -> None:
-        self._count += 1
-        heappush(self._heap, (self._served_bytes + ticket.size, self._count, ticket))
-
-    def has_waiting(self) -> bool:
-        while self._heap and self._heap[0][2].state == _CLOSED:
-            heappop(self._heap)
-        return bool(self._heap)
-
-    def pop(self) -> Ticket:
-        self._served_bytes, _, ticket = heappop(self._heap)
-        return ticket
+# A producer keeps its unused share for one to two periods. The reserve is as large as its use in the last period.
+PERIOD_SECONDS: Final = 1.0
+# Bounds of the reserve, as parts of the limit. The rest keeps the disk busy for the producers above their share.
+RESERVE_SHARE_MIN: Final = 1 / 16
+RESERVE_SHARE_MAX: Final = 7 / 8
+# Producers that were slower than their limited rate, as while a commit waits for a follower, may make up for so much time.
+BURST_SECONDS: Final = 5.0
 
 
 class Admission(Settler):
@@ -109,38 +62,64 @@ class Admission(Settler):
     __slots__ = (
         "_busy_seconds",
         "_busy_since",
+        "_clock",
         "_full_since",
         "_granted_bytes",
-        "_leaders",
+        "_held_until",
+        "_is_timer_set",
         "_measured_bytes",
         "_monotonic",
         "_owed_to_producers",
-        "_producers",
+        "_period_ends",
+        "_producers_rate",
+        "_reserve_bytes",
+        "_reserve_bytes_max",
+        "_reserve_used_bytes",
+        "_saturated_since",
         "_settle_asked",
         "_synced_bytes",
         "_turn",
+        "_unshared_bytes",
         "_waited_seconds",
         "_waited_until",
         "backlog_bytes",
         "flush_ended_at",
+        "is_contended",
         "is_full",
+        "leaders",
         "limit_bytes",
+        "produced_bytes",
+        "producers",
     )
 
     def __init__(self, turn: Turn, clock: Clock) -> None:
         self._turn = turn
+        self._clock = clock
         self._monotonic: Callable[[], float] = clock.monotonic
         self.backlog_bytes = 0  # appended, and not flushed
         self.limit_bytes: int = 2 * LIMIT_BYTES_MIN
-        self.is_full = False  # the limit is reached, or tickets wait: a sender must `ask`
+        self.is_full = False  # the limit is reached, or tickets wait: a leader must `ask`
+        self.is_contended = False  # full, saturated or limited: a producer needs `lets_pass`, or must `ask`
         self._granted_bytes = 0  # of open tickets
-        self._producers = _FairQueue()
-        self._leaders = _FairQueue()
+        self.producers = FairQueue()  # by connection
+        self.leaders = FairQueue()  # by broker id
         self._owed_to_producers = 0.0  # bytes of their share that leaders have got
         self._settle_asked = False
         self._full_since: float | None = None  # while tickets wait
         self._waited_seconds = 0.0
         self._waited_until = -inf
+        self._saturated_since = 0.0
+        # while contended
+        self.produced_bytes = 0  # a total of the bytes that producers were granted
+        self._period_ends = 0.0
+        self._unshared_bytes = (
+            0.0  # the producers' share of flushes that leaders waited for, until the next grants
+        )
+        self._reserve_bytes = self._reserve_bytes_max = 0
+        self._reserve_used_bytes = 0  # in this period, with what did not fit
+        self._producers_rate = 0.0  # bytes a second; 0: no limit
+        self._held_until = -inf  # by that rate
+        self._is_timer_set = False
         # the measurement
         self._busy_since = 0.0
         self.flush_ended_at = 0.0  # of the last flush that has synced records
@@ -163,6 +142,11 @@ class Admission(Settler):
         """Whether senders wait for the disk, or did a moment ago."""
         return self._full_since is not None or self._monotonic() - self._waited_until < SATURATED_SECONDS
 
+    @property
+    def saturated_seconds(self) -> float:
+        """The time for which the disk has been saturated without a break; 0 if it is not."""
+        return self._monotonic() - self._saturated_since if self.is_saturated else 0.0
+
     # -- calls from logs and the flusher
 
     def add(self, size: int) -> None:
@@ -170,14 +154,16 @@ class Admission(Settler):
         if not self.backlog_bytes:
             self._busy_since = self._monotonic()
         self.backlog_bytes += size
-        if self.backlog_bytes + self._granted_bytes >= self.limit_bytes:
-            self.is_full = True
+        if not self._has_room():
+            self.is_full = self.is_contended = True
 
     def remove(self, size: int, is_synced: bool) -> None:
         """Take out bytes that were synced or dropped."""
         self.backlog_bytes -= size
         if is_synced:
             self._synced_bytes += size
+        if self.is_contended:
+            self._reserve_bytes = min(self._reserve_bytes + size, self._reserve_bytes_max)
         if self.is_full:
             self._ask_turn()
 
@@ -190,31 +176,100 @@ class Admission(Settler):
         kept = exp(-seconds / MEASURED_SECONDS)
         self._measured_bytes = kept * self._measured_bytes + self._synced_bytes
         self._busy_seconds = kept * self._busy_seconds + seconds
+        if not self._producers_rate and self.leaders.has_waiting():
+            self._unshared_bytes += PRODUCERS_SHARE_MIN * self._synced_bytes
         self._synced_bytes = 0
         wanted = self.bytes_per_second * BACKLOG_SECONDS
         least = LIMIT_BYTES_MIN if self.is_saturated else 2 * LIMIT_BYTES_MIN
         self.limit_bytes = max(least, int(min(wanted, float(LIMIT_BYTES_MAX))))
-        self.is_full = self.is_full or not self._has_room()
+        if self.is_contended:
+            self._renew_shares(now)
+        if not self._has_room():
+            self.is_full = self.is_contended = True
+
+    def _renew_shares(self, now: float) -> None:
+        """End the contention, or its period if that is over. Keep the reserve within its bounds."""
+        wanted = self._reserve_bytes_max
+        if not (self.is_full or self.is_saturated or self._producers_rate):
+            self.is_contended, wanted, self._reserve_used_bytes = False, 0, 0
+            self.producers.forget_senders()
+            self.leaders.forget_senders()
+        elif now >= self._period_ends or not wanted:
+            self._period_ends = now + PERIOD_SECONDS
+            wanted = max(self._reserve_used_bytes, int(RESERVE_SHARE_MIN * self.limit_bytes))
+            self._reserve_used_bytes = 0
+            self.producers.end_period()
+            self.leaders.end_period()
+        self._reserve_bytes_max = min(wanted, int(RESERVE_SHARE_MAX * self.limit_bytes))
+        self._reserve_bytes = min(self._reserve_bytes, self._reserve_bytes_max)
 
     # -- calls from senders
 
-    def ask(self, size: int, *, is_leader: bool = False) -> Ticket:
-        """Return a ticket for about `size` bytes, which is granted already unless the admission is full."""
-        ticket = Ticket(self, size)
-        if self.is_full:
-            (self._leaders if is_leader else self._producers).push(ticket)
-            if self._full_since is None:
-                self._full_since = self._monotonic()
-        else:
+    def lets_pass(self, producer: object, size: int) -> bool:
+        """Tell whether a producer may append `size` bytes now, while the disk is contended. If so, they are charged."""
+        if (self.is_full or self._is_held()) and not self._take_from_reserve(producer, size):
+            return False
+        self.producers.charge(producer, size)
+        self._count_produced(size)
+        return True
+
+    def _take_from_reserve(self, producer: object, size: int) -> bool:
+        is_ahead_of_leaders = self._owed_to_producers < -self.limit_bytes and self.leaders.has_waiting()
+        if is_ahead_of_leaders or not self.producers.is_within_share(producer, size):
+            return False
+        self._reserve_used_bytes += size
+        if size > self._reserve_bytes:
+            return self._has_room()
+        self._reserve_bytes -= size
+        return True
+
+    def ask(self, sender: object, size: int, *, is_leader: bool = False) -> Ticket:
+        """Return a ticket for about `size` bytes. A leader's always waits, a producer's may be granted already."""
+        ticket = Ticket(sender, size, self._ticket_closed)
+        if not is_leader and (not self.is_contended or self.lets_pass(sender, size)):
             self._grant(ticket)
-            self.is_full = not self._has_room()
+            if not self._has_room():
+                self.is_full = self.is_contended = True
+            return ticket
+        (self.leaders if is_leader else self.producers).push(ticket)
+        self.is_full = self.is_contended = True
+        if self._full_since is None:
+            if not self.is_saturated:
+                self._saturated_since = self._monotonic()
+            self._full_since = self._monotonic()
+        if self._has_room():
+            self._ask_turn()
         return ticket
 
-    def ticket_closed(self, granted_bytes: int) -> None:
-        """Take note that a ticket was closed."""
+    def _ticket_closed(self, granted_bytes: int) -> None:
         self._granted_bytes -= granted_bytes
         if self.is_full:
             self._ask_turn()
+
+    # -- the producers' rate
+
+    def limit_producers(self, bytes_per_second: float) -> None:
+        """Hold the producers that are above their share, so that all together keep this rate; 0: no longer."""
+        if not self._producers_rate:
+            self._held_until = self._monotonic()
+        self._producers_rate = bytes_per_second
+        self.is_contended = True
+        self._ask_turn()
+
+    def _is_held(self) -> bool:
+        return self._producers_rate > 0 and self._monotonic() < self._held_until
+
+    def _count_produced(self, size: int) -> None:
+        self.produced_bytes += size
+        if self.leaders.has_waiting():
+            self._owed_to_producers -= (1 - PRODUCERS_SHARE_MIN) * size
+        if self._producers_rate:
+            began = max(self._held_until, self._monotonic() - BURST_SECONDS)
+            self._held_until = began + size / self._producers_rate
+
+    def _on_timer(self) -> None:
+        self._is_timer_set = False
+        self._ask_turn()
 
     # -- grants
 
@@ -228,8 +283,13 @@ class Admission(Settler):
         self._settle_asked = False
         while self._has_room() and (ticket := self._next()) is not None:
             self._grant(ticket)
-        has_waiting = self._producers.has_waiting() or self._leaders.has_waiting()
+        self.producers.share_out(self._unshared_bytes)
+        self._unshared_bytes = 0.0
+        has_waiting = self.producers.has_waiting() or self.leaders.has_waiting()
         self.is_full = has_waiting or not self._has_room()
+        if has_waiting and self._has_room() and not self._is_timer_set:  # the rate holds them
+            self._is_timer_set = True
+            self._clock.call_at(self._held_until, self._on_timer)
         if not has_waiting and self._full_since is not None:
             self._waited_until = self._monotonic()
             self._waited_seconds += self._waited_until - self._full_since
@@ -241,17 +301,22 @@ class Admission(Settler):
         raise error
 
     def _has_room(self) -> bool:
-        return self.backlog_bytes + self._granted_bytes < self.limit_bytes
+        return self.backlog_bytes + self._granted_bytes + self._reserve_bytes < self.limit_bytes
 
     def _next(self) -> Ticket | None:
-        producers, leaders = self._producers.has_waiting(), self._leaders.has_waiting()
-        if not (producers and leaders):
-            return self._producers.pop() if producers else self._leaders.pop() if leaders else None
-        if self._owed_to_producers >= 0:
-            ticket = self._producers.pop()
-            self._owed_to_producers -= (1 - PRODUCERS_SHARE_MIN) * ticket.size
-        else:
-            ticket = self._leaders.pop()
+        leaders = self.leaders.has_waiting()
+        if (
+            self.producers.has_waiting()
+            and not self._is_held()
+            and (self._owed_to_producers >= 0 or not leaders)
+        ):
+            ticket = self.producers.pop()
+            self._count_produced(ticket.size)
+            return ticket
+        if not leaders:
+            return None
+        ticket = self.leaders.pop()
+        if self._owed_to_producers < 0:
             self._owed_to_producers += PRODUCERS_SHARE_MIN * ticket.size
         return ticket
 

@@ -27,6 +27,24 @@ async def limit(strike: Strike) -> bool:
     return victim.disk.operations > before
 
 
+async def saturate(strike: Strike) -> bool:
+    """Limit all disks alike, and let one broker fall behind the others."""
+    victim, rate = strike.victim, strike.random.choice((30e3, 100e3))
+    with strike.on_the_others() as others:
+        brokers = [victim, *(each.victim for each in others)]
+        for broker in brokers:
+            broker.limit_disk(rate)
+        victim.pause()
+        await strike.pause()
+        victim.resume()
+        await asyncio.sleep(strike.random.uniform(1, 4))
+        is_saturated = any(each.serving and each.node.directory.admission.is_saturated for each in brokers)
+        strike.sim.log.note("-", "disks are fast again")
+        for broker in brokers:
+            broker.mend_disk()
+    return is_saturated
+
+
 async def fail(strike: Strike, *, code: int, operations: tuple[str, ...]) -> bool:
     victim, failed = strike.victim, []
 

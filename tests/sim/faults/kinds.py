@@ -33,6 +33,7 @@ GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
     "disks": {
         "slow disk": disks.slow,
         "limited disk": disks.limit,
+        "saturated disks": disks.saturate,
         "failing fsync": partial(disks.fail, code=errno.EIO, operations=("sync", "sync_dir")),
         "failing write": partial(disks.fail, code=errno.EIO, operations=("append", "truncate", "rename")),
         "full disk": partial(disks.fail, code=errno.ENOSPC, operations=("append", "create", "mkdir")),

@@ -1,4 +1,6 @@
-"""A run without faults, in which producers offer far more than equal disks can write. Nothing but the writes may suffer.
+"""A run in which producers offer far more than equal disks can write. Nothing but their own writes may suffer.
+
+In every second run a broker then pauses or restarts, and must return to its in-sync sets under that load.
 
 Bytes are a tenth of those of a real cluster, and so are the limits that the broker counts in bytes.
 """
@@ -17,6 +19,7 @@ from kbroker.replication.leader import session
 from kbroker.storage.flushing import tail_reserve
 from kbroker.storage.journal import journal, live_entries, segment_syncs
 from kbroker.storage.pacing import admission, pace
+from tests.sim.broker import SimBroker
 from tests.sim.checks.cluster_log import StateCheck, checking_raft_messages
 from tests.sim.client import SimClient
 from tests.sim.cluster import SimCluster
@@ -35,6 +38,7 @@ ALARMS = (
 )
 # Seconds of one disk's rate that the producers have in flight together.
 IN_FLIGHT_SECONDS = 12
+CATCH_UP_SECONDS_MAX = 120.0
 
 
 @contextmanager
@@ -76,6 +80,9 @@ class Flood:
         lines = self._sim.log.lines[self._first_line :]
         return [f"{line.speaker}: {line.text}" for line in lines if line.text.startswith(events)]
 
+    def is_in_sync(self) -> bool:
+        return all(len(each.isr) == 3 for each in self._sim.newest.state.topics["bulk"].partitions)
+
     def finish(self) -> int:
         """Let the producers end. Return the number of stored records."""
         sim, self._is_over = self._sim, True
@@ -107,6 +114,51 @@ class Flood:
             await asyncio.sleep(0.1)
 
 
+class Trickle:
+    """A producer that sends a small request every 20 ms to the topic "small", without waiting for the responses."""
+
+    def __init__(self, sim: SimCluster) -> None:
+        self._sim = sim
+        self._client = sim.new_client("small")
+        self._client.timeout_seconds = self._client.retry_seconds = 600
+        self._waiting: list[float] = []  # when each request was sent
+        self._longest = 0.0
+        self._is_over = False
+        sim.wait(self._client.create_topic("small", 1, 3))
+        sim.wait(self._client.produce("small", 0, b"first"))
+        self._task = sim.spawn(self._run())
+
+    def finish(self) -> float:
+        """Send no more. Return the longest wait for a response."""
+        self._is_over = True
+        return max([self._longest, *(self._sim.now - each for each in self._waiting)])
+
+    async def _run(self) -> None:
+        async with asyncio.TaskGroup() as requests:
+            while not self._is_over:
+                requests.create_task(self._send())
+                await asyncio.sleep(0.02)
+
+    async def _send(self) -> None:
+        self._waiting.append(began := self._sim.now)
+        await self._client.produce("small", 0, bytes(20))
+        self._waiting.remove(began)
+        self._longest = max(self._longest, self._sim.now - began)
+
+
+def fall_behind(sim: SimCluster, broker: SimBroker, seconds: float, *, restarts: bool = False) -> None:
+    """Let a broker miss the records of so many seconds."""
+    if restarts:
+        sim.stop(broker)
+    else:
+        broker.pause()
+    sim.run(seconds)
+    if restarts:
+        broker.start()
+    else:
+        broker.resume()
+
+
 def run_seed(seed: int, *, show_log: bool = False, rates: Sequence[float] = (5e6, 10e6, 20e6)) -> Outcome:
     random, counts, failure = Random(f"overload {seed}"), Counter[str](), None
     rate = random.choice(rates) / SCALE
@@ -129,6 +181,16 @@ def run_seed(seed: int, *, show_log: bool = False, rates: Sequence[float] = (5e6
             )
             counts["slow followers taken out"] = len(flood.logged("slow follower"))
             _check(flood, written_bytes=flood.acknowledged * shape["batch_bytes"], disk_bytes=rate * SECONDS)
+            if seed % 2:
+                fall_behind(sim, random.choice(sim.brokers), random.uniform(4, 12), restarts=seed % 4 == 3)
+                began = sim.now
+                sim.until(flood.is_in_sync, CATCH_UP_SECONDS_MAX, "a catch-up under overload")
+                counts["seconds of catching up"] = int(sim.now - began)
+                counts["producers slowed"] = len(flood.logged("producers are slowed"))
+            else:
+                stored = flood.finish()
+                require(stored == flood.acknowledged, f"{stored} records are stored, of {flood.acknowledged}")
+                _check(flood, written_bytes=stored * shape["batch_bytes"], disk_bytes=rate * SECONDS)
         except Exception as error:
             failure = f"{type(error).__name__}: {error}"
         if show_log:
@@ -137,10 +199,8 @@ def run_seed(seed: int, *, show_log: bool = False, rates: Sequence[float] = (5e6
 
 
 def _check(flood: Flood, *, written_bytes: int, disk_bytes: float) -> None:
-    stored = flood.finish()
     require(not flood.logged(*ALARMS), f"overload taken for a failure: {flood.logged(*ALARMS)[:1]}")
     require(not flood.unready, f"overload made a broker unready: {flood.unready}")
     require(not flood.errors, f"overload failed writes: {flood.errors}")
-    require(stored == flood.acknowledged, f"{stored} records are stored, of {flood.acknowledged}")
     # The journal writes a small batch twice, into a file that it has filled with zeros.
     require(written_bytes > disk_bytes / 5, f"the disks idle: {written_bytes} of {disk_bytes:.0f} bytes")

@@ -19,6 +19,8 @@ from kbroker.cluster.raft import log as raft_log
 from kbroker.cluster.state import Topic
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import AlterMovesRequest
+from kbroker.replication.follower import lag_watch
+from kbroker.replication.leader import slowdown
 from kbroker.share import state_shard
 from kbroker.storage.journal import files, live_entries, segment_syncs
 from kbroker.storage.pacing import admission, pace
@@ -88,6 +90,7 @@ LOGGED = {
     "brokers demoted": "slow broker demoted",
     "diverged logs truncated": "log truncated",
     "slow followers taken out": "slow follower",
+    "producers slowed": "producers are slowed",
     "moves planned": "replicas are moved",
     "replicas moved away": "replica removed",
     "absent replicas copied anew": "replica is copied anew",
@@ -176,6 +179,9 @@ def run_seed(
         # in half of the runs a few batches fill the admission
         patch.object(admission, "LIMIT_BYTES_MIN", 200 if seed % 4 < 2 else admission.LIMIT_BYTES_MIN),
         patch.object(admission, "BACKLOG_SECONDS", 0.001 if seed % 4 == 0 else admission.BACKLOG_SECONDS),
+        # producers are slowed for a follower, and it gives up, within one fault
+        patch.multiple(slowdown, SAMPLE_SECONDS=0.1, SAMPLES=3, ASKED_SECONDS=0.3),
+        patch.multiple(lag_watch, SAMPLE_SECONDS=0.1, REST_SECONDS=2.0),
         backup.small_objects(random) if with_backup else nullcontext(),
     ):
         for broker in sim.brokers[voters:]:
