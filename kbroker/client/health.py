@@ -12,7 +12,9 @@ from kbroker.client.tier_health import differing_urls, missing_bucket
 from kbroker.config.tiering import ignored_encryption_text
 from kbroker.cooperative import run_now
 from kbroker.protocol.messages.metadata import MetadataResponsePartition
+from kbroker.protocol.messages.own import Saturation
 from kbroker.racks import Copies, Risk, rack_risks
+from kbroker.sizes import counted
 
 NO_MAJORITY_CURE = (
     "start the missing voters; if their disks are lost, kbroker recover makes a cluster of the rest "
@@ -106,6 +108,38 @@ class Outsider(NamedTuple):
     reason: str
 
 
+class SaturatedDisk(NamedTuple):
+    """A disk that gets more records than it can write, and what waits for it."""
+
+    broker: int
+    seconds: int
+    bytes_per_second: int
+    waiting_producers: int
+    waiting_leaders: list[int]
+    slowed_for: list[int]
+    reason: str
+
+
+def _saturated_disk(broker: int, found: Saturation) -> SaturatedDisk:
+    waiting = [counted(found.producers, "producer connection")] if found.producers else []
+    waiting += [f"the records from leader {each}" for each in found.leaders]
+    parts = [f"it holds back {' and '.join(waiting) or 'records'}"]
+    parts += [f"producers are slowed until broker {each} has caught up" for each in found.slowed_for]
+    hint = (
+        "find the heaviest clients with `kbroker client list` and set quotas, or add brokers or faster disks"
+    )
+    reason = f"{'; '.join(parts)}: {hint}"
+    return SaturatedDisk(
+        broker,
+        found.seconds,
+        found.bytes_per_second,
+        found.producers,
+        found.leaders,
+        found.slowed_for,
+        reason,
+    )
+
+
 class Health:
     """The judgement of one survey."""
 
@@ -149,6 +183,11 @@ class Health:
     def demotions(self) -> list[tuple[int, str]]:
         """The brokers that are too slow to lead, each with the evidence and the cure."""
         return sorted(self._survey.demotions.items())
+
+    @property
+    def saturated_disks(self) -> list[SaturatedDisk]:
+        """The brokers whose disks hold records back."""
+        return [_saturated_disk(*each) for each in sorted(self._survey.saturations.items())]
 
     @property
     def fragile_topics(self) -> list[str]:

@@ -40,6 +40,7 @@ from kbroker.protocol.messages.own import (
     DescribeRefusalsResponse,
     PartitionTiers,
     Refusal,
+    Saturation,
     TopicLoss,
 )
 
@@ -86,6 +87,7 @@ class Survey:
     refusals: Mapping[Place, Refusal] = field(default_factory=dict)
     demotions: Mapping[int, str] = field(default_factory=dict)  # the reasons, by broker
     above_share: Mapping[int, str] = field(default_factory=dict)  # the reasons, by broker
+    saturations: Mapping[int, Saturation] = field(default_factory=dict)  # by broker
     disks: Mapping[int, DiskUse] = field(default_factory=dict)
     moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
     plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)  # the controller's
@@ -125,6 +127,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         refusals={(each.topic, each.partition): each for some in refusals.values() for each in some.refusals},
         demotions={each.broker_id: each.reason for some in refusals.values() for each in some.demotions},
         above_share={node: each.above_share for node, each in refusals.items() if each.above_share},
+        saturations={node: each.saturation for node, each in refusals.items() if each.saturation},
         disks=disks,
         moves=moves or {},
         plan=plan or DescribeMovesResponse(),

@@ -8,6 +8,7 @@ import pytest
 from kbroker.client import cluster as client
 from kbroker.testing import Broker, Cluster
 from tests.cli.conftest import LIMIT_S, on_terminal, status_when
+from tests.support import inside
 from tests.support.long import long_except
 
 pytestmark = pytest.mark.slow
@@ -23,6 +24,20 @@ def test_a_single_broker_has_a_status_for_people_and_for_scripts(cli, process, t
     assert ("cluster", "0", "0") == (whole[0], whole[2], whole[3])
     assert ["broker", "0", "serving", "yes"] == [broker[at] for at in (0, 1, 4, 5)]
     assert b"reason: the voters" in on_terminal(process, "cluster", "status")
+
+
+def test_status_names_a_saturated_disk_and_what_waits_for_it(cli, monkeypatch):
+    with inside.Broker() as broker:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", broker.bootstrap_servers)
+        assert [] == status_when(cli, is_whole)["saturated_disks"]
+
+        inside.saturate(broker, monkeypatch)
+
+        [disk] = status_when(cli, is_whole)["saturated_disks"]
+        assert (2, [], []) == (disk["waiting_producers"], disk["waiting_leaders"], disk["slowed_for"])
+        assert "kbroker client list" in disk["reason"]
+        row = cli("cluster", "status").rows[-1]
+        assert ["saturated", str(disk["broker"]), disk["reason"]] == [row[0], row[1], row[-1]]
 
 
 def test_status_names_a_lost_partition_with_a_command_that_brings_its_records_back(

@@ -76,6 +76,15 @@ def test_the_overview_names_a_demoted_broker_and_the_evidence():
         )
 
 
+def test_the_overview_names_a_saturated_disk(monkeypatch):
+    with inside.Broker() as broker, console(broker.bootstrap_servers) as running:
+        inside.saturate(broker, monkeypatch)
+
+        text = Visitor.with_link(running.link).get("/").text
+
+        assert re.search(r"The disk of broker \d+ is saturated. It holds back 2 producer connections", text)
+
+
 def test_the_overview_names_a_rack_that_the_cluster_cannot_lose():
     racks = {id: {"broker.rack": rack} for id, rack in enumerate(["<a>", "<a>", "b"])}
     with Cluster(3, per_broker=racks) as cluster, console(cluster.bootstrap_servers) as running:

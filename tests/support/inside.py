@@ -20,3 +20,9 @@ def demote(broker, reason):
         node.cluster.propose(SetDemotion(own.id, own.epoch, reason, 1), lambda result, error: None)
 
     broker.call(propose)
+
+
+def saturate(broker, monkeypatch):
+    """Let two producers wait for a broker's disk from now on, and let the shortest wait count."""
+    monkeypatch.setattr("kbroker.server.handlers.refusals.SATURATED_SECONDS_MIN", 1e-9)
+    broker.call(lambda node: [node.directory.admission.ask(sender, 1 << 30) for sender in range(3)])

@@ -73,6 +73,7 @@ async def status(session: Session) -> None:
         "lost_partitions": list(map(_loss_document, found.losses)),
         "demoted_brokers": [{"broker": id, "reason": reason} for id, reason in health.demotions],
         "above_share": [{"broker": id, "reason": reason} for id, reason in sorted(found.above_share.items())],
+        "saturated_disks": [each._asdict() for each in health.saturated_disks],
         "tiering": None if tiering is None else tiering._asdict(),
         "tiering_stalls": [each._asdict() for each in stalls(found)],
         "borrowing": None if borrowed is None else borrowed._asdict(),
@@ -107,6 +108,7 @@ def _show(document: dict[str, Any]) -> None:
     _section(tables.BROKERS, [each | {"disk_used": _share_used(each)} for each in document["brokers"]])
     _section(tables.DEMOTED, document["demoted_brokers"])
     _section(tables.ABOVE_SHARE, document["above_share"])
+    _section(tables.SATURATED, document["saturated_disks"])
     _section(tables.UNHEALTHY, document["partitions"], rows_max=ROWS_MAX)
     _section(tables.FRAGILE, [{"topic": each} for each in document["fragile_topics"]], rows_max=ROWS_MAX)
     _section(tables.RACKS, [] if document["survives_rack_loss"] is None else [document])

@@ -63,6 +63,20 @@ ABOVE_SHARE = Table(
     under="above_share",
     label="above-share",
 )
+SATURATED = Table(
+    "One row for each broker whose disk has held records back for 5 s or more; see docs/failures.md.",
+    Column("broker", "saturated broker", "The broker's id.", NUMBER),
+    Column("seconds", "for", "The seconds for which it has been saturated.", SECONDS),
+    Column("bytes_per_second", "bytes/s", "Bytes of records that its disk syncs in a second.", SIZE),
+    json_field(
+        "waiting_producers", "The number of producers' connections that have waited in the last seconds."
+    ),
+    json_field("waiting_leaders", "The leaders whose records have waited."),
+    json_field("slowed_for", "The followers for whose catch-up it slows its producers."),
+    Column("reason", "reason", "What waits for the disk, and the fix.", PROSE),
+    under="saturated_disks",
+    label="saturated",
+)
 UNHEALTHY = Table(
     "One row for each unhealthy partition.",
     Column("topic", "topic", "The topic's name."),
@@ -216,6 +230,7 @@ ALL = (
     BROKERS,
     DEMOTED,
     ABOVE_SHARE,
+    SATURATED,
     UNHEALTHY,
     FRAGILE,
     RACKS,

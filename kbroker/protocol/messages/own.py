@@ -18,6 +18,7 @@ from kbroker.protocol.wire import (
     int64,
     records,
     string,
+    struct,
     uuid,
 )
 
@@ -38,6 +39,14 @@ class Demotion(Struct):
     reason: str = string()
 
 
+class Saturation(Struct):
+    seconds: int = int32()  # without a break
+    bytes_per_second: int = int64()
+    producers: int = int32()  # connections that have waited lately
+    leaders: list[int] = array(INT32)  # brokers whose records have
+    slowed_for: list[int] = array(INT32)  # followers that catch up
+
+
 class DescribeRefusalsResponse(Message, key=27500, valid="0", flexible=0):
     """Each such partition with the reason, and the brokers of the cluster that are too slow to lead."""
 
@@ -47,6 +56,7 @@ class DescribeRefusalsResponse(Message, key=27500, valid="0", flexible=0):
     demotions: list[Demotion] = array(Demotion, tag=0)
     above_share: str = string(tag=1)  # why this broker's disk stays above kbroker.retention.disk.percent
     room_bytes: int = int64(tag=2, default=-1)  # for replicas that a user adds; -1: unknown
+    saturation: Saturation | None = struct(Saturation, tag=3)  # of this broker's disk
 
 
 class DescribeMovesRequest(Message, key=27501, valid="0", flexible=0):

@@ -9,9 +9,18 @@ from kbroker.cluster.unclean import end_of_wait, wait_for_records
 from kbroker.cooperative import Work
 from kbroker.errors import KafkaError
 from kbroker.model import NO_BROKER
-from kbroker.protocol.messages.own import Demotion, DescribeRefusalsRequest, DescribeRefusalsResponse, Refusal
+from kbroker.protocol.messages.own import (
+    Demotion,
+    DescribeRefusalsRequest,
+    DescribeRefusalsResponse,
+    Refusal,
+    Saturation,
+)
 from kbroker.server.call import Call
 from kbroker.server.services import Services
+
+# A shorter wait for the disk is a burst.
+SATURATED_SECONDS_MIN = 5.0
 
 
 def handle_describe_refusals(
@@ -22,13 +31,15 @@ def handle_describe_refusals(
     Names a log that cannot be opened or waits for the bucket, a disk that takes no writes, and followers that lag
     although they are in the ISR.
     The first running replica of a partition without a leader names the brokers whose records are awaited.
-    Also names all demoted brokers, and tells this broker's room and why it stays above its share.
+    Also names all demoted brokers, and tells this broker's room, why it stays above its share, and what waits for
+    its saturated disk.
     Opens no partition.
     """
     demoted = [each for each in services.cluster.state.brokers.values() if each.demoted_for]
     response = DescribeRefusalsResponse(
         demotions=[Demotion(broker_id=each.id, reason=each.demoted_for) for each in demoted],
         above_share=services.disk_retention.obstacle,
+        saturation=_saturation(services),
     )
     with suppress(OSError):
         response.room_bytes = yield from services.disk_retention.survey.room_bytes()
@@ -49,6 +60,19 @@ def handle_describe_refusals(
                 )
             yield 1
     return response
+
+
+def _saturation(services: Services) -> Saturation | None:
+    admission, replicator = services.directory.admission, services.partitions.replicator
+    if admission.saturated_seconds < SATURATED_SECONDS_MIN:
+        return None
+    return Saturation(
+        seconds=int(admission.saturated_seconds),
+        bytes_per_second=int(admission.bytes_per_second),
+        producers=len(admission.producers.recent_waiters()),
+        leaders=sorted(each for each in admission.leaders.recent_waiters() if isinstance(each, int)),
+        slowed_for=[] if replicator is None else replicator.slowed_for(),
+    )
 
 
 def _wait(services: Services, view: PartitionState) -> str | None:
