@@ -6,6 +6,9 @@ disk, and the grant does not wait for them.
 
 A grant still names all entries that the controller had applied. A broker that lacks them for too long is *behind*: no
 grant counts then. So a broker that cannot follow the cluster's log loses its lease, although its heartbeats arrive.
+
+An entry waits for two writes of the Raft journal: the one under way when it arrives, and its own. On a slow disk each
+of them waits behind the records. So the limit holds for each write, and a slow disk is not taken for one that hangs.
 """
 
 from __future__ import annotations
@@ -32,12 +35,17 @@ class Lease:
         self.until = -inf
         self._behind_ticks = behind_ticks
         self._ticks = 0
+        self._applied_index = self._applied_tick = 0  # the last entry applied, and when
         self._waiting: deque[_Waiting] = deque()
 
     @property
     def is_behind(self) -> bool:
-        """Whether a grant has waited too long for its entries."""
-        return bool(self._waiting) and self._ticks - self._waiting[0].tick > self._behind_ticks
+        """Whether a grant has waited too long without any entry being applied, or twice as long in all."""
+        if not self._waiting:
+            return False
+        waited_ticks = self._ticks - self._waiting[0].tick
+        stalled_ticks = min(waited_ticks, self._ticks - self._applied_tick)
+        return stalled_ticks > self._behind_ticks or waited_ticks > 2 * self._behind_ticks
 
     @property
     def granted_until(self) -> float:
@@ -58,6 +66,8 @@ class Lease:
     def applied(self, log_index: int) -> bool:
         """Let the grants up to an entry count. Return whether the lease has become longer."""
         before = self.until
+        if log_index > self._applied_index:
+            self._applied_index, self._applied_tick = log_index, self._ticks
         while self._waiting and self._waiting[0].log_index <= log_index:
             self.until = max(self.until, self._waiting.popleft().until)
         if not self.is_behind:

@@ -209,3 +209,19 @@ def test_a_heartbeat_interval_beyond_the_default_session_fences_no_broker():
         sim.run(30)
 
         assert [] == fencings(sim)
+
+
+@pytest.mark.parametrize("write_seconds, is_dropped", [(4, False), (12, True)])
+def test_a_broker_with_slow_raft_writes_keeps_its_clients_unless_one_seems_to_hang(
+    sim, write_seconds, is_dropped
+):
+    broker, _ = victim(sim, "follower")
+    broker.threads.pools["raft"].delay = lambda: write_seconds / 2
+
+    for number in range(20):
+        admin = sim.new_client(f"admin-{number}")
+        sim.spawn(admin.set_config("t", "retention.ms", str(10**9 + number)))
+        sim.run(1)
+
+    counts = broker.node.services.controller_counts()
+    assert [is_dropped] * 3 == [bool(each) for each in (counts.leases_lost, counts.isolations, fencings(sim))]
