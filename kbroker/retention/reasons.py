@@ -26,8 +26,9 @@ _BY_VERDICT = {
         "the space. A single segment is tried now and then"
     ),
     Verdict.OTHERS: (
-        "other files, a smaller pool or the file system's preallocation have taken the space, which counts after "
-        f"{LASTING_SECONDS:.0f} s. So does the broker's journal"
+        f"space that holds no records counts only after {LASTING_SECONDS:.0f} s, anew after a restart, since it may be "
+        "temporary: other files, the journal, a smaller pool, or what xfs preallocates for segments. Records go then. "
+        "If this repeats on xfs, mount it with allocsize=64k"
     ),
     Verdict.TOO_LARGE: (
         "the oldest segment holds far more than must go, and can only go whole. It stays until half of the space beyond "
