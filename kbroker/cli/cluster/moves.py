@@ -99,8 +99,8 @@ async def remove(
     The controller moves their replicas and their votes in the controller quorum to other brokers, and continues
     after Ctrl-C. It unregisters each broker once that is empty and has stopped.
 
-    If no broker has free room for a replica, one with kbroker.retention.disk.percent deletes its oldest records,
-    on all replicas. The command says so first, and asks on a terminal.
+    If no broker has free room for a replica, one with kbroker.retention.disk.percent deletes records, on all
+    replicas: the oldest of the partitions that it already has. The command says so first, and asks on a terminal.
 
     \b
     Examples:

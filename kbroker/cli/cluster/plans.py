@@ -116,7 +116,8 @@ def deletions(plan: DescribeMovesResponse) -> str:
         return ""
     return (
         "no broker has enough free room, so some delete their oldest records, read or not, and on all replicas "
-        f"(kbroker.retention.disk.percent), as soon as those may go: {', '.join(amounts)}"
+        "(kbroker.retention.disk.percent). New copies count as young, so the partitions that these brokers already "
+        f"have bear the loss, as soon as their records may go: {', '.join(amounts)}"
     )
 
 
