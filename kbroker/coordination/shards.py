@@ -18,9 +18,9 @@ from kbroker.replication.replicas import Replicas
 if TYPE_CHECKING:  # a broker without shards saves its memory
     from kbroker.coordination.state_machine_log import StateMachineLog
 
-# Hashes that are remembered, some 10 MB. Those of long keys are not: clients have none, and a key of 32 KB each could fill
+# Hashes that are remembered, some 3 MB. Those of long keys are not: clients have none, and a key of 32 KB each could fill
 # the memory.
-REMEMBERED_MAX = 65_536
+REMEMBERED_MAX = 16_384
 REMEMBERED_CHARACTERS_MAX = 64
 
 

@@ -62,7 +62,7 @@ def test_the_hash_of_a_group_id_is_the_absolute_value_of_javas(group, expected):
 
 
 def test_hashes_of_long_ids_are_not_cached():
-    """65,536 of them are 2 GB."""
+    """16,384 of them are 500 MB."""
     before = shards._remembered.cache_info().currsize
     assert spread("x" * 32_767) == spread("x" * 32_767) == java_hash("x" * 32_767)
     assert before == shards._remembered.cache_info().currsize
