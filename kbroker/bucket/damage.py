@@ -27,6 +27,7 @@ from kbroker.bucket.store import LOSSES, BucketError
 from kbroker.cluster.archive import Archive
 from kbroker.config.topics import SKIP_DAMAGED, skipped_offsets
 from kbroker.cooperative import Steps, in_thread
+from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.protocol.crc import crc32c
 from kbroker.protocol.markers import ABORT, COMMIT, substitute_marker
@@ -119,7 +120,10 @@ def _lost_markers(reader: LogReader, offset: int, end: int) -> Steps[dict[int, t
     """Return the kind and the producer of the markers at damaged offsets, as far as they are known."""
     header = yield from reader.unchecked_header(offset)
     transactions = reader.partition.log.transactions
-    aborted = [] if transactions is None else transactions.aborted.within(offset, end)
+    try:
+        aborted = reader.partition.log.aborted_within(offset, end)
+    except KafkaError as error:
+        raise Unreadable(str(error)) from error
     markers = {each.marker: (ABORT, each.producer_id) for each in aborted if each.marker < end}
     if header is not None and header.is_control and (producer_id := header.producer_id) >= 0:
         # A wrong header does no harm then: what this producer has written before is committed.

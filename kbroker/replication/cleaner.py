@@ -505,9 +505,8 @@ def _job_for(dirty: DirtyLog, settings: Settings, now_ms: int, tombstones_below:
         index_interval_bytes=config.index_interval_bytes,
         segment_index_bytes=config.segment_index_bytes,
         producers=_batches_to_keep(dirty.partition),
-        aborted=[]
-        if transactions is None
-        else transactions.aborted.within(segments[dirty.first].base, upper),
+        aborted_pages=() if transactions is None else transactions.pages,
+        aborted=[] if transactions is None else transactions.recent.within(segments[dirty.first].base, upper),
         buffer_bytes=settings.log_cleaner_dedupe_buffer_size // max(settings.log_cleaner_threads, 1),
         decompressed_max=settings.kbroker_batch_decompressed_bytes_max,
         epochs=plog.epochs.pairs if dirty.partition.is_replicated else [],

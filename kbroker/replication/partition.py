@@ -696,15 +696,21 @@ class Partition(Observer, Settler):
             return watermark
         return max(transactions.first_undecided, self.log.start)
 
-    def aborted_in(self, offset: int, region: Region) -> list[AbortedTxn]:
-        """Return the aborted transactions that a reader of `region` from `offset` on needs, ordered by their ends."""
+    def aborted_in(self, offset: int, region: Region, *, wait: bool = True) -> list[AbortedTxn]:
+        """Return the aborted transactions that a reader of `region` from `offset` on needs, ordered by their ends.
+
+        For `wait` and the errors, see `PartitionLog.aborted_within`.
+        """
         if region.archived is not None:  # rule T13
             return region.archived.aborted_from(offset)
         log = self.log
         transactions = log.derived.transactions
-        if transactions is None or transactions.aborted.last_marker < offset:
+        if transactions is None:
             return []
-        return transactions.aborted.within(offset, log.end_of(region, offset))
+        pages = transactions.pages
+        if transactions.recent.last_marker < offset and (not pages or pages[-1].last_marker < offset):
+            return []
+        return log.aborted_within(offset, log.end_of(region, offset), wait=wait)
 
     def watch(self, watcher: Watcher) -> None:
         """Tell `watcher` once, when the watermark, the log's start or the role moves next, or the end is taken back."""

@@ -5,6 +5,7 @@ Such offsets are archived for good, so the headers that say so are checked: dama
 
 from __future__ import annotations
 
+from functools import partial
 from typing import NamedTuple
 
 from kbroker.protocol.records import CONTROL, TRANSACTIONAL
@@ -42,11 +43,11 @@ def trim(
     """Cut a region behind the batch that completes an offer. KafkaError if the log cannot be read.
 
     Skipped offsets from `new_from` on do not count against the offer. `exact`: do not go on to the end of the batch.
-    `decided`: skip aborted records. Without `wait`, raises NotCached if the first header is not in the page cache.
+    `decided`: skip aborted records. Without `wait`, raises NotCached if the first batch needs a read of the disk.
     """
     wanted, at, size, work = offer.last, offer.first, 0, 0
     skipped: list[tuple[int, int]] = []
-    aborted = _aborted_of(partition, region, offer.first) if decided else None
+    aborted = _aborted_of(partition, region, offer.first, wait) if decided else None
     try:
         for batch in scan.walk(region.file, region.at, region.at + region.size, wait=wait):
             if batch.last >= partition.high_watermark or batch.last < at or (size and batch.base < at):
@@ -73,14 +74,14 @@ def trim(
     return Batches(region.first_bytes(size), last, skipped)
 
 
-def _aborted_of(partition: Partition, region: Region, offset: int) -> AbortedBatches | None:
+def _aborted_of(partition: Partition, region: Region, offset: int, wait: bool) -> AbortedBatches | None:
     if region.archived is None:
-        transactions = partition.log.transactions
-        return None if transactions is None else AbortedBatches(transactions.aborted)
+        log = partition.log
+        return None if log.transactions is None else AbortedBatches(partial(log.aborted_within, wait=wait))
     index = AbortedIndex()
     for each in region.archived.aborted_from(offset):  # rule T13
         index.add(each)
-    return AbortedBatches(index)
+    return AbortedBatches(index.within)
 
 
 def _is_empty(region: Region, batch: scan.BatchHeader, aborted: AbortedBatches | None) -> bool:

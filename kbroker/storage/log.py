@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from kbroker.storage.compaction.cleaner import Cleaned
     from kbroker.storage.compaction.install import Installation
     from kbroker.storage.context import LogContext
+    from kbroker.storage.derived.aborted import AbortedTxn
     from kbroker.storage.derived.epochs import EpochCache
     from kbroker.storage.derived.producers import ProducerStates
     from kbroker.storage.derived.transactions import Transactions
@@ -330,8 +331,8 @@ class PartitionLog(WrittenLog):
         try:
             segment.append(last, size, timestamp)
             self.end = last + 1
-            if batch.producer_id >= 0:
-                self.derived.note_batch(batch, base)
+            if batch.producer_id >= 0 and self.derived.note_batch(batch, base):
+                self._save_transactions()
             self.writer.append(batch, segment, self.end)
         except OSError as error:
             raise self.take_back(error) from error
@@ -883,7 +884,7 @@ class PartitionLog(WrittenLog):
 
     def _save_transactions(self) -> None:
         """Write the files of aborted transactions; they wait to be synced with what else does."""
-        files = self.derived.save_transactions(self.end)
+        files = self.derived.save_transactions(self.end, flushed=self.flushed)
         if files:
             self.unsynced.add_files(files)
 
@@ -1016,6 +1017,23 @@ class PartitionLog(WrittenLog):
         try:
             return offset_after(region, self.segments, offset, self.readable)
         except OSError as error:
+            raise self.unreadable(error) from error
+
+    def aborted_within(
+        self, start: int, end: int, begun_from: int = 0, *, wait: bool = True
+    ) -> list[AbortedTxn]:
+        """Return all aborted transactions that may have records from offset `start` to below `end`, or raise KafkaError.
+
+        Those that began below `begun_from` are left out. Without `wait`, raises NotCached in place of reading the disk.
+        """
+        transactions = self.derived.transactions
+        if transactions is None:
+            return []
+        try:
+            return transactions.aborted_within(self._folder, start, end, begun_from, wait=wait)
+        except OSError as error:
+            if self.deleted:  # a report would blame a new topic of this name
+                raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{self.tp} was deleted") from error
             raise self.unreadable(error) from error
 
     def unreadable(self, error: OSError) -> KafkaError:

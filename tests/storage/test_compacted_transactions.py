@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 import pytest
 
 from kbroker.protocol.records import RecordBatch, build_batch, record
@@ -9,7 +11,7 @@ from kbroker.storage.compaction.cleaner import remove_cleaned
 from tests.support.compacting import batches, compact, job, records
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config
-from tests.support.transactions import Writer, shown, stable_end, told_by
+from tests.support.transactions import Writer, all_aborted, shown, stable_end, tiny_pages, told_by
 
 CONFIG = config(
     cleanup_policy=("compact",),
@@ -20,6 +22,12 @@ CONFIG = config(
 )
 FOLDER = "/data/orders-0"
 HORIZON_MS = 10
+
+
+@pytest.fixture(autouse=True, params=[nullcontext, tiny_pages], ids=["in memory", "in pages"])
+def budget(request):
+    with request.param():
+        yield
 
 
 class Life:
@@ -115,7 +123,7 @@ def test_read_committed_sees_exactly_the_committed_records_after_compaction():
 
     check(life, life)
     assert len(records(life.log)) < len(life.true)
-    aborted = {each.marker for each in life.log.transactions.aborted}
+    aborted = {each.marker for each in all_aborted(life.log)}
     assert aborted <= {each.base_offset for each in batches(life.log) if each.is_control and each.count}
     assert len(aborted) < 7
 
@@ -135,6 +143,9 @@ def test_markers_stay_from_the_tombstone_bound_on():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "budget", [nullcontext, pytest.param(tiny_pages, marks=pytest.mark.long)], indirect=True
+)
 def test_read_committed_sees_exactly_the_committed_records_after_any_power_cut():
     whole = MemoryDisk()
     scenario(Life(whole))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import struct
+from contextlib import nullcontext
 
 import pytest
 
@@ -15,10 +16,16 @@ from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments.segment import OFFSET_MAX
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config, region_bytes
-from tests.support.transactions import Writer, committed
+from tests.support.transactions import Writer, all_aborted, committed, tiny_pages
 
 FOLDER = "/data/orders-0"
 FIRST = f"{FOLDER}/00000000000000000000.txnindex"
+
+
+@pytest.fixture(autouse=True, params=[nullcontext, tiny_pages], ids=["in memory", "in pages"])
+def budget(request):
+    with request.param():
+        yield
 
 
 class Start:
@@ -54,7 +61,7 @@ class Start:
         return (
             dict(transactions.open),
             transactions.first_undecided,
-            [tuple(each) for each in transactions.aborted],
+            [tuple(each) for each in all_aborted(self.log)],
         )
 
 
@@ -335,12 +342,12 @@ def test_a_reader_is_told_of_what_was_aborted_in_its_range():
     start = Start()
     mixed(start.writer)
     start.settle()
-    log, aborted = start.log, start.log.transactions.aborted
+    log, aborted = start.log, all_aborted(start.log)
 
     told = {}
     for offset in range(log.end):
         region = log.read(offset, up_to=log.end, max_bytes=1)
-        told[offset] = [each.marker for each in aborted.within(offset, log.end_of(region, offset))]
+        told[offset] = [each.marker for each in log.aborted_within(offset, log.end_of(region, offset))]
     region = log.read(0, up_to=log.end, max_bytes=1 << 20)
 
     assert {0: [3], 1: [3], 2: [3], 3: [3], 4: [], 5: [], 6: [8], 7: [8], 8: [8]} == told

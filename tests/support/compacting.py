@@ -29,7 +29,8 @@ def job(log: PartitionLog, *, first_dirty: int = 0, last: int = -1, **changes: A
             producer_id: (known.sent[-1].last_offset if known.sent else -1, known.epoch)
             for producer_id, known in log.producers.producers.items()
         },
-        "aborted": [] if log.transactions is None else list(log.transactions.aborted),
+        "aborted_pages": () if log.transactions is None else log.transactions.pages,
+        "aborted": [] if log.transactions is None else list(log.transactions.recent),
         "buffer_bytes": 1 << 20,
         "decompressed_max": 1 << 20,
     }

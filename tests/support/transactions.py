@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import Iterable
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from unittest.mock import patch
 
 from kbroker.node.node import Node
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker, marker_in
 from kbroker.protocol.records import RecordBatch, decode_records, split_batches
+from kbroker.storage.derived import aborted_pages
+from kbroker.storage.derived.aborted import AbortedTxn
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments import index_cache
+from kbroker.storage.segments.segment import OFFSET_MAX
 from kbroker.testing import Broker
 from tests.support.storage import batch, region_bytes
 
@@ -89,6 +95,32 @@ def committed(batches: Iterable[RecordBatch], aborted: Iterable[tuple[int, int]]
     return shown
 
 
+def all_aborted(log: PartitionLog) -> list[AbortedTxn]:
+    return log.aborted_within(0, OFFSET_MAX)
+
+
+@contextmanager
+def tiny_pages(entries: int = 2, *, recent: int = 0) -> Iterator[None]:
+    """Let logs keep almost no aborted transaction in memory, and the cache one page of so many `entries`.
+
+    The system's page cache has only the four pages that were read last.
+    """
+    read, cached = aborted_pages.read_page, deque(maxlen=4)
+
+    def read_page(disk, folder, page, *, wait=True):
+        if not wait and page not in cached:
+            raise BlockingIOError
+        cached.append(page)
+        return read(disk, folder, page)
+
+    sizes = {"PAGE_ENTRIES": entries, "RECENT_ENTRIES": recent, "UNSAVED_ENTRIES_MAX": entries}
+    with (
+        patch.multiple(aborted_pages, read_page=read_page, **sizes),
+        patch.object(index_cache, "PAGES_MAX", 1),
+    ):
+        yield
+
+
 def stable_end(log: PartitionLog) -> int:
     """The last stable offset, the high watermark being all that is flushed."""
     if log.transactions is None:
@@ -103,9 +135,7 @@ def shown(log: PartitionLog, offset: int, *, max_bytes: int = 1 << 20) -> list[i
     end = stable_end(log)
     while (region := log.read(offset, up_to=end, max_bytes=max_bytes)) is not None:
         batches = split_batches(memoryview(region_bytes(region)))
-        entries = []
-        if log.transactions is not None:
-            entries = log.transactions.aborted.within(offset, log.end_of(region, offset))
+        entries = log.aborted_within(offset, log.end_of(region, offset))
         aborted = [(each.producer_id, each.first) for each in entries]
         found += [each for each in committed(batches, aborted) if each >= offset]
         offset = batches[-1].next_offset

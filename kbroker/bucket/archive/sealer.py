@@ -29,12 +29,14 @@ from kbroker.bucket.archive.store import ArchiveStore, read_checked
 from kbroker.bucket.archive.transactions import Run, after_seal, runs_in
 from kbroker.bucket.layout import Extent, Key, PartitionEntry
 from kbroker.bucket.methods import OffsetRange
-from kbroker.bucket.store import LOSSES, Bucket, BucketError, ObjectDamaged, ObjectMissing
+from kbroker.bucket.store import LOSSES, Bucket, BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
 from kbroker.cluster.archive import NO_CRC, Archive, ObjectRef, Seal
 from kbroker.cooperative import Places, Queue, Steps, as_long_as, fan_out, in_thread
+from kbroker.errors import KafkaError
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Random, Threads
 from kbroker.storage.derived.epochs import EpochCache
+from kbroker.storage.segments.scan import NotCached
 
 # No chunk is read back after this time, so that a backlog does not delay the restore point.
 SEALING_SECONDS_MAX = 20.0
@@ -216,14 +218,23 @@ class Sealer:
         """Return the blocks with their positions, from `position` on, and their aborted transactions (rule T13)."""
         now_ms, completed = self._clock.wall_ms(), []
         for block in blocks:
-            transactions = due.partition.log.transactions
-            overlapping = [] if transactions is None else transactions.aborted.within(block.base, block.end)
-            aborted = tuple(each[:3] for each in overlapping)
+            aborted = yield from self._aborted_in(block, due.partition)
             position += block.size
             newest = now_ms if block.max_timestamp < 0 else block.max_timestamp
             completed.append(replace(block, max_timestamp=newest, end_position=position, aborted=aborted))
             yield 1 + len(aborted)
         return tuple(completed)
+
+    def _aborted_in(self, block: Block, partition: Partition) -> Steps[tuple[manifest.Span, ...]]:
+        try:
+            try:
+                found = partition.log.aborted_within(block.base, block.end, wait=False)
+            except NotCached as missing:
+                yield in_thread(self._threads, missing.load)
+                found = partition.log.aborted_within(block.base, block.end)
+        except KafkaError as error:
+            raise BucketUnavailable(str(error)) from error
+        return tuple(each[:3] for each in found)
 
     def put(self, content: Manifest) -> Steps[ObjectRef]:
         """Store a manifest or an index, and read it back."""

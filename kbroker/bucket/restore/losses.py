@@ -95,7 +95,7 @@ def gaps_of(log: PartitionLog, losses: Sequence[Loss]) -> list[Gap]:
     """Return what a filled log lacks."""
     gaps = []
     for base, end in joined(each[2:] for each in losses):
-        across = [] if log.transactions is None else log.transactions.aborted.within(base, base)
+        across = log.aborted_within(base, base)
         first = min((each.first for each in across), default=0)
         gaps.append(Gap(base, end, first, max((each.marker + 1 for each in across), default=0)))
     return gaps

@@ -13,6 +13,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
+from itertools import chain
 from operator import itemgetter
 
 import msgspec
@@ -36,7 +37,9 @@ from kbroker.storage.compaction.records import (
     pick_records,
     rebuild_batch,
 )
-from kbroker.storage.derived.aborted import AbortedIndex, AbortedTxn
+from kbroker.storage.derived import aborted_pages
+from kbroker.storage.derived.aborted import AbortedBatches, AbortedIndex, AbortedTxn
+from kbroker.storage.derived.aborted_pages import Pages
 from kbroker.storage.files.text_files import write_beside
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.segment import ABORTED, CLEANED, INT32_MAX, OFFSET_MAX, Segment, segment_name
@@ -76,8 +79,9 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     segment_index_bytes: int
     # id -> (last offset of its oldest batch that stays at least as a header, or -1; epoch)
     producers: dict[int, tuple[int, int]]
-    # Aborted transactions with records below `upper`, in the order of their markers, which may lie beyond it. None of the
-    # others are open there.
+    # The log's aborted transactions, which the round reads as it goes, and those that follow them in the log's memory.
+    # Their markers may lie beyond `upper`. No transaction is open there.
+    aborted_pages: Pages = ()
     aborted: list[AbortedTxn]
     buffer_bytes: int  # for the keys of the first pass
     decompressed_max: int
@@ -95,7 +99,7 @@ class Cleaned(msgspec.Struct, frozen=True, tag="cleaned"):
     base: int
     size: int
     replaced: list[tuple[int, int]]
-    aborted: list[int]  # offsets of the markers in it that say so
+    aborted: Pages  # of its `.txnindex`
 
 
 class Written(msgspec.Struct, frozen=True, tag="written"):
@@ -155,9 +159,12 @@ class _Round:
         self._pace = pace
         self._latest: dict[bytes, int] = {}
         self._irregular: set[int] = set()  # base offsets of dirty batches that need `filter_records`
-        self._aborted: dict[int, list[tuple[int, int]]] = {}  # producer -> first offset and marker of each
+        recent, self._read_page = AbortedIndex(), partial(aborted_pages.read_page, disk, job.folder)
         for entry in job.aborted:
-            self._aborted.setdefault(entry.producer_id, []).append((entry.first, entry.marker))
+            recent.add(entry)
+        self._aborted = AbortedBatches(
+            partial(aborted_pages.within, job.aborted_pages, recent, self._read_page)
+        )
         self._open: set[int] = set()  # producers with data since their last marker
         self._decompressed_max = max(job.decompressed_max, DECOMPRESSED_BYTES_MAX)
         self._lasts = array("q")  # offsets of the last records of the dirty keys, rising
@@ -211,9 +218,12 @@ class _Round:
             self._irregular.add(batch.base_offset)
 
     def _is_aborted(self, batch: RecordBatch) -> bool:
-        of_producer = self._aborted.get(batch.producer_id, [])  # one after the other, thousands perhaps
-        at = bisect_right(of_producer, (batch.base_offset, OFFSET_MAX)) - 1
-        return at >= 0 and batch.base_offset <= of_producer[at][1]
+        return self._aborted.has(batch.producer_id, batch.base_offset, batch.last_offset)
+
+    def _aborted_from(self, base: int) -> Iterator[AbortedTxn]:
+        """Yield the entries of segment `base` and of later ones, and perhaps some before. Reads no replaced file."""
+        pages = (each for each in self._job.aborted_pages if each.base >= base)
+        return chain(chain.from_iterable(map(self._read_page, pages)), self._job.aborted)
 
     # -- second pass
 
@@ -230,7 +240,7 @@ class _Round:
                     yield from self._finish(output)
                     output = None
                 if output is None:
-                    output = _Output(self._disk, job, base, self._pace)
+                    output = _Output(self._disk, job, base, self._pace, self._aborted_from(base))
                 output.replace(base, size)
                 with self._read(base, size) as batches:
                     yield from self._copy(batches, base, beyond, output)
@@ -377,12 +387,13 @@ class _Output:
     Most of a log is clean and does not change: it is read, and nothing is written.
     """
 
-    def __init__(self, disk: Disk, job: Job, base: int, pace: Pace) -> None:
+    def __init__(self, disk: Disk, job: Job, base: int, pace: Pace, aborted: Iterator[AbortedTxn]) -> None:
         self._disk = disk
         self._job = job
         self._pace = pace
         self._segment = Segment(disk, job.folder, base, 0, job)
-        self._markers = {entry.marker: entry for entry in job.aborted}
+        self._entries = aborted
+        self._next_entry = next(aborted, None)  # the first whose marker is not passed yet
         self._aborted = AbortedIndex()  # whose markers are in it
         self._segment.recover_below(base)  # nothing: its indexes begin empty
         self._parts: list[bytes] = []
@@ -447,8 +458,10 @@ class _Output:
             raise Uncleanable(f"{self._job.folder}: the segment at {self.base} would grow beyond 2 GiB")
         self._segment.note_batch(batch.last_offset, self.size, size, max_timestamp)
         self.size += size
-        if batch.base_offset in self._markers and size > HEADER_BYTES:
-            self._aborted.add(self._markers[batch.base_offset])
+        while (entry := self._next_entry) is not None and entry.marker <= batch.base_offset:
+            if entry.marker == batch.base_offset and size > HEADER_BYTES:
+                self._aborted.add(entry)
+            self._next_entry = next(self._entries, None)
 
     def _put(self, part: bytes) -> None:
         self._parts.append(part)
@@ -510,4 +523,6 @@ class _Output:
             written = write_beside(disk, path.removesuffix(CLEANED), content, suffix=CLEANED)
             written.sync()
             written.close()
-        return Cleaned(folder, base, self.size, self._replaced, [entry.marker for entry in self._aborted])
+        return Cleaned(
+            folder, base, self.size, self._replaced, aborted_pages.extended((), base, self._aborted)
+        )

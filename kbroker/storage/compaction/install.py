@@ -122,7 +122,10 @@ class Installation:
         cleaned, log = self._cleaned, self._log
         if self._folder.deleted or log.broken is not None or self._folder.context.health.failed is not None:
             return []
-        if log.truncations != self._truncations:
+        transactions = log.derived.transactions
+        if log.truncations != self._truncations or (
+            transactions and not transactions.is_saved_below(cleaned.base)
+        ):
             return []
         segments, count = self._segments.all, len(cleaned.replaced)
         for number, segment in enumerate(segments):
@@ -190,7 +193,7 @@ class Installation:
         for suffix in (".index", ".timeindex", *([ABORTED] if cleaned.aborted else [])):
             disk.rename(f"{stem}{suffix}{CLEANED}", stem + suffix)
         self._segments.replace(old, fresh)
-        self._log.derived.keep_aborted(cleaned.base, self._segments.base_after(fresh), cleaned.aborted)
+        self._log.derived.compacted(cleaned.base, self._segments.base_after(fresh), cleaned.aborted)
         return fresh
 
     def _remove_old(self) -> None:

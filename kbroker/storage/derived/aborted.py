@@ -9,12 +9,12 @@ import struct
 import sys
 from array import array
 from bisect import bisect_left
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from itertools import repeat
 from operator import lt
 from typing import NamedTuple
 
-from kbroker.protocol.crc import crc32c
+from kbroker.protocol.crc import crc32c_from
 
 _ENTRY = struct.Struct(">hqqqq")
 ENTRY_SIZE = _ENTRY.size
@@ -23,6 +23,9 @@ _SHORTS = ENTRY_SIZE // 2  # an entry is a version of 2 bytes and four numbers o
 _SWAP = sys.byteorder == "little"
 # Entries that a search passes in one step if all of them began too late. Behind a long transaction that is nearly all.
 BLOCK = 256
+# Offsets that a reader of batches looks ahead at most, which limits the entries that it holds.
+LOOK_AHEAD_MAX = 32_768
+_CRC32C_POLYNOMIAL = 0x82F63B78
 
 
 class AbortedTxn(NamedTuple):
@@ -32,6 +35,35 @@ class AbortedTxn(NamedTuple):
     first: int  # offset of its first record
     marker: int  # offset of the marker that ended it
     stable: int  # the last stable offset right behind the marker: no older transaction is open from there on
+
+
+class Checksum(NamedTuple):
+    """The state of an index's CRC, with which it goes on to later entries without the earlier ones.
+
+    The CRC is that of the four columns, one after the other. So each column has its own, and `value` joins them.
+    """
+
+    entries: int = 0
+    columns: tuple[int, ...] = (0, 0, 0, 0)
+    # The polynomial x ** (bits of a column), inverted. A CRC that goes on over zeros multiplies it by x for each bit.
+    shift: int = 0x7FFFFFFF
+
+    def plus(self, more: AbortedIndex) -> Checksum:
+        """Return the state behind further entries."""
+        columns = tuple(map(crc32c_from, map(array.tobytes, more._columns()), self.columns))
+        return Checksum(self.entries + len(more), columns, crc32c_from(bytes(8 * len(more)), self.shift))
+
+    @property
+    def value(self) -> int:
+        """The CRC of all entries; 0 without any."""
+        crc, shift = self.columns[0], self.shift ^ 0xFFFFFFFF
+        for column in self.columns[1:]:
+            factor, crc = crc, column
+            for bit in range(31, -1, -1):  # adds factor * shift; the highest bit stands for x ** 0
+                if shift >> bit & 1:
+                    crc ^= factor
+                factor = factor >> 1 ^ (_CRC32C_POLYNOMIAL if factor & 1 else 0)
+        return crc
 
 
 class AbortedIndex:
@@ -48,19 +80,23 @@ class AbortedIndex:
         self._block_firsts: dict[int, int] | None = None
 
     @staticmethod
-    def decode(raw: bytes) -> AbortedIndex:
-        """Read the content of a `.txnindex` file. Raises ValueError when it is damaged."""
+    def decode(raw: bytes, *, check: bool = True) -> AbortedIndex:
+        """Read entries of a `.txnindex` file. Raises ValueError when they are damaged; without `check`, a CRC has told."""
         if len(raw) % ENTRY_SIZE:
             raise ValueError(f"{len(raw)} bytes; an entry has {ENTRY_SIZE}")
         index = AbortedIndex()
         if raw:
             shorts = array("h", raw)  # no step of Python for each entry: there may be 100,000
-            if any(shorts[::_SHORTS]):
+            if check and any(shorts[::_SHORTS]):
                 raise ValueError(f"an entry of another version than {_VERSION}")
+            del shorts[::_SHORTS]
+            numbers = array("q", shorts.tobytes())
+            if _SWAP:
+                numbers.byteswap()
             index._producers, index._firsts, index._markers, index._stables = (
-                _column(shorts, at) for at in (1, 5, 9, 13)
+                numbers[at::4] for at in range(4)
             )
-            if not index._adds_up():
+            if check and not index._adds_up():
                 raise ValueError("offsets that cannot be those of transactions")
         return index
 
@@ -77,12 +113,11 @@ class AbortedIndex:
         """Return the content of a `.txnindex` file."""
         return b"".join(map(_ENTRY.pack, repeat(_VERSION, len(self)), *self._columns()))
 
-    def checksum(self) -> int:
-        """Return a CRC of all entries; 0 without any."""
-        return crc32c(b"".join([numbers.tobytes() for numbers in self._columns()]))
-
     def __len__(self) -> int:
         return len(self._markers)
+
+    def __getitem__(self, at: int) -> AbortedTxn:
+        return AbortedTxn(*[numbers[at] for numbers in self._columns()])
 
     def __iter__(self) -> Iterator[AbortedTxn]:
         return map(AbortedTxn, *self._columns())
@@ -96,6 +131,15 @@ class AbortedIndex:
     def last_marker(self) -> int:
         """Offset of the newest end marker; -1 when there is none. Reads from beyond it meet no aborted record."""
         return self._markers[-1] if self._markers else -1
+
+    @property
+    def least_first(self) -> int:
+        """Offset of the oldest record of all transactions. There is one at least."""
+        return min(self._firsts)
+
+    def count_from(self, offset: int) -> int:
+        """Count the entries whose marker is at or beyond `offset`."""
+        return len(self._markers) - bisect_left(self._markers, offset)
 
     def add(self, entry: AbortedTxn) -> None:
         """Add a transaction whose marker is behind all others."""
@@ -124,6 +168,11 @@ class AbortedIndex:
         found: list[AbortedTxn] = []
         producers, firsts, markers, stables = self._columns()
         at, count = bisect_left(markers, start), len(markers)
+        if not begun_from and at < (
+            inside := bisect_left(markers, end)
+        ):  # all of these, without a step of Python for each
+            rows = zip(*[numbers[at:inside] for numbers in self._columns()], strict=True)
+            found, at = list(map(tuple.__new__, repeat(AbortedTxn), rows)), inside
         while at < count:
             if not at % BLOCK and at + BLOCK <= count and self._first_of_block(at) >= end:
                 at += BLOCK - 1
@@ -144,7 +193,10 @@ class AbortedIndex:
 
     def between(self, start: int, end: int) -> AbortedIndex:
         """Return a copy of the entries with a marker from `start` to below `end`."""
-        first, last = bisect_left(self._markers, start), bisect_left(self._markers, end)
+        return self.slice(bisect_left(self._markers, start), bisect_left(self._markers, end))
+
+    def slice(self, first: int, last: int) -> AbortedIndex:
+        """Return a copy of the entries from number `first` to below `last`."""
         some = AbortedIndex()
         some._producers, some._firsts, some._markers, some._stables = (
             numbers[first:last] for numbers in self._columns()
@@ -159,13 +211,12 @@ class AbortedIndex:
         """Remove the entries whose marker is below `offset`. Returns whether there were any."""
         return self._delete(0, bisect_left(self._markers, offset))
 
-    def keep(self, start: int, end: int, markers: Container[int]) -> None:
-        """Remove the entries with a marker from `start` to below `end`, except those whose marker is in `markers`."""
-        first, last = bisect_left(self._markers, start), bisect_left(self._markers, end)
-        kept = [at for at in range(first, last) if self._markers[at] in markers]
+    def remove(self, markers: Container[int]) -> None:
+        """Remove the entries with these markers."""
+        kept = [at for at, marker in enumerate(self._markers) if marker not in markers]
         self._block_firsts = None
         for numbers in self._columns():
-            numbers[first:last] = array("q", [numbers[at] for at in kept])
+            numbers[:] = array("q", map(numbers.__getitem__, kept))
 
     def _columns(self) -> tuple[array[int], array[int], array[int], array[int]]:
         return self._producers, self._firsts, self._markers, self._stables
@@ -179,26 +230,30 @@ class AbortedIndex:
 
 
 class AbortedBatches:
-    """Tells a reader that goes forward which batches were aborted. Valid while the log stays as it is.
+    """Tells a reader which batches were aborted. Valid while the log stays as it is.
 
-    Each look at the index covers twice the offsets of the one before.
+    It asks `within`, which works as `AbortedIndex.within` does. While the reader goes forward, each call covers twice the
+    offsets of the one before.
     """
 
-    __slots__ = ("_by_producer", "_index", "_known_to", "_offsets")
+    __slots__ = ("_base", "_by_producer", "_known_to", "_offsets", "_within")
 
-    def __init__(self, index: AbortedIndex) -> None:
-        self._index = index
-        self._known_to = 0
+    def __init__(self, within: Callable[[int, int, int], list[AbortedTxn]]) -> None:
+        self._within = within
+        self._base = self._known_to = 0
         self._offsets = BLOCK
         self._by_producer: dict[int, list[AbortedTxn]] = {}  # the last marker first
 
     def has(self, producer_id: int, base: int, last: int) -> bool:
         """Tell whether the transactional batch with the offsets `base` to `last` was aborted."""
+        if base < self._base:
+            self._known_to, self._by_producer = 0, {}
+        self._base = base
         if last >= self._known_to:
-            before, self._known_to = self._known_to, last + self._offsets
-            self._offsets *= 2
+            entries = self._within(base, last + self._offsets, self._known_to)
+            self._known_to, self._offsets = last + self._offsets, min(2 * self._offsets, LOOK_AHEAD_MAX)
             found: dict[int, list[AbortedTxn]] = {}
-            for each in reversed(self._index.within(base, self._known_to, before)):
+            for each in reversed(entries):
                 found.setdefault(each.producer_id, []).append(each)
             for producer in found.keys() & self._by_producer.keys():
                 found[producer] += self._by_producer[producer]
@@ -207,14 +262,3 @@ class AbortedBatches:
         while own and own[-1].marker < base:
             own.pop()
         return own is not None and bool(own) and own[-1].first <= last
-
-
-def _column(shorts: array[int], at: int) -> array[int]:
-    """Return one of the four numbers of every entry: the one that begins at the entry's 16-bit word `at`."""
-    parts = array("h", bytes(8 * (len(shorts) // _SHORTS)))
-    for part in range(4):
-        parts[part::4] = shorts[at + part :: _SHORTS]
-    numbers = array("q", parts.tobytes())
-    if _SWAP:
-        numbers.byteswap()
-    return numbers

@@ -17,6 +17,7 @@ from kbroker.storage.segments.segment import OFFSET_MAX
 if TYPE_CHECKING:
     from kbroker.protocol.records import RecordBatch
     from kbroker.seams import File
+    from kbroker.storage.derived.aborted_pages import Pages
     from kbroker.storage.derived.transaction_files import TransactionFiles
     from kbroker.storage.derived.transactions import Transactions
     from kbroker.storage.log_folder import LogFolder
@@ -130,8 +131,11 @@ class DerivedState:
             epochs.assign(epoch, base)
         self.last_epoch = epoch
 
-    def note_batch(self, batch: RecordBatch, base: int) -> None:
-        """Take note of a batch with a producer id that was appended at offset `base`. The producers are loaded."""
+    def note_batch(self, batch: RecordBatch, base: int) -> bool:
+        """Take note of a batch with a producer id that was appended at offset `base`. The producers are loaded.
+
+        True: `save_transactions` is due.
+        """
         assert self._producers is not None
         took_batch(self._producers, batch, base)
         if batch.attributes & TRANSACTIONAL:
@@ -140,7 +144,8 @@ class DerivedState:
                 from kbroker.storage.derived.transactions import Transactions
 
                 transactions = self.transactions = Transactions(saved_to=base)  # no file speaks of any
-            transactions.note_batch(batch, base)
+            return transactions.note_batch(batch, base)
+        return False
 
     def write_begins(self) -> None:
         """Take note that a thread writes all batches so far."""
@@ -181,6 +186,8 @@ class DerivedState:
 
         Return the state of the producers at `end`, which the caller may have `known`.
         """
+        if self.transactions is not None:
+            self.transactions.prepare_cut(self._folder, end)
         self.snapshots().truncate_to(end)
         self.epochs()  # their file may name epochs that will be gone
         if known is not None:
@@ -222,13 +229,13 @@ class DerivedState:
     def delete_before(self, start: int) -> None:
         """Take note that the segments below the log start offset `start` were removed."""
         if self.transactions is not None:
-            self.transactions.aborted.delete_before(self._segments.all[0].base)
+            self.transactions.delete_before(self._segments.all[0].base)
         self.epochs().delete_before(start)
 
-    def keep_aborted(self, first: int, after: int, markers: list[int]) -> None:
-        """Forget the aborted transactions from offset `first` to below `after` whose marker compaction has dropped."""
+    def compacted(self, first: int, after: int, aborted: Pages) -> None:
+        """Take note that compaction has replaced the segments from offset `first` to below `after`, with their index."""
         if self.transactions is not None:
-            self.transactions.compacted(first, after, frozenset(markers))
+            self.transactions.compacted(self._segments.all, first, after, aborted)
 
     def expire_producers(self, now_ms: int) -> None:
         """Forget the producers that have been idle for `producer.id.expiration.ms`."""
@@ -244,11 +251,14 @@ class DerivedState:
             self.transactions is not None and self.transactions.unsaved
         )
 
-    def save_transactions(self, end: int) -> list[File]:
-        """Bring the files of aborted transactions up to date."""
-        if self.transactions is None or not self.transactions.unsaved:
+    def save_transactions(self, end: int, *, flushed: int) -> list[File]:
+        """Bring the files of aborted transactions up to date, and free the memory of older ones."""
+        transactions = self.transactions
+        if transactions is None:
             return []
-        return self._transaction_files(end).save(self.transactions)
+        files = self._transaction_files(end).save(transactions) if transactions.unsaved else []
+        transactions.free_saved(self._segments.all, flushed)
+        return files
 
     def save_producers(self, end: int, *, flushed: int, closing: bool = False) -> list[File]:
         """Take a snapshot of the producers, if they are loaded. A log that is `closing` needs none that it has."""

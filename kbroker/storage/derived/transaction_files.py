@@ -4,12 +4,16 @@ Truth is the `.log` files. What lies below a log's recovery point was synced wit
 what lies beyond is read from the batches again, and so is whatever a damaged file would have said.
 
 Kafka's `.txnindex` has no checksum, and a lost entry would show aborted records. So the file `aborted-checksums` has one
-for each segment with entries: its base offset and `AbortedIndex.checksum`. Where the two differ, the segment is read.
+for each segment with entries: its base offset and `Checksum.value`. Where the two differ, the segment is read.
+
+A start reads the files a page at a time. It holds a segment's entries only to write its file anew.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
+from itertools import chain
 from struct import Struct, error
 from typing import TYPE_CHECKING
 
@@ -17,12 +21,21 @@ from kbroker.cooperative import ITEM_BYTES, Work
 from kbroker.observe import logs
 from kbroker.protocol.markers import is_abort
 from kbroker.protocol.records import CONTROL, TRANSACTIONAL
-from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
+from kbroker.storage.derived import aborted_pages
+from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn, Checksum
+from kbroker.storage.derived.aborted_pages import (
+    Page,
+    Pages,
+    count_below,
+    extended,
+    index_path,
+    split,
+)
 from kbroker.storage.derived.transactions import Transactions
 from kbroker.storage.files.text_files import replace_file
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.scan import SLICE_BYTES
-from kbroker.storage.segments.segment import ABORTED, ABORTED_CHECKSUMS, OFFSET_MAX, Segment, segment_name
+from kbroker.storage.segments.segment import ABORTED_CHECKSUMS, Segment
 
 if TYPE_CHECKING:
     from kbroker.seams import File
@@ -59,41 +72,31 @@ class TransactionFiles:
         `bases`: the offsets in the names of its `.txnindex` files. `begun`: its open transactions, as the producers' state
         has them. `start`: the log's. What lies below `trusted` was synced with its files. `compacted`: it is, or once was.
         """
-        files: dict[int, AbortedIndex | None] = {}
+        files: dict[int, Pages | None] = {}
         for base in bases:
             if self._disk.exists(self._path(base)):  # recovery may have taken its segment out
-                files[base] = self._read(base)
-                yield 0
+                files[base] = yield from self._read(base)
         checksums = self._read_checksums()
         differing = [] if checksums is None else self._differing(files, checksums)
         files |= dict.fromkeys(differing)
         if not files and checksums is None:
             files = self._missing()
-        index = AbortedIndex()
-        for each in files.values():
-            if each is not None:
-                index.merge(each)
-        stale = index.last_marker >= trusted
-        index.truncate(trusted)
-        index.delete_before(self._segments.all[0].base if self._segments.all else OFFSET_MAX)
-        if compacted:
-            yield from self._confirm(index)
-        for number, segment in enumerate(self._segments.all):
-            if files.get(segment.base, index) is None:
-                again = yield from self._walk(segment.base, min(self._end_of(number), trusted))
-                index.merge(again.aborted)
+        stale = any(each[-1].last_marker >= trusted for each in files.values() if each)
+        pages, corrected = yield from self._correct(files, trusted, compacted=compacted)
         if trusted < self._end:
             # Segments below the log's start may be there again, or not: markers in them concern no reader.
             since = trusted if start > self._end else max(trusted, start)
             transactions = yield from self._walk(since, self._end)
             transactions.reopen(begun)
-            index.merge(transactions.aborted)
         else:
             transactions = Transactions(begun)
-        self._correct(index, files, trusted)
-        lacks_checksums = bool(index) if checksums is None else bool(differing)
-        unsaved = stale or index.last_marker >= trusted or lacks_checksums
-        transactions.take_index(index, saved_to=trusted, unsaved=unsaved)
+        recent = transactions.recent
+        unsaved = stale or bool(recent) or (bool(pages) if checksums is None else corrected)
+        while pages and len(recent) + pages[-1].entries <= 2 * aborted_pages.RECENT_ENTRIES:
+            older = self._entries(pages.pop())
+            older.merge(recent)
+            recent = older
+        transactions.take_index(tuple(pages), recent, saved_to=trusted, unsaved=unsaved)
         return transactions
 
     def _read_checksums(self) -> dict[int, int] | None:
@@ -103,32 +106,34 @@ class TransactionFiles:
         except (FileNotFoundError, error):
             return None
 
-    def _differing(self, files: dict[int, AbortedIndex | None], checksums: dict[int, int]) -> list[int]:
+    def _differing(self, files: dict[int, Pages | None], checksums: dict[int, int]) -> list[int]:
         """Return the segments whose index is not the one that was saved last: by damage, or by a crash in between."""
-        indexes = ((each.base, files.get(each.base) or AbortedIndex()) for each in self._segments.all)
-        return [base for base, index in indexes if index.checksum() != checksums.get(base, 0)]
+        found = {base: pages[-1].checksum.value for base, pages in files.items() if pages}
+        return [
+            each.base for each in self._segments.all if found.get(each.base, 0) != checksums.get(each.base, 0)
+        ]
 
-    def _save_checksums(self, index: AbortedIndex) -> File:
+    def _save_checksums(self, paged: dict[int, Checksum], recent: AbortedIndex) -> File:
         """Write the checksums in place: a torn file only makes the next start read some segments."""
-        parts = (
-            (each.base, index.between(each.base, self._end_of(at)))
-            for at, each in enumerate(self._segments.all)
-        )
+        checksums = dict(paged)
+        for at, each in enumerate(self._segments.all):
+            if more := recent.between(each.base, self._end_of(at)):
+                checksums[each.base] = paged.get(each.base, Checksum()).plus(more)
         file = self._disk.open(f"{self._folder.path}/{ABORTED_CHECKSUMS}", create=True)
         try:
             file.truncate(0)
-            file.append([b"".join(_CHECKSUM.pack(base, part.checksum()) for base, part in parts if part)])
+            file.append([b"".join(_CHECKSUM.pack(base, each.value) for base, each in checksums.items())])
         finally:
             file.close()
         return file
 
-    def _missing(self) -> dict[int, AbortedIndex | None]:
+    def _missing(self) -> dict[int, Pages | None]:
         """Return the newest segments as if their `.txnindex` files were damaged, as many as are read in a moment.
 
         Transactions have ended in this log, and no file says that one was aborted. Mostly that is so, but the files may
         also be lost. It is done once, since each of them has a file afterwards.
         """
-        files: dict[int, AbortedIndex | None] = {}
+        files: dict[int, Pages | None] = {}
         left = LOOKED_THROUGH_BYTES_MAX
         for segment in reversed(self._segments.all):
             left -= segment.size
@@ -137,21 +142,48 @@ class TransactionFiles:
             files[segment.base] = None
         return files
 
-    def _correct(self, index: AbortedIndex, files: dict[int, AbortedIndex | None], trusted: int) -> None:
-        """Write the files anew that say something else of markers below `trusted`; remove those of no segment."""
-        context = self._folder.context
-        for number, segment in enumerate(self._segments.all):
-            there = files.pop(segment.base, AbortedIndex())
-            right = index.between(segment.base, min(self._end_of(number), trusted))
-            if there is None or there.between(0, trusted) != right:
+    def _correct(
+        self, files: dict[int, Pages | None], trusted: int, *, compacted: bool
+    ) -> Work[tuple[list[Page], bool]]:
+        """Write the files anew that are wrong about markers below `trusted`; remove those of no segment.
+
+        Return the pages of these markers, and whether a file was written.
+        """
+        ends = {each.base: self._end_of(at) for at, each in enumerate(self._segments.all)}
+        # A file may speak of markers that compaction has moved to another segment.
+        moved = AbortedIndex()
+        for base, own in files.items():
+            if own:
+                own = split(own, trusted, self._entries)
+                own = files[base] = own[: count_below(own, trusted)]
+                for page in own[count_below(own, ends.get(base, 0)) :]:
+                    moved.merge(self._entries(page).between(ends.get(base, 0), trusted))
+        pages: list[Page] = []
+        corrected = False
+        for segment in self._segments.all:
+            own, end = files.pop(segment.base, ()), min(ends[segment.base], trusted)
+            right = moved.between(segment.base, end)
+            lost = (yield from self._lost_markers(segment, own or (), right)) if compacted else set()
+            if own is None or right or lost or count_below(own, end) < len(own):
+                for page in own or ():
+                    right.merge(self._entries(page).between(0, end))
+                right.remove(lost)
+                if own is None:
+                    right.merge((yield from self._walk(segment.base, end)).recent)
                 # an empty one that a power cut takes is made again
-                fsync = context.fsync and bool(right)
-                replace_file(context.disk, segment.paths[3], right.encode(), fsync=fsync)
+                fsync = self._folder.context.fsync and bool(right)
+                replace_file(self._disk, segment.paths[3], right.encode(), fsync=fsync)
+                own, corrected = extended((), segment.base, right), True
+            pages += own
         for base in files:
-            context.disk.remove(self._path(base))
+            self._disk.remove(self._path(base))
+        return pages, corrected
 
     def _path(self, base: int) -> str:
-        return f"{self._folder.path}/{segment_name(base)}{ABORTED}"
+        return index_path(self._folder.path, base)
+
+    def _entries(self, page: Page) -> AbortedIndex:
+        return aborted_pages.read_page(self._disk, self._folder.path, page)
 
     def _end_of(self, number: int) -> int:
         return self._segments.all[number + 1].base if number + 1 < len(self._segments.all) else self._end
@@ -159,13 +191,15 @@ class TransactionFiles:
     def save(self, transactions: Transactions) -> list[File]:
         """Bring the `.txnindex` files up to date. Returns those that were written, and are not synced."""
         written, names_new = [], False
-        saved_to, index, disk = transactions.saved_to, transactions.aborted, self._disk
+        saved_to, index, disk = transactions.saved_to, transactions.recent, self._disk
+        paged = {page.base: page.checksum for page in transactions.pages}  # of each segment's last page
         for number, segment in enumerate(self._segments.all):
             end = self._end_of(number)
             if end <= saved_to and segment is not self._segments.all[-1]:
                 continue
             path = segment.paths[3]
             there = ENTRY_SIZE * len(index.between(segment.base, min(saved_to, end)))
+            there += ENTRY_SIZE * paged.get(segment.base, Checksum()).entries
             more = index.between(max(segment.base, saved_to), end)
             exists = disk.exists(path)
             if more or exists:
@@ -174,32 +208,36 @@ class TransactionFiles:
                 try:
                     if file.size > there:  # entries of markers that are gone, or a part of one
                         file.truncate(there)
-                    if more:
-                        file.append([more.encode()])
+                    if more:  # zeros keep their place in a file that was shortened, and show that damage
+                        file.append([bytes(there - file.size) + more.encode()])
                 finally:
                     file.close()
                 written.append(file)
         had_checksums = disk.exists(f"{self._folder.path}/{ABORTED_CHECKSUMS}")
-        if index or had_checksums:
+        if paged or index or had_checksums:
             names_new |= not had_checksums
-            written.append(self._save_checksums(index))
+            written.append(self._save_checksums(paged, index))
         transactions.index_saved(self._end, names_new=names_new)
         return written
 
-    def _read(self, base: int) -> AbortedIndex | None:
-        """Read a file. None where it is damaged.
-
-        A file whose segment is gone may speak of markers that compaction has moved to another segment.
-        """
-        path = self._path(base)
-        try:
-            index = AbortedIndex.decode(self._disk.read(path))
-            if index.between(0, base):
-                raise ValueError(f"a marker below {base}, where the segment begins")
-        except ValueError as error:
-            logger.warning("index of aborted transactions made anew", file=path, why=str(error))
-            return None
-        return index
+    def _read(self, base: int) -> Work[Pages | None]:
+        """Read a file, and return its pages. None where it is damaged."""
+        pages: Pages = ()
+        with closing(self._disk.open(self._path(base))) as file:
+            view = memoryview(bytearray(min(file.size, aborted_pages.PAGE_ENTRIES * ENTRY_SIZE)))
+            for at in range(0, file.size, len(view) or 1):
+                least = pages[-1].last_marker + 1 if pages else base
+                raw = bytes(view[: file.read_into(view, at)])
+                try:
+                    entries = AbortedIndex.decode(raw)
+                    if entries.between(0, least):
+                        raise ValueError(f"a marker below {least}, where none can be")
+                except ValueError as error:
+                    logger.warning("index of aborted transactions made anew", file=file.path, why=str(error))
+                    return None
+                pages = extended(pages, base, entries)
+                yield len(entries) // 4
+        return pages
 
     def _walk(self, start: int, end: int) -> Work[Transactions]:
         """Read the batches between two offsets: return the transactions aborted there, and those open at `end`."""
@@ -217,27 +255,24 @@ class TransactionFiles:
                         transactions.ended(batch.producer_id, batch.base, aborted=aborted)
                     else:
                         transactions.began(batch.producer_id, batch.base)
-        transactions.aborted.delete_before(start)
+        transactions.recent.delete_before(start)
         return transactions
 
-    def _confirm(self, index: AbortedIndex) -> Work[None]:
-        """Forget those whose marker is gone.
+    def _lost_markers(self, segment: Segment, pages: Pages, more: AbortedIndex) -> Work[set[int]]:
+        """Return the offsets of those entries' markers that are gone from a segment.
 
         Compaction drops markers; to a reader who misses one, whatever its producer sent later would be aborted too.
         Released versions left the index as it was, and so does a power cut while a compacted segment is installed.
         """
-        for number, segment in enumerate(self._segments.all):
-            end = self._end_of(number)
-            asked = index.between(segment.base, end)
-            if asked:
-                kept = []
-                for entry in asked:
-                    if _has_marker(segment, entry):
-                        kept.append(entry.marker)
-                    yield 0
-                index.keep(segment.base, end, frozenset(kept))
-                segment.unload()
-                segment.release()
+        lost = set()
+        for entry in chain(more, chain.from_iterable(map(self._entries, pages))):
+            if not _has_marker(segment, entry):
+                lost.add(entry.marker)
+            yield 0
+        if pages or more:
+            segment.unload()
+            segment.release()
+        return lost
 
 
 def _has_marker(segment: Segment, entry: AbortedTxn) -> bool:

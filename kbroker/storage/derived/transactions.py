@@ -2,20 +2,28 @@
 
 A function of the log's batches, like the producers' state, of which the open transactions are a view in the order of
 their offsets. A log without transactions has no such object. Knows batches and offsets; files are `transaction_files`'.
+The aborted ones are `pages` followed by `recent`, and only `aborted_within` tells of all (see `aborted_pages`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.protocol.markers import ABORT, marker_in
 from kbroker.protocol.records import CONTROL
+from kbroker.storage.derived import aborted_pages
 from kbroker.storage.derived.aborted import AbortedIndex, AbortedTxn
+from kbroker.storage.derived.aborted_pages import Pages, count_below
+from kbroker.storage.files.failures import OF_DAMAGE
+from kbroker.storage.segments.scan import Damaged
 from kbroker.storage.segments.segment import OFFSET_MAX
 
 if TYPE_CHECKING:
     from kbroker.protocol.records import RecordBatch
+    from kbroker.storage.log_folder import LogFolder
+    from kbroker.storage.segments.segment import Segment
 
 
 class EndedTransaction(NamedTuple):
@@ -33,7 +41,7 @@ class Transactions:
     reaches.
     """
 
-    __slots__ = ("_ended", "aborted", "first_undecided", "names_new", "open", "saved_to", "unsaved")
+    __slots__ = ("_ended", "first_undecided", "names_new", "open", "pages", "recent", "saved_to", "unsaved")
 
     def __init__(self, begun: Mapping[int, int] | None = None, *, saved_to: int = 0) -> None:
         # producer -> offset of the first record; the oldest first, which is asked for again and again
@@ -41,7 +49,8 @@ class Transactions:
         self._ended: list[
             EndedTransaction
         ] = []  # in the order of their markers, none of them below the watermark
-        self.aborted = AbortedIndex()
+        self.pages: Pages = ()  # saved, and of flushed markers: only a truncation takes one back
+        self.recent = AbortedIndex()
         # The index files say the same of all markers below this offset. Beyond it they may lack some or, where `unsaved`,
         # have some that are gone.
         self.saved_to = saved_to
@@ -52,17 +61,27 @@ class Transactions:
 
     def __bool__(self) -> bool:
         """Whether there are transactions to remember, or files to write."""
-        return bool(self.open or self._ended or self.aborted or self.unsaved)
+        return bool(self.open or self._ended or self.pages or self.recent or self.unsaved)
+
+    def aborted_within(
+        self, folder: LogFolder, start: int, end: int, begun_from: int, *, wait: bool
+    ) -> list[AbortedTxn]:
+        """Return the aborted transactions that overlap some offsets, as `aborted_pages.look_up` does."""
+        if not self.pages or self.pages[-1].last_marker < start:
+            return self.recent.within(start, end, begun_from)
+        return aborted_pages.look_up(folder, self.pages, self.recent, start, end, begun_from, wait=wait)
 
     # -- what the log takes
 
-    def note_batch(self, batch: RecordBatch, base: int) -> None:
-        """Take note of a transactional batch, of records or with an end marker, that was appended at offset `base`."""
+    def note_batch(self, batch: RecordBatch, base: int) -> bool:
+        """Take note of a transactional batch that was appended at offset `base`. True: the index should be saved now."""
         if not batch.attributes & CONTROL:
             self.began(batch.producer_id, base)
-        else:
-            marker = marker_in(batch.view)
-            self.ended(batch.producer_id, base, aborted=marker is not None and marker.kind == ABORT)
+            return False
+        marker = marker_in(batch.view)
+        aborted = marker is not None and marker.kind == ABORT
+        self.ended(batch.producer_id, base, aborted=aborted)
+        return aborted and self.recent.count_from(self.saved_to) >= aborted_pages.UNSAVED_ENTRIES_MAX
 
     def began(self, producer_id: int, offset: int) -> None:
         """Take note of a producer's transactional records at `offset`: they open a transaction if none is open."""
@@ -77,14 +96,14 @@ class Transactions:
         self._ended.append(EndedTransaction(producer_id, first, marker))
         if aborted:
             stable = next(iter(self.open.values()), marker + 1)
-            self.aborted.add(AbortedTxn(producer_id, first, marker, stable))
+            self.recent.add(AbortedTxn(producer_id, first, marker, stable))
             self.unsaved = True
 
     # -- the index files
 
-    def take_index(self, index: AbortedIndex, *, saved_to: int, unsaved: bool) -> None:
+    def take_index(self, pages: Pages, recent: AbortedIndex, *, saved_to: int, unsaved: bool) -> None:
         """Take over the aborted transactions that the files and the batches say."""
-        self.aborted = index
+        self.pages, self.recent = pages, recent
         self.saved_to, self.unsaved = saved_to, unsaved
 
     def index_saved(self, end: int, *, names_new: bool) -> None:
@@ -92,10 +111,28 @@ class Transactions:
         self.saved_to, self.unsaved = end, False
         self.names_new |= names_new
 
-    def compacted(self, first: int, after: int, markers: frozenset[int]) -> None:
-        """Keep only these markers from offset `first` to below `after`. Compaction has written their segment's file."""
-        self.unsaved |= bool(self.aborted.between(first, after))  # its checksum
-        self.aborted.keep(first, after, markers)
+    def free_saved(self, segments: list[Segment], flushed: int) -> None:
+        """Turn the older entries in memory into pages, as far as they are saved and their markers are flushed."""
+        count, kept = len(self.recent), aborted_pages.RECENT_ENTRIES
+        if count > 2 * kept:
+            self._page_out(segments, min(self.recent[count - kept - 1].marker + 1, self.saved_to, flushed))
+
+    def _page_out(self, segments: list[Segment], end: int) -> None:
+        for segment, after in zip(segments, [*(each.base for each in segments[1:]), end], strict=True):
+            if entries := self.recent.between(segment.base, min(after, end)):
+                self.pages = aborted_pages.extended(self.pages, segment.base, entries)
+        self.recent = self.recent.between(end, OFFSET_MAX)
+
+    def is_saved_below(self, offset: int) -> bool:
+        """Tell whether the files have all entries with a marker below `offset`."""
+        return not self.recent.between(self.saved_to, offset)
+
+    def compacted(self, segments: list[Segment], first: int, after: int, pages: Pages) -> None:
+        """Replace the entries from offset `first` to below `after` by those of the file that compaction has written."""
+        self._page_out(segments, first)
+        before, behind = count_below(self.pages, first), count_below(self.pages, after)
+        self.unsaved |= self.recent.delete_before(after) or before < behind  # its checksum
+        self.pages = self.pages[:before] + pages + self.pages[behind:]
 
     def names_saved(self) -> bool:
         """Take note that the names of new files are about to be synced. False: there are none."""
@@ -119,6 +156,21 @@ class Transactions:
 
     # -- what the log loses
 
+    def delete_before(self, base: int) -> None:
+        """Forget the aborted transactions of the segments before the one at `base`."""
+        self.pages = self.pages[count_below(self.pages, base) :]
+        self.recent.delete_before(base)
+
+    def prepare_cut(self, folder: LogFolder, end: int) -> None:
+        """Read what `cut` needs to take back flushed records. No entry changes. OSError, Damaged."""
+        read = partial(aborted_pages.read_page, folder.context.disk, folder.path)
+        try:
+            self.pages = aborted_pages.split(self.pages, end, read)
+        except OSError as error:
+            if error.errno not in OF_DAMAGE:
+                raise
+            raise Damaged(0, str(error)) from error  # an OSError would fail the whole directory
+
     def cut(self, end: int) -> None:
         """Forget the records from offset `end` on; a transaction whose end marker was among them is open again."""
         begun = {producer_id: first for producer_id, first in self.open.items() if first < end}
@@ -127,8 +179,10 @@ class Transactions:
             if again.first < end:
                 begun[again.producer_id] = again.first
         self.reopen(begun)
-        if self.aborted.truncate(end):
-            self.unsaved = True
+        count = count_below(self.pages, end)
+        assert count == len(self.pages) or self.pages[count].first_marker >= end, f"a page spans offset {end}"
+        self.unsaved |= self.recent.truncate(end) or count < len(self.pages)
+        self.pages = self.pages[:count]
         self.saved_to = min(self.saved_to, end)
 
     def reopen(self, begun: Mapping[int, int]) -> None:

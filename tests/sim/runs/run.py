@@ -42,6 +42,7 @@ from tests.sim.runs.restore import check_restore
 from tests.sim.runs.stage import REPLICATED, Stage, Workload
 from tests.sim.runs.transactions import ACCOUNTS, LEDGER, Transactions
 from tests.sim.world.scheduler import Violation, require
+from tests.support.transactions import tiny_pages
 
 FAULT_SECONDS = 12.0
 # Of the runs with three brokers, so many spend the first half of that time on one fault that stays.
@@ -171,9 +172,9 @@ def run_seed(
         # scaled down as the journal is, so that retirements have many steps and long pauses
         patch.object(pace, "STEP_BYTES", (32 << 10, 100 << 10)[seed % 2]),
         patch.object(pace, "BYTES_PER_SECOND_MIN", 1 << 20),
-        patch.object(segment_syncs, "BACKLOG_BYTES_MAX", 1 << 10),
-        patch.object(segment_syncs, "BACKLOG_GROUPS_MAX", 0),
-        patch.object(segment_syncs, "SEARCH_BYTES_PER_SEGMENT", 1),
+        patch.multiple(
+            segment_syncs, BACKLOG_BYTES_MAX=1 << 10, BACKLOG_GROUPS_MAX=0, SEARCH_BYTES_PER_SEGMENT=1
+        ),
         patch.object(live_entries, "RETIRED_BYTES_MIN", 0 if seed % 3 else live_entries.RETIRED_BYTES_MIN),
         patch.object(files, "UNCACHED_BYTES_MIN", 500),
         # in half of the runs a few batches fill the admission
@@ -182,6 +183,7 @@ def run_seed(
         # producers are slowed for a follower, and it gives up, within one fault
         patch.multiple(slowdown, SAMPLE_SECONDS=0.1, SAMPLES=3, ASKED_SECONDS=0.3),
         patch.multiple(lag_watch, SAMPLE_SECONDS=0.1, REST_SECONDS=2.0),
+        tiny_pages(1 + seed % 3, recent=seed // 8 % 2) if seed // 4 % 2 else nullcontext(),
         backup.small_objects(random) if with_backup else nullcontext(),
     ):
         for broker in sim.brokers[voters:]:

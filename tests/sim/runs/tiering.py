@@ -10,7 +10,7 @@ import asyncio
 import traceback
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from random import Random
 from unittest.mock import patch
 
@@ -35,6 +35,7 @@ from tests.sim.runs.tiered_clients import (
 )
 from tests.sim.world.bucket import URL
 from tests.sim.world.scheduler import require
+from tests.support.transactions import tiny_pages
 
 FAULT_SECONDS = 4.0
 NEW_URL = f"{URL}-2"
@@ -83,6 +84,7 @@ def outcome_of(run: Run, seed: int, *, show_log: bool) -> Outcome:
         backup.small_objects(random),
         patch.object(manifest, "BLOCK_BYTES_MAX", random.choice((1, 300, 600))),
         patch.object(manifest, "INDEX_BLOCKS", random.choice((2, 5))),
+        tiny_pages(1 + seed % 3) if seed % 2 else nullcontext(),
     ):
         try:
             run.play()

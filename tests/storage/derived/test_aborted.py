@@ -105,7 +105,7 @@ def test_a_reader_passes_aborts_behind_a_long_transaction_in_linear_time():
     index._firsts = firsts = CountedReads("q", index._firsts)
 
     for fetch in range(1, 2 * count, 1000):
-        batches = AbortedBatches(index)
+        batches = AbortedBatches(index.within)
         assert all(batches.has(1, offset, offset) for offset in range(fetch, fetch + 1000, 2))
 
     assert firsts.reads < 10 * count
@@ -125,9 +125,9 @@ def test_aborted_transactions_are_found_as_by_a_look_at_each_also_after_removals
             batches.append((producer, offset))
     index = index_of(*entries)
 
-    for remove in (int, lambda: index.delete_before(100), lambda: index.keep(0, 900, ())):
+    for remove in (int, lambda: index.delete_before(100), lambda: index.remove(range(900))):
         remove()
-        entries, reader = list(index), AbortedBatches(index)
+        entries, reader = list(index), AbortedBatches(index.within)
         for producer, offset in batches[::40]:
             around = [each for each in entries if each.first <= offset <= each.marker]
             assert around == index.within(offset, offset + 1)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 from hypothesis import given, settings
@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kbroker.errors import KafkaError
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config, region_bytes
-from tests.support.transactions import Writer
+from tests.support.transactions import Writer, all_aborted, tiny_pages
 
 pytestmark = pytest.mark.slow
 
@@ -61,7 +61,8 @@ class Life:
 
     def _fail(self, steps, operation, code):
         end = self.log.end
-        self.disk.fail = lambda what, path: code if what == operation and path.endswith(".log") else None
+        ends = (".log", "journal.0", "journal.1") if operation == "sync" else ".log"  # a flush takes either
+        self.disk.fail = lambda what, path: code if what == operation and path.endswith(ends) else None
         with suppress(KafkaError):
             self.append(steps)
         self.broker.settle()
@@ -100,20 +101,22 @@ def state_of(log):
         "epochs": (log.epochs.pairs, log.derived.last_epoch),
         "producers": log.producers.producers,
         "open": [] if transactions is None else list(transactions.open.items()),
-        "aborted": [] if transactions is None else list(transactions.aborted),
+        "aborted": all_aborted(log),
     }
 
 
+@pytest.mark.parametrize("budget", [nullcontext, tiny_pages])
 @pytest.mark.parametrize("last", ["failed_write", "failed_fsync", "truncation", "restart"])
 @settings(max_examples=25, deadline=None)
 @given(
     earlier=st.lists(st.sampled_from(["failed_write", "truncation", "restart"]), max_size=2), data=st.data()
 )
-def test_the_state_after_a_rollback_equals_one_rebuilt_from_the_log(last, earlier, data):
+def test_the_state_after_a_rollback_equals_one_rebuilt_from_the_log(budget, last, earlier, data):
     life = Life(MemoryDisk())
     for rollback in [*earlier, last]:
-        life.commit(data.draw(STEPS))
+        with budget():
+            life.commit(data.draw(STEPS))
 
-        getattr(life, rollback)(data.draw(STEPS), data.draw(st.integers(0, 60)))
+            getattr(life, rollback)(data.draw(STEPS), data.draw(st.integers(0, 60)))
 
         assert state_of(rebuilt(life.log)) == state_of(life.log)

@@ -1,0 +1,315 @@
+"""Aborted transactions that are only in files: a lookup finds all of them, or it waits or fails."""
+
+from __future__ import annotations
+
+import errno
+import random
+import struct
+from array import array
+from contextlib import nullcontext
+
+import pytest
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.crc import crc32c
+from kbroker.protocol.records import RecordBatch, build_batch, record
+from kbroker.storage.derived import aborted_pages, transaction_files
+from kbroker.storage.files.text_files import replace_file
+from kbroker.storage.segments.scan import NotCached
+from tests.support.compacting import batches, compact, job
+from tests.support.memory_disk import MemoryDisk
+from tests.support.storage import TOPIC_ID, TP, Broker, config
+from tests.support.transactions import Writer, all_aborted, shown, stable_end, tiny_pages, told_by
+
+FOLDER = "/data/orders-0"
+FIRST = f"{FOLDER}/00000000000000000000.txnindex"
+
+
+class Life:
+    """A log that outlives its brokers."""
+
+    def __init__(self, **topic) -> None:
+        self.disk, self.config = MemoryDisk(), config(**topic)
+        self.open()
+
+    def open(self) -> None:
+        self.broker = Broker(self.disk)
+        self.broker.directory.open(0, "cluster")
+        self.log = self.broker.directory.log(TP, TOPIC_ID, self.config)
+        self.writer = Writer(self.log)
+
+    def restart(self, *, clean: bool = True) -> None:
+        self.broker.settle()
+        if clean:
+            self.broker.directory.close()
+        self.disk.crash("none")
+        self.open()
+
+    def abort(self, count: int) -> list[int]:
+        """Abort so many transactions of one record each, and return their markers."""
+        markers = []
+        for _ in range(count):
+            self.send(1)
+            markers.append(self.writer.abort(1))
+            self.broker.settle()
+        return markers
+
+    def send(self, producer_id: int, key: bytes = b"key") -> None:
+        raw = build_batch([record(b"value", key=key)], **self.writer.transactional(producer_id, 1))
+        self.log.append(RecordBatch(memoryview(bytearray(raw))), 0)
+
+    def checkpoint(self) -> None:
+        self.broker.settle()
+        self.broker.directory.checkpoint()
+        self.broker.settle()
+
+    def compact(self) -> None:
+        self.checkpoint()
+        stable = stable_end(self.log)
+        if last := max(at for at, each in enumerate(self.log.segments) if each.base <= stable):
+            asked = job(
+                self.log, last=last, delete_retention_ms=0, segment_bytes=2 * self.config.segment_bytes
+            )
+            compact(self.broker, self.log, asked)
+
+    def delete_segments_below(self, offset: int) -> None:
+        self.log.delete_before(offset, lambda _: None)
+        self.broker.settle()
+
+    def markers(self) -> list[int]:
+        return [each.marker for each in all_aborted(self.log)]
+
+    def index_files(self) -> dict[str, bytes]:
+        names = [name for name in self.disk.list(FOLDER) if name.endswith((".txnindex", "checksums"))]
+        return {name: raw for name in names if (raw := self.disk.read(f"{FOLDER}/{name}"))}
+
+
+@pytest.fixture
+def tiny():
+    with tiny_pages():
+        yield
+
+
+def test_a_log_keeps_few_entries_of_its_active_segment_in_memory_before_any_checkpoint(monkeypatch):
+    monkeypatch.setattr(aborted_pages, "UNSAVED_ENTRIES_MAX", 20)
+    monkeypatch.setattr(aborted_pages, "RECENT_ENTRIES", 4)
+    monkeypatch.setattr(aborted_pages, "PAGE_ENTRIES", 50)
+    life, markers = Life(), []
+
+    for _ in range(200):
+        markers += life.abort(1)
+        assert len(life.log.transactions.recent) < 24
+    assert (markers, [50, 50, 50, 46]) == (
+        life.markers(),
+        [each.entries for each in life.log.transactions.pages],
+    )
+
+    life.restart()
+    assert (markers, 0) == (life.markers(), len(life.log.transactions.recent))
+
+
+def test_a_log_with_few_aborts_reads_no_file_for_them():
+    life = Life()
+    markers = life.abort(5)
+    life.restart()
+    life.disk.remove(FIRST)
+
+    assert markers == life.markers()
+
+
+@pytest.mark.parametrize("budget", [nullcontext, tiny_pages])
+def test_a_checksum_is_the_crc_of_the_four_columns_of_its_file(budget):
+    with budget():
+        life = Life(segment_bytes=1000)
+        life.abort(15)
+        life.restart()
+        life.abort(4)
+        life.checkpoint()
+
+    *indexes, (_, checksums) = life.index_files().items()
+    expected = []
+    for name, raw in indexes:
+        _, *columns = zip(*struct.iter_unpack(">hqqqq", raw), strict=True)
+        expected.append((int(name[:20]), crc32c(b"".join(array("q", each).tobytes() for each in columns))))
+    assert len(expected) == 4
+    assert expected == list(struct.iter_unpack(">qI", checksums))
+
+
+def test_saving_reads_no_page_and_the_next_start_no_segment(tiny, monkeypatch):
+    life = Life(segment_bytes=1000)
+    markers = life.abort(15)
+    life.restart()
+
+    with monkeypatch.context() as patches:
+        patches.setattr(aborted_pages, "read_page", None)
+        markers += life.abort(9)
+        life.checkpoint()
+    monkeypatch.setattr(transaction_files.TransactionFiles, "_walk", None)
+    life.restart()
+
+    assert markers == life.markers()
+
+
+def test_a_lookup_reads_only_the_pages_that_overlap_it_also_of_later_segments(tiny):
+    life = Life(segment_bytes=1000)
+    life.send(2)
+    first, *_ = life.abort(20)
+    last = life.writer.abort(2)
+    life.checkpoint()
+    for segment in life.log.segments[1:-1]:
+        life.disk.remove(segment.paths[3])
+
+    assert [first, last] == [each.marker for each in life.log.aborted_within(0, 2)]
+
+
+DAMAGE = {
+    "removed": None,
+    "shortened": lambda raw: raw[:-34],
+    "changed": lambda raw: raw[:9] + b"\x09" + raw[10:],
+}
+
+
+def damaged(how: str) -> tuple[Life, list[int]]:
+    life = Life()
+    markers = life.abort(6)
+    life.checkpoint()
+    raw = life.disk.read(FIRST)
+    life.disk.remove(FIRST)
+    if DAMAGE[how] is not None:
+        replace_file(life.disk, FIRST, DAMAGE[how](raw), fsync=True)
+    return life, markers
+
+
+@pytest.mark.parametrize("how", DAMAGE)
+def test_an_index_that_is_damaged_after_the_start_is_an_error_until_a_restart_rebuilds_it(tiny, how):
+    life, markers = damaged(how)
+    later = life.abort(3)
+    life.checkpoint()
+
+    with pytest.raises(
+        KafkaError, match=r"KAFKA_STORAGE_ERROR.*txnindex is missing or has changed; a restart"
+    ):
+        life.markers()
+    assert {TP} == life.log.health.damaged
+    assert later == [each.marker for each in life.log.aborted_within(markers[-1] + 1, life.log.end)]
+
+    life.restart()
+    assert markers + later == life.markers()
+
+
+def test_a_damaged_index_is_reported_for_a_repair_by_other_replicas(tiny):
+    life, _ = damaged("changed")
+    life.log.health.repair_with(lambda tp: True)
+
+    with pytest.raises(KafkaError):
+        life.markers()
+
+    assert life.log.health.is_damaged(TP)
+
+
+def test_a_truncation_into_a_damaged_page_fails_and_leaves_the_directory_working(tiny):
+    life, markers = damaged("changed")
+
+    with pytest.raises(KafkaError, match="is damaged"):
+        life.log.truncate_to(markers[1])
+
+    assert (markers[-1] + 1, None) == (life.log.end, life.log.health.failed)
+
+
+def test_compaction_ends_at_a_damaged_index(tiny):
+    life, _ = damaged("changed")
+    life.log.roll()
+
+    with pytest.raises(OSError, match="has changed"):
+        life.compact()
+
+
+def test_a_lookup_works_again_after_a_read_error(tiny, monkeypatch):
+    life = Life()
+    markers = life.abort(6)
+
+    def no_descriptor(path, **_):
+        raise OSError(errno.EMFILE, "too many open files")
+
+    with monkeypatch.context() as patches:
+        patches.setattr(life.disk, "open", no_descriptor)
+        with pytest.raises(KafkaError, match="too many open files"):
+            life.markers()
+
+    assert markers == life.markers()
+
+
+CHANGES = {
+    "roll": lambda life: life.log.roll(),
+    "truncation": lambda life: life.log.truncate_to(15),
+    "truncation and other aborts": lambda life: (life.log.truncate_to(2), life.writer.plain(), life.abort(9)),
+    "compaction": lambda life: (life.compact(), life.compact()),
+    "retention": lambda life: life.delete_segments_below(life.log.segments[1].base),
+}
+
+
+@pytest.mark.parametrize("loads_first", [True, False])
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_load_that_meets_a_change_of_the_log_leaves_nothing_stale(tiny, change, loads_first):
+    life = Life(segment_bytes=1000, cleanup_policy=("compact", "delete"))
+    life.abort(14)
+    with pytest.raises(NotCached) as missing:
+        life.log.aborted_within(0, life.log.end, wait=False)
+
+    steps = [missing.value.load, lambda: CHANGES[change](life)]
+    for step in steps if loads_first else reversed(steps):
+        step()
+    life.broker.settle()
+
+    assert [
+        each.base_offset for each in batches(life.log) if each.is_control and each.count
+    ] == life.markers()
+    assert not life.log.health.damaged
+
+
+def test_a_lookup_in_a_deleted_log_reports_no_damage(tiny):
+    life = Life()
+    life.abort(6)
+    life.log.delete()
+    life.disk.remove(FIRST)
+
+    with pytest.raises(KafkaError) as raised:
+        life.markers()
+
+    assert (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, set()) == (raised.value.code, life.log.health.damaged)
+
+
+def random_life(seed: int) -> list[object]:
+    """Return the entries and files after each step. Producer 0 has transactions that span several segments."""
+    chance, seen = random.Random(seed), []
+    life = Life(segment_bytes=700, cleanup_policy=("compact",), retention_ms=-1)
+    for _ in range(10):
+        for _ in range(chance.randrange(5, 40)):
+            producer_id = chance.randrange(4)
+            if chance.random() < (0.5 if producer_id else 0.9):
+                life.send(producer_id, b"%d" % chance.randrange(30))
+            else:
+                chance.choice((life.writer.abort, life.writer.abort, life.writer.commit))(producer_id)
+            if chance.random() < 0.5:
+                life.broker.settle()
+        step = chance.choice(("truncate", "truncate", "compact", "compact", "stop", "crash", "none"))
+        if step == "truncate":
+            life.log.truncate_to(max(life.log.end - chance.randrange(20), life.log.segments[-1].base - 12, 1))
+        elif step == "compact":
+            life.compact()
+        elif step != "none":
+            life.restart(clean=step == "stop")
+        life.checkpoint()
+        log = life.log
+        assert told_by(batches(log), log.end)[0] == shown(log, 0, max_bytes=chance.choice((1, 400)))
+        seen.append((all_aborted(log), life.index_files()))
+    return seen
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(12))
+def test_the_budget_changes_neither_what_readers_get_nor_the_files(seed):
+    expected = random_life(seed)
+
+    with tiny_pages(1 + seed % 4, recent=seed % 3):
+        assert expected == random_life(seed)
