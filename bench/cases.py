@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from bench import (
+    aborted,
     balance,
     bucket,
     bursts,
@@ -47,6 +48,7 @@ KBROKER_ONLY = frozenset(
         "tiering",
         "tiering-replace",
         "churn",
+        "aborted",
         "wide",
         "stalls",
         *bursts.CASES,
@@ -55,7 +57,7 @@ KBROKER_ONLY = frozenset(
 
 # They run only if --only names them.
 ON_REQUEST = frozenset(
-    {"disk", "bucket", "tiering", "tiering-replace", "churn", "stalls", "profiles", *bursts.CASES}
+    {"disk", "bucket", "tiering", "tiering-replace", "churn", "aborted", "stalls", "profiles", *bursts.CASES}
 )
 
 
@@ -66,7 +68,7 @@ FRESH_BY_ROUNDS = frozenset({"start", "memory", "neighbours", "replicated"}).uni
 KEYED = frozenset({"keyed", "deployed"})
 
 # These are long. Of two builds, each runs all of the case once.
-COMPARED_ONCE = frozenset({"wide", "compaction", "silence"})
+COMPARED_ONCE = frozenset({"wide", "compaction", "silence", "aborted"})
 
 
 FRESH: dict[str, Callable[[Bench, str], None]] = {
@@ -87,6 +89,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "scrape": scrape.scrape,
     "counting": scrape.counting,
     "churn": churn.churn,
+    "aborted": aborted.aborted,
     "replicated": replicated.loads,
     "failover": replicated.failover,
     "silence": replicated.silence,

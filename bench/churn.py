@@ -15,6 +15,7 @@ from bench.compaction import TOPIC
 
 LASTING = "lasting"
 RECORDS = 60
+ABORTS = 3
 ROUND_S = 1.0
 LENGTH_TIMES = 600  # of --seconds: half an hour
 SAMPLES = 10
@@ -51,7 +52,10 @@ def churn(bench: Bench, name: str) -> None:
 
 
 def _round(cluster: Cluster, topic: str) -> None:
-    """Create a topic, write to it under a new transactional id, read it in a new group, and delete it."""
+    """Create a topic, write to it under a new transactional id, read it in a new group, and delete it.
+
+    Further transactions are aborted in the lasting topic.
+    """
     address = cluster.addresses[0]
     until(partial(cluster.creates, topic, PARTITIONS, replicas=3))
     cluster.until_in_sync(topic)
@@ -63,5 +67,10 @@ def _round(cluster: Cluster, topic: str) -> None:
         producer.produce(topic, b"value", partition=number % PARTITIONS)
     producer.produce(LASTING, topic.encode(), key=b"newest")
     producer.commit_transaction(CLIENT_S_MAX)
+    for _ in range(ABORTS):
+        producer.begin_transaction()
+        producer.produce(LASTING, b"aborted", key=b"newest")
+        producer.flush(CLIENT_S_MAX)  # an abort drops what is not sent
+        producer.abort_transaction(CLIENT_S_MAX)
     librdkafka.consume_by_group(address.port, topic, topic, records=RECORDS)
     client.delete_topics(address, [topic])

@@ -362,6 +362,16 @@ METRICS = (
         "churn_memory", "topics, groups and transactional ids come and go: a broker's memory", "MB", digits=1
     ),
     _less("churn_growth", "the same: its growth in the second half", "%", limit=10.0, digits=1),
+    _less(
+        "aborted_memory",
+        "400,000 aborted transactions: memory beyond committed ones",
+        "MB",
+        limit=4.0,
+        digits=1,
+    ),
+    _less("aborted_restart", "the same after a restart", "MB", limit=4.0, digits=1),
+    _less("aborted_replay", "the same after a read_committed replay", "MB", limit=15.0, digits=1),
+    _less("aborted_replay_cpu", "that replay: the broker's CPU", "s", digits=2),
     *_replicated(fsync=False),
     *_replicated(fsync=True),
     *_bare("rf3_fsync_e2e"),

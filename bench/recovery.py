@@ -61,18 +61,18 @@ def loaded(
     assert isinstance(peer, Kbroker)
     with running(peer):
         client.create_topic(peer.plain, TOPIC, PARTITIONS)
-        _until(lambda: asked.write(peer.plain), START_S_MAX)
-        setting = Setting(_topic_id(peer.plain), int(time.time() * 1000))
+        until(lambda: asked.write(peer.plain), START_S_MAX)
+        setting = Setting(topic_id_of(peer.plain), int(time.time() * 1000))
         peer.stop()
         [segment] = (bench.folder / name).glob(f"**/{asked.topic}-0/*.log")
         _fill(segment, list(asked.history(setting)), size_bytes)
         size_bytes = segment.stat().st_size
         peer.launch()
-        _until(lambda: peer.plain.connect().close() is None, LOAD_S_MAX)
+        until(lambda: peer.plain.connect().close() is None, LOAD_S_MAX)
         meter = Meter(peer)
         if probe is not None:
             Probe(peer.pid).report()
-        _until(lambda: asked.probe(peer.plain) == PROBED, LOAD_S_MAX)
+        until(lambda: asked.probe(peer.plain) == PROBED, LOAD_S_MAX)
         yield peer, meter.cpu_s() * 100 * MB / size_bytes
 
 
@@ -96,7 +96,7 @@ def _fill(segment: Path, history: list[bytes], size_bytes: int) -> None:
     max(segment.parent.glob("*.snapshot")).rename(segment.with_name(f"{offset:020}.snapshot"))
 
 
-def _until(test: Callable[[], bool], seconds: float) -> None:
+def until(test: Callable[[], bool], seconds: float) -> None:
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         with contextlib.suppress(ConnectionRefusedError):
@@ -109,25 +109,25 @@ def _until(test: Callable[[], bool], seconds: float) -> None:
 # -- requests
 
 
-def _ask(address: Address, request: Message, version: int) -> Any:
+def ask(address: Address, request: Message, version: int) -> Any:
     answer = client.ask(address, b"".join(map(bytes, encode_request(request, version, 1, "bench"))))
     return decode_response(RESPONSES[request.API_KEY], version, memoryview(answer)[4:])[1]
 
 
-def _topic_id(address: Address) -> bytes:
+def topic_id_of(address: Address) -> bytes:
     request = metadata.MetadataRequest(topics=[metadata.MetadataRequestTopic(name=TOPIC)])
-    return bytes(_ask(address, request, 12).topics[0].topic_id)
+    return bytes(ask(address, request, 12).topics[0].topic_id)
 
 
 def _init_producer(address: Address) -> bool:
-    _ask(address, groups.FindCoordinatorRequest(key="first", key_type=1), 3)
+    ask(address, groups.FindCoordinatorRequest(key="first", key_type=1), 3)
     request = producers.InitProducerIdRequest(transactional_id="first", transaction_timeout_ms=60_000)
-    return not _ask(address, request, 2).error_code
+    return not ask(address, request, 2).error_code
 
 
 def _producer_epoch(address: Address) -> int | None:
     request = transactions.DescribeTransactionsRequest(transactional_ids=[PROBE])
-    [state] = _ask(address, request, 0).transaction_states
+    [state] = ask(address, request, 0).transaction_states
     return None if state.error_code else int(state.producer_epoch)
 
 
@@ -139,7 +139,7 @@ def _commit(address: Address) -> bool:
 
 def _committed_offset(address: Address) -> int | None:
     topic = offsets.OffsetFetchRequestTopic(name=TOPIC, partition_indexes=[0])
-    answer = _ask(address, offsets.OffsetFetchRequest(group_id=PROBE, topics=[topic]), 5)
+    answer = ask(address, offsets.OffsetFetchRequest(group_id=PROBE, topics=[topic]), 5)
     return None if answer.error_code else int(answer.topics[0].partitions[0].committed_offset)
 
 
@@ -147,14 +147,14 @@ def _reset_start_offset(address: Address) -> bool:
     client.ask(address, group_frames.find_coordinator(PROBE))
     partition = share_offsets.AlterShareGroupOffsetsRequestPartition(partition_index=0, start_offset=0)
     topic = share_offsets.AlterShareGroupOffsetsRequestTopic(topic_name=TOPIC, partitions=[partition])
-    answer = _ask(address, share_offsets.AlterShareGroupOffsetsRequest(group_id=PROBE, topics=[topic]), 0)
+    answer = ask(address, share_offsets.AlterShareGroupOffsetsRequest(group_id=PROBE, topics=[topic]), 0)
     return not answer.error_code and not answer.responses[0].partitions[0].error_code
 
 
 def _start_offset(address: Address) -> int | None:
     topic = share_offsets.DescribeShareGroupOffsetsRequestTopic(topic_name=TOPIC, partitions=[0])
     group = share_offsets.DescribeShareGroupOffsetsRequestGroup(group_id=PROBE, topics=[topic])
-    [answer] = _ask(address, share_offsets.DescribeShareGroupOffsetsRequest(groups=[group]), 0).groups
+    [answer] = ask(address, share_offsets.DescribeShareGroupOffsetsRequest(groups=[group]), 0).groups
     return None if answer.error_code else int(answer.topics[0].partitions[0].start_offset)
 
 
