@@ -28,7 +28,9 @@ ARG EXTRAS=
 RUN /venv/bin/pip install --constraint constraints.txt --no-compile --target /packages \
     "$(echo /wheel/*.whl)${EXTRAS:+[$EXTRAS]}"
 COPY docker docker
-RUN PYTHONPATH=/packages python3 -B docker/assemble.py /packages docker/root /image
+# The bytecode keeps line numbers, but no columns: a traceback shows those only below a line of source.
+ENV PYTHONPATH=/packages PYTHONNODEBUGRANGES=1
+RUN python3 -B docker/assemble.py /packages docker/root /image
 
 # Needs no source, so it runs beside the compiler. The protoc of grpcio-tools uses neither grpcio nor setuptools.
 FROM debian AS extras
@@ -40,7 +42,7 @@ RUN python3 -c 'import sys, tomllib; extras = tomllib.load(sys.stdin.buffer)["pr
 
 FROM files AS full-files
 RUN --mount=from=extras,source=/extras,target=/extras \
-    PYTHONPATH=/packages python3 -B docker/assemble.py --layer /extras /image /layer
+    python3 -B docker/assemble.py --layer /extras /image /layer
 
 FROM scratch AS base
 LABEL org.opencontainers.image.title="kbroker" \

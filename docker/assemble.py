@@ -6,9 +6,10 @@ assemble.py --layer PYTHON_PACKAGES IMAGE LAYER    the files that further packag
 
 from __future__ import annotations
 
-import compileall
+import ast
 import gzip
 import json
+import marshal  # noqa: TID251 - only writes bytecode
 import os
 import platform
 import re
@@ -17,8 +18,8 @@ import subprocess
 import sys
 import sysconfig
 from email import message_from_string
+from importlib.util import MAGIC_NUMBER, source_hash
 from pathlib import Path
-from py_compile import PycInvalidationMode
 from urllib.parse import quote
 
 from kbroker import __version__
@@ -28,6 +29,12 @@ USER = 1000
 STDLIB = Path(sysconfig.get_path("stdlib"))
 SITE = Path(sysconfig.get_path("purelib"))
 BILL = Path("usr/share/kbroker/sbom.cdx.json")
+
+# Only the docstrings of this package are ever shown, by --help. The image has no pydoc.
+COMMANDS = SITE / "kbroker" / "cli"
+DOCUMENTED = (ast.Module, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
+# PEP 552: bytecode that is not checked against its source. The source's hash follows.
+PYC_HEADER = MAGIC_NUMBER + (1).to_bytes(4, "little")
 
 # busybox's nc lacks -z, which health checks use. The Helm chart signs certificates with openssl.
 PROGRAMS = ("python3", "bash", "busybox", "nc", "openssl")
@@ -140,14 +147,14 @@ def add_system(image: Image) -> None:
 def add_standard_library(image: Image) -> None:
     unused = shutil.ignore_patterns(*UNUSED_STDLIB.split())
     shutil.copytree(STDLIB, image.at(STDLIB), ignore=unused, copy_function=lambda path, _: image.copy(path))
-    keep_only_bytecode(image, STDLIB, optimize=2)  # without docstrings it is 1 MB smaller
+    keep_only_bytecode(image, STDLIB, assertions=False)
 
 
 def add_packages(image: Image, packages: Path) -> None:
     shutil.copytree(packages, image.at(SITE), ignore=shutil.ignore_patterns(*UNUSED_PACKAGES))
     for extension in image.at(SITE).glob("kbroker/**/*.so"):  # Python imports it in place of its source
         extension.with_name(f"{extension.name.partition('.')[0]}.py").unlink()
-    keep_only_bytecode(image, SITE, optimize=0)  # the broker needs its assertions, and --help its docstrings
+    keep_only_bytecode(image, SITE, assertions=True)
     for pattern in (
         "kbroker*.so",
         "kbroker/**/*.so",
@@ -163,19 +170,23 @@ def add_packages(image: Image, packages: Path) -> None:
             output("strip", "--strip-unneeded", extension)
 
 
-def keep_only_bytecode(image: Image, folder: Path, *, optimize: int) -> None:
-    """Compile a folder's modules: the image's user could not write their bytecode at the start."""
-    if not compileall.compile_dir(
-        image.at(folder),
-        ddir=str(folder),
-        legacy=True,
-        optimize=optimize,
-        quiet=1,
-        invalidation_mode=PycInvalidationMode.UNCHECKED_HASH,
-    ):
-        raise SystemExit(f"a module in {folder} does not compile")
+def keep_only_bytecode(image: Image, folder: Path, *, assertions: bool) -> None:
+    """Replace a folder's modules by their bytecode, which the image's user could not write at the start."""
     for source in list(image.at(folder).rglob("*.py")):
+        path, text = "/" / source.relative_to(image.root), source.read_bytes()
+        tree = ast.parse(text, path)
+        if not path.is_relative_to(COMMANDS):
+            empty_docstrings(tree)
+        code = compile(tree, path, "exec", dont_inherit=True, optimize=0 if assertions else 2)
+        source.with_suffix(".pyc").write_bytes(PYC_HEADER + source_hash(text) + marshal.dumps(code))
         source.unlink()
+
+
+def empty_docstrings(tree: ast.Module) -> None:
+    """Make each docstring an empty string, so that code which extends a `__doc__` still works."""
+    for node in ast.walk(tree):
+        if isinstance(node, DOCUMENTED) and ast.get_docstring(node, clean=False):
+            node.body[0].value.value = ""
 
 
 def add_shared_libraries(image: Image) -> None:

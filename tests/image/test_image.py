@@ -38,6 +38,20 @@ def test_the_version_says_whether_the_broker_is_compiled(docker):
     assert version.endswith("(compiled)" if extension else "(not compiled)")
 
 
+def test_the_bytecode_keeps_the_help_the_assertions_and_the_line_numbers(docker):
+    source = (ROOT / "kbroker/cluster/raft/followers.py").read_text().splitlines()
+    line = source.index("        assert term is not None") + 1
+    code = (
+        "from types import SimpleNamespace as Fake; from kbroker.cluster.raft.followers import Followers; "
+        "Followers._append(Fake(_journal=Fake(term_at=lambda index: None)), 0, [], 0)"
+    )
+
+    failure = shell(docker, f"! python3 -c '{code}' 2>&1")
+
+    assert f'followers.py", line {line}, in _append\nAssertionError' in failure
+    assert "topic" in shell(docker, "kbroker topic create --help").split("\n\n")[1]
+
+
 def test_the_image_prints_the_alerts_and_the_dashboard_of_the_chart(docker):
     files = [(ROOT / "helm/kbroker/files" / name).read_text() for name in ("alerts.yaml", "dashboard.json")]
 
