@@ -37,6 +37,11 @@ def cpu_s(pid: int, *, first_thread: bool = False) -> float:
     return (int(fields[11]) + int(fields[12])) / TICKS
 
 
+def exact_cpu_s(pid: int) -> float:
+    """Return a process's CPU seconds by its own clock. `cpu_s` counts ticks, of which an idle broker uses too few."""
+    return time.clock_gettime(~pid << 3 | 2)  # the id that Linux's clock_getcpuclockid returns
+
+
 def write_calls(pid: int) -> int:
     """Return a process's calls of `write`, its variants and `sendfile`. `send` is none of them, but TLS uses `write`."""
     counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())

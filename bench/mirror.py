@@ -2,6 +2,9 @@
 
 Prints CPU for each GB, the rate on a backlog, memory with many partitions, and the time of a cut-over,
 for which writers pause.
+
+With --idle it measures only the CPU of a mirror of 2,000 partitions that has nothing to copy. --before REVISION runs the
+mirror of that revision beside it, from the same source and in the same seconds, and prints their ratio.
 """
 
 from __future__ import annotations
@@ -9,11 +12,12 @@ from __future__ import annotations
 import argparse
 import os
 import re
+import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
@@ -22,6 +26,9 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 from bench import machine
 from bench.brokers import COMPILED, ROOT, Kbroker, start
+from bench.builds import build_of
+from bench.comparison import spread_of
+from bench.metrics import BEFORE
 from kbroker.testing import ExternalBroker
 from tests.support.waiting import eventually
 from tools import kafka
@@ -32,6 +39,7 @@ MANY_TOPICS = 100  # each with PARTITIONS, and a group of its own
 ROUNDS = 3  # the first ones warm the JVM up, and the best of each copier counts
 LIMIT_S = 300
 IDLE_S = 30  # several rounds of the mirror, which may be ten seconds apart
+NOW = "now"  # the present build, beside BEFORE
 MAKERS_TOPICS = (
     "checkpoints.topic heartbeats.topic offset-syncs.topic offset.storage status.storage config.storage"
 )
@@ -191,6 +199,36 @@ def many_partitions(stage: Stage) -> None:
         print(f"their cut-over: {stage.seconds_of(stage.mirror('promote', target, 'wide')):.1f} s")
 
 
+def idle(stages: Mapping[str, Stage], rounds: int) -> None:
+    """Print the CPU of each build's idle mirror and of its target, with a record in each partition."""
+    stages[NOW].create("wide", MANY_PARTITIONS)
+    stages[NOW].write("wide", MANY_PARTITIONS)
+    pids = {}
+    with ExitStack() as stack:
+        for build, stage in stages.items():
+            target, pids["its target", build] = stack.enter_context(stage.target(build))
+            command = stage.mirror("follow", target, "wide")
+            pids["the mirror", build] = stack.enter_context(stage.running(command))
+            wait_for(target, "wide", MANY_PARTITIONS, stage.records)
+        time.sleep(IDLE_S / 2)  # the round that has copied ends first
+        shares: dict[tuple[str, str], list[float]] = {key: [] for key in pids}
+        for _ in range(rounds):
+            before = {key: machine.exact_cpu_s(pid) for key, pid in pids.items()}
+            time.sleep(IDLE_S)
+            for key, pid in pids.items():
+                shares[key].append((machine.exact_cpu_s(pid) - before[key]) / IDLE_S)
+        if not all(Path(f"/proc/{pid}/exe").exists() for pid in pids.values()):
+            raise RuntimeError(f"a process has ended:\n{(stage.folder / 'copiers.log').read_text()[-2000:]}")
+    for process in "the mirror", "its target":
+        words = [f"{build} {statistics.median(shares[process, build]):.2%} of a core" for build in stages]
+        if BEFORE in stages:
+            pairs = zip(shares[process, BEFORE], shares[process, NOW], strict=True)
+            words.append(
+                "ratio {:.3f}, from {:.3f} to {:.3f}".format(*spread_of([new / old for old, new in pairs]))
+            )
+        print(f"{MANY_PARTITIONS:,} idle partitions, {process}: {'; '.join(words)}")
+
+
 def many_topics(stage: Stage) -> None:
     names = [f"app-{number}" for number in range(MANY_TOPICS)]
     producer = Producer({"bootstrap.servers": stage.source, "log_level": 0})
@@ -227,17 +265,41 @@ def main() -> None:
     parser.add_argument(
         "--source", action="store_true", help="kbroker from the sources, not what `make compiled` made"
     )
-    parser.add_argument("--cut-over", action="store_true", help=f"only the cut-over of {MANY_TOPICS} topics")
+    only = parser.add_mutually_exclusive_group()
+    only.add_argument("--cut-over", action="store_true", help=f"only the cut-over of {MANY_TOPICS} topics")
+    only.add_argument(
+        "--idle", action="store_true", help=f"only an idle mirror of {MANY_PARTITIONS:,} partitions"
+    )
+    parser.add_argument(
+        "--before", metavar="REVISION", help="for --idle: compare with the mirror as it was there"
+    )
+    parser.add_argument("--rounds", type=int, default=ROUNDS, help=f"for --idle, of {IDLE_S} s (%(default)s)")
     asked = parser.parse_args()
     if not (asked.source or COMPILED.exists()):
         parser.error("kbroker is not compiled: make compiled, or --source")
+    if asked.before and not asked.idle:
+        parser.error("--before needs --idle")
+    if asked.rounds < 1:
+        parser.error("--rounds must be at least 1")
+    builds = {NOW: ROOT if asked.source else COMPILED}
+    if asked.before:
+        try:
+            builds = {BEFORE: build_of(asked.before, root=ROOT, compiled=not asked.source), **builds}
+        except ValueError as error:
+            parser.error(str(error))
     machine.allow_many_files(5 * MANY_PARTITIONS)
     with kafka.Kafka(heap="1g") as source, tempfile.TemporaryDirectory(dir=ROOT / ".cache") as folder:
-        records = asked.megabytes * 1_000_000 // RECORD_BYTES
-        stage = Stage(Path(folder), source.bootstrap_servers, ROOT if asked.source else COMPILED, records)
-        cases = beside_mirror_maker, backlog, many_partitions, many_topics
-        for case in cases[-1:] if asked.cut_over else cases:
-            case(stage)
+        records = MANY_PARTITIONS if asked.idle else asked.megabytes * 1_000_000 // RECORD_BYTES
+        stages = {
+            build: Stage(Path(folder), source.bootstrap_servers, code, records)
+            for build, code in builds.items()
+        }
+        if asked.idle:
+            idle(stages, asked.rounds)
+        else:
+            cases = beside_mirror_maker, backlog, many_partitions, many_topics
+            for case in cases[-1:] if asked.cut_over else cases:
+                case(stages[NOW])
         source.kill()  # a clean stop would sync all its partitions
 
 
