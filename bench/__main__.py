@@ -45,6 +45,7 @@ from bench.page import rounds as page_rounds
 from bench.page import run as page_run
 from bench.page.result import Result
 from bench.profiles.table import CLIENTS, PROFILES, Client, Profile, ProfilesChoice
+from bench.racks import CLUSTER_SIZES
 from bench.stalls.case import SCENES
 from bench.stalls.stage import Scene
 from tools import kafka
@@ -132,6 +133,12 @@ def options(argv: list[str]) -> argparse.Namespace:
         help="for stalls and wide: partitions, groups, records (%(default)s)",
     )
     parser.add_argument(
+        "--brokers",
+        type=_cluster_sizes,
+        default=CLUSTER_SIZES,
+        help=f"for many-brokers, of {', '.join(map(str, CLUSTER_SIZES))}",
+    )
+    parser.add_argument(
         "--profile",
         action="store_true",
         help="for stalls: print where each long turn was; best with --source",
@@ -197,6 +204,13 @@ def _option(text: str) -> tuple[str, str]:
     if not (name and equals):
         raise argparse.ArgumentTypeError(f"write NAME=VALUE, not {text!r}")
     return name, value
+
+
+def _cluster_sizes(text: str) -> tuple[int, ...]:
+    known = [str(size) for size in CLUSTER_SIZES]
+    if unknown := [size for size in text.split(",") if size not in known]:
+        raise argparse.ArgumentTypeError(f"unknown {', '.join(unknown)}; there are {', '.join(known)}")
+    return tuple(size for size in CLUSTER_SIZES if str(size) in text.split(","))
 
 
 def _chosen(known: Sequence[Named], text: str) -> tuple[Named, ...]:
@@ -273,6 +287,7 @@ def main(argv: list[str]) -> int:
             keyed=asked.keyed,
             stalls=StallsChoice(tuple(each.name for each in asked.scenes), asked.size, asked.profile),
             profiles=ProfilesChoice(asked.profiles, asked.clients),
+            cluster_sizes=asked.brokers,
         )
         if asked.page:
             run_page(bench, names, asked, facts, began)
@@ -319,6 +334,7 @@ def run_page(
         any(getattr(asked, name) < least for name, least in FULL.items())
         or asked.keyed.seconds is not None
         or asked.size != StallsChoice().size
+        or asked.brokers != CLUSTER_SIZES
     )
     method = page_run.method_of(bench, facts, asked.warm_s, touched=not asked.no_touch, short=short)
     if method.trial:

@@ -24,6 +24,10 @@ STOP_S_MAX = 30
 # The heap that Kafka's own start script gives it.
 KAFKA_HEAP = "1g"
 
+# The Kafkas by name, with their options. The second syncs each batch before it acknowledges it.
+KAFKA, KAFKA_SYNCED = "kafka", "kafka-fsync"
+KAFKAS = {KAFKA: {}, KAFKA_SYNCED: {"log.flush.interval.messages": "1"}}
+
 # Both get these. Deleted topics leave the disk and the page cache at once, before the next measurement.
 # Groups do not wait for more members, and their topic has as many partitions in both.
 SHARED_CONFIG = {
@@ -117,14 +121,18 @@ def alive(peer: Peer) -> bool:
 class ApacheKafka:
     """Apache Kafka, with the files and ports that `tools.kafka` gives it."""
 
-    name = "kafka"
-
     def __init__(
-        self, folder: Path, certificate: Certificate | None, *, config: Mapping[str, str] | None = None
+        self,
+        folder: Path,
+        certificate: Certificate | None,
+        *,
+        name: str = KAFKA,
+        config: Mapping[str, str] | None = None,
     ) -> None:
-        self._folder = folder / "kafka"
+        self.name = name
+        self._folder = folder / name
         self._certificate = certificate
-        self._config = config or {}
+        self._config = {**KAFKAS[name], **(config or {})}
         self._broker: Kafka | None = None
         self._listeners: list[tuple[str, str, int]] = []
 

@@ -19,6 +19,7 @@ from bench import (
     fresh,
     keyed,
     loaded,
+    many_brokers,
     neighbours,
     replicated,
     scrape,
@@ -50,6 +51,7 @@ KBROKER_ONLY = frozenset(
         "churn",
         "aborted",
         "wide",
+        "many-brokers",
         "stalls",
         *bursts.CASES,
     }
@@ -57,7 +59,18 @@ KBROKER_ONLY = frozenset(
 
 # They run only if --only names them.
 ON_REQUEST = frozenset(
-    {"disk", "bucket", "tiering", "tiering-replace", "churn", "aborted", "stalls", "profiles", *bursts.CASES}
+    {
+        "disk",
+        "bucket",
+        "tiering",
+        "tiering-replace",
+        "churn",
+        "aborted",
+        "many-brokers",
+        "stalls",
+        "profiles",
+        *bursts.CASES,
+    }
 )
 
 
@@ -68,7 +81,7 @@ FRESH_BY_ROUNDS = frozenset({"start", "memory", "neighbours", "replicated"}).uni
 KEYED = frozenset({"keyed", "deployed"})
 
 # These are long. Of two builds, each runs all of the case once.
-COMPARED_ONCE = frozenset({"wide", "compaction", "silence", "aborted"})
+COMPARED_ONCE = frozenset({"wide", "compaction", "silence", "aborted", "many-brokers"})
 
 
 FRESH: dict[str, Callable[[Bench, str], None]] = {
@@ -84,6 +97,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "keyed": keyed.keyed,
     "deployed": keyed.deployed,
     "wide": wide.wide,
+    "many-brokers": many_brokers.many_brokers,
     "compaction": compaction.compaction,
     "neighbours": neighbours.neighbours,
     "scrape": scrape.scrape,

@@ -1,4 +1,4 @@
-"""Three brokers on one machine, kbroker or Apache Kafka with combined KRaft nodes. Nothing of what is measured."""
+"""A cluster on one machine, kbroker or Apache Kafka with combined KRaft nodes. Nothing of what is measured."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ WAIT_S_MAX = 120
 
 
 class Cluster:
-    """Three brokers with empty folders, not started yet. `secure` kbrokers use TLS with clients and with each other."""
+    """Three brokers with empty folders, not started yet. `secure` kbrokers use TLS with clients and with each other.
+
+    With `racks` there is a kbroker for each entry, in that rack. The first three found the cluster.
+    """
 
     def __init__(
         self,
@@ -30,6 +33,7 @@ class Cluster:
         probe: str | None = None,
         secure: bool = False,
         config: Mapping[str, str] | None = None,
+        racks: Sequence[str] = (),
     ) -> None:
         self.name = name
         self._folder = bench.folder / "cluster"
@@ -39,11 +43,13 @@ class Cluster:
         self._config = {**CONFIG, **(config or {})}
         self._certificate = bench.certificate if secure else None
         self.login_ports: list[int] = []  # of secure brokers
-        self.brokers = self._kafkas() if name == "kafka" else self._kbrokers()
+        self.brokers = self._kafkas() if name == "kafka" else self._kbrokers(racks)
         self.addresses = [broker.plain for broker in self.brokers]
 
-    def _kbrokers(self) -> list[Kbroker]:
-        brokers = [self._kbroker(node) for node in NODES]
+    def _kbrokers(self, racks: Sequence[str]) -> list[Kbroker]:
+        brokers = [self._kbroker(node) for node in range(len(racks or NODES))]
+        for broker, rack in zip(brokers, racks, strict=False):
+            broker.configure({"broker.rack": rack})
         for broker in brokers:
             broker.configure(self._voters_of(brokers))
         return brokers
@@ -169,9 +175,10 @@ def running_cluster(
     probe: str | None = None,
     secure: bool = False,
     config: Mapping[str, str] | None = None,
+    racks: Sequence[str] = (),
 ) -> Iterator[Cluster]:
     """Run a new cluster, and end it whatever happens."""
-    cluster = Cluster(bench, name, fsync=fsync, probe=probe, secure=secure, config=config)
+    cluster = Cluster(bench, name, fsync=fsync, probe=probe, secure=secure, config=config, racks=racks)
     try:
         cluster.launch()
         cluster.until_complete()

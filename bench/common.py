@@ -13,13 +13,14 @@ from functools import cache
 from pathlib import Path
 
 from bench import client, frames, generator, machine
-from bench.brokers import ROOT, ApacheKafka, Certificate, Kbroker, Meter, Peer, start
+from bench.brokers import KAFKAS, ROOT, ApacheKafka, Certificate, Kbroker, Meter, Peer, start
 from bench.client import Address
 from bench.generator import Run
 from bench.keyed_rows import Choice
 from bench.limits import limited
 from bench.metrics import BEFORE
 from bench.profiles.table import ProfilesChoice
+from bench.racks import CLUSTER_SIZES
 
 MB, GB = 1e6, 1e9
 
@@ -65,12 +66,13 @@ class Bench:
     keyed: Choice = field(default_factory=Choice)
     stalls: StallsChoice = field(default_factory=StallsChoice)
     profiles: ProfilesChoice = field(default_factory=ProfilesChoice)
+    cluster_sizes: tuple[int, ...] = CLUSTER_SIZES  # of the case `many-brokers`
     values: dict[str, dict[str, list[float]]] = field(default_factory=dict)  # metric -> broker -> rounds
     client_busy: dict[str, dict[str, float]] = field(default_factory=dict)
     tables: list[tuple[Sequence[str], list[Sequence[str]]]] = field(default_factory=list)  # of single cases
     notes: list[str] = field(default_factory=list)
     failed: list[str] = field(default_factory=list)
-    not_carried: list[tuple[str, str]] = field(default_factory=list)  # a broker and the key of a keyed row
+    not_carried: list[tuple[str, str]] = field(default_factory=list)  # a broker and the key of a row
 
     @property
     def latency_s(self) -> float:
@@ -93,6 +95,12 @@ class Bench:
 
     def put(self, peer: str, key: str, value: float) -> None:
         self.values.setdefault(key, {}).setdefault(peer, []).append(value)
+
+    def fell_behind(self, peer: str, key: str, seconds: float) -> None:
+        """Note that a broker has not carried a row's fixed rate."""
+        self.not_carried.append((peer, key))
+        self.notes.append(f"{peer} did not carry {key}: its consumer was {seconds:.0f} s behind")
+        self.say(f"  {self.notes[-1]}")
 
     def put_run(self, peer: str, key: str, run: Run) -> None:
         """Remember how busy the client was: the worst of the rounds."""
@@ -127,8 +135,8 @@ class Bench:
         probe: str | None = None,
     ) -> Peer:
         certificate = self.certificate if tls else None
-        if name == "kafka":
-            return ApacheKafka(self.folder, certificate, config=config)
+        if name in KAFKAS:
+            return ApacheKafka(self.folder, certificate, name=name, config=config)
         return Kbroker(
             self.folder,
             certificate,
@@ -234,7 +242,8 @@ def warm(peer: Peer, seconds: float) -> None:
         size = frames.produce_answer_size(name)
         first = True
         while first or time.monotonic() < until:
-            produced(peer.plain, name, batch, seconds=1, requests_max=1_000)
+            # The fetches need over 1 MiB in each partition, which a cold broker that syncs may not write in a second.
+            produced(peer.plain, name, batch, seconds=30 if first else 1, requests_max=1_000)
             if first:
                 plan = fetch_plan(peer.plain, name, batch)
             generator.fetches(peer.plain, plan, seconds=0.5)

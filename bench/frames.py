@@ -16,7 +16,7 @@ CLIENT_ID = b"bench"
 ACKS_ALL = -1
 
 PRODUCE, FETCH, LIST_OFFSETS, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS = 0, 1, 2, 18, 19, 20
-METADATA, INCREMENTAL_ALTER_CONFIGS = 3, 44
+METADATA, ELECT_LEADERS, INCREMENTAL_ALTER_CONFIGS = 3, 43, 44
 
 # Where the fetch offset stands in a frame that `fetch` built, counted from its end; see there.
 FETCH_OFFSET_FROM_END = 8 + 4 + 8 + 4 + 1 + 1 + 1 + 1 + 1
@@ -241,6 +241,11 @@ def ends(answer: bytes, *, skip_errors: bool = False) -> list[int]:
         elif not skip_errors:
             raise ValueError(f"ListOffsets: error {error} for partition {partition}")
     return [found[p] for p in sorted(found)]
+
+
+def elect_preferred_leaders() -> bytes:
+    """ElectLeaders v0 for all partitions."""
+    return frame(ELECT_LEADERS, 0, struct.pack(">ii", -1, 30_000), flexible=False)
 
 
 def metadata(topic: str) -> bytes:

@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from bench import client, machine, secured, segment_syncs
-from bench.brokers import Peer
+from bench.brokers import KAFKAS, Peer
 from bench.clusters import NODES, Cluster, running_cluster, until
 from bench.common import (
     GB,
@@ -94,7 +94,7 @@ def taking_turns(bench: Bench, name: str, setup: Setup) -> Iterator[Callable[[Ro
             _delete_topics(bench, target)
 
     with _started(bench, name, setup, probes=False) as target:
-        if name == "kafka":
+        if name in KAFKAS:
             _warm(bench, target, setup)
             _delete_topics(bench, target)
         yield one_round
@@ -196,9 +196,7 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
             bench, target, topic, row, seconds=_seconds(bench, row), bytes_min=bytes_min, meanwhile=meanwhile
         )
     if result["behind"]:
-        bench.not_carried.append((name, key))
-        bench.notes.append(f"{name} did not carry {key}: its consumer was {result['behind']:.0f} s behind")
-        bench.say(f"  {bench.notes[-1]}")
+        bench.fell_behind(name, key, result["behind"])
         return
     seconds = after.at - before.at
     if row.rate:
@@ -207,6 +205,8 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
         bench.put(name, key, result["written"] / result["seconds"] / MB)
     busiest_s = max(now - then for now, then in zip(after.cpu_s, before.cpu_s, strict=True))
     bench.put(name, f"{key}_cpu", 100 * busiest_s / seconds)
+    if setup.brokers > 1:
+        bench.put(name, f"{key}_cpu_sum", 100 * (sum(after.cpu_s) - sum(before.cpu_s)) / seconds)
     if before.disk_writes is not None and after.disk_writes is not None:
         # The brokers share one disk, and each of them stores every record.
         bench.put(name, f"{key}_writes", (after.disk_writes - before.disk_writes) / seconds / setup.brokers)
@@ -238,7 +238,7 @@ def _put_costs(
         "batch_calls": (after.write_calls - before.write_calls) / batches / len(pids),
         "memory": max(machine.memory(pid).pss for pid in pids) / MB,
     }
-    if brokers.name != "kafka":
+    if brokers.name not in KAFKAS:
         costs |= {
             "batch_loop": loop_s / batches * 1e6,
             "batch_threads": max(cpu_s - loop_s, 0) / batches * 1e6,

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from bench import frames, generator, machine
-from bench.brokers import Meter, Peer, alive
+from bench.brokers import KAFKAS, Meter, Peer, alive
 from bench.common import (
     FETCHED_BYTES,
     OTHERS,
@@ -27,6 +27,8 @@ from bench.common import (
 
 # Others' share of the machine from which on the figures are not to be trusted.
 QUIET = 0.10
+# As in franz/keyed: a broker that is further behind at the end does not carry the rate, and its delays say nothing.
+BEHIND_S_MAX = 3.0
 
 Case = Callable[[Bench, Peer], None]
 
@@ -45,7 +47,7 @@ def taking_turns(
     with contextlib.ExitStack() as stack:
         for name in names:
             peers[name] = stack.enter_context(running(bench.new_peer(name, fsync=name in bench.synced)))
-            seconds = warm_s["kafka" if name == "kafka" else "kbroker"]
+            seconds = warm_s["kafka" if name in KAFKAS else "kbroker"]
             bench.say(f"{name}: warming, {seconds:g} s")
             warm(peers[name], seconds)
         others = machine.Others(*(peer.pid for peer in peers.values()))
@@ -91,5 +93,8 @@ def fetch(bench: Bench, peer: Peer) -> None:
 def latency(bench: Bench, peer: Peer) -> None:
     with topic(peer, "latency", 1) as name:
         delays = generator.end_to_end(peer.plain, name, per_second=1_000, seconds=bench.latency_s)
+    if delays[-1] > BEHIND_S_MAX:
+        bench.fell_behind(peer.name, "e2e", delays[-1])
+    else:
         put_delays(bench, peer, "e2e", delays)
-    bench.told(peer.name, "e2e_p50", "e2e_p99")
+        bench.told(peer.name, "e2e_p50", "e2e_p99")

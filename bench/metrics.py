@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from bench.keyed_rows import ROWS, SETUPS, SHARED_RATE_MAX, Row, Setup
+from bench.racks import CLUSTER_SIZES
 
 # The name of the older build among the brokers; the newer one is "kbroker".
 BEFORE = "before"
@@ -227,6 +228,8 @@ def _costs(setup: Setup, row: Row) -> Iterator[Metric]:
     """Yield the lines of what a keyed load costs. Targets are for each GB: a quicker broker is sent smaller batches."""
     key, unsynced = setup.key(row), replace(setup, fsync=False).key(row)
     to_kafka = {"ratio": 0.9, "against": f"{unsynced}_gb_cpu", "peer": "kafka"} if setup.brokers == 1 else {}
+    if setup.brokers > 1:
+        yield _less(f"{key}_cpu_sum", "the same: CPU of all brokers", "% of a core")
     yield _less(f"{key}_gb_cpu", "the same: CPU of all brokers", "s/GB", digits=1, **to_kafka)
     yield _less(f"{key}_disk_bytes", "the same: written to each disk", "B/B of values", digits=1)
     yield _more(f"{key}_batch_kb", "the same: values in a batch", "KiB", digits=1)
@@ -240,6 +243,19 @@ def _costs(setup: Setup, row: Row) -> Iterator[Metric]:
     memory = _less(f"{key}_memory", "the same: memory of the largest broker afterwards", "MB")
     yield memory
     yield _to_before(memory, margin=MEMORY_GROWTH_MB_MAX)
+
+
+def _many_brokers(size: int) -> Iterator[Metric]:
+    key = f"brokers{size}"
+    yield _less(
+        f"{key}_cpu", f"{size} idle brokers with 100 replicas each: CPU of one", "% of a core", digits=1
+    )
+    yield _less(f"{key}_controller_cpu", "the same of the controller", "% of a core", digits=1)
+    yield _less(f"{key}_memory", "resident memory of one", "MB")
+    yield _less(f"{key}_controller_memory", "the same of the controller", "MB")
+    yield _less(
+        f"{key}_pause", "the controller's rack goes silent, until all partitions serve", "s", digits=1
+    )
 
 
 def _tiering() -> Iterator[Metric]:
@@ -394,6 +410,7 @@ METRICS = (
     ),
     _less("failover_silent_worst", "the same: the worst", "s", limit=15.0, digits=1),
     _less("failover_many", "failover with 10,000 partitions that hold a record", "s", limit=5.0, digits=2),
+    *(metric for size in CLUSTER_SIZES for metric in _many_brokers(size)),
     _less("settled_p50", "500 records/s with acks=all and fsync before a balance, median", "ms", digits=1),
     _less("settled_p99", "the same: 99th percentile", "ms", digits=1),
     _less("balance_p50", "the same during a balance from 3 to 5 brokers, median", "ms", digits=1),

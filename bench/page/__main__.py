@@ -9,7 +9,7 @@ import argparse
 import sys
 from pathlib import Path
 
-from bench.page import chart, text
+from bench.page import chart, plan, text
 from bench.page.result import NO_RESULT, Result
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -48,6 +48,9 @@ def main(argv: list[str], root: Path = ROOT) -> int:
         print(f"do not publish this trial: {'; '.join(result.method.trial)}", file=sys.stderr)
     if any(NO_RESULT in block for block in text.blocks(result).values()):
         print(f"some cells say '{NO_RESULT}': the run's output has the reasons", file=sys.stderr)
+    loads = (load for step in plan.STEPS for load in step.loads)
+    if missing := [load.title for load in loads if not result.has_attempted(load.brokers, load.figures)]:
+        print(f"the run left out all or part of: {', '.join(missing)}", file=sys.stderr)
     return 0
 
 

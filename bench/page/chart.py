@@ -107,9 +107,8 @@ def _frame(bottom: int, *, trial: bool) -> Iterator[str]:
     ):
         yield _shape(MARGIN, MARGIN + 26, y, "ink", synced=synced)
         yield _text(MARGIN + 34, y + BAR, words)
-    yield _text(
-        MARGIN, 64, "A trial, not a measurement" if trial else "Kafka never waits for fsync", bold=trial
-    )
+    remark = "A trial, not a measurement" if trial else "Kafka with its default: no fsync"
+    yield _text(MARGIN, 64, remark, bold=trial)
     yield _text(MIDDLE - 12, 36, "← Kafka is better", anchor="end", colour="lost", bold=True)
     yield _text(MIDDLE + 12, 36, "kbroker is better →", colour="won", bold=True)
     for factor in (2**power for power in range(int(math.log2(FACTOR_MAX)) + 1)):

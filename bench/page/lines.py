@@ -41,12 +41,12 @@ class Line:
     def metric(self) -> Metric:
         return BY_KEY[self.key]
 
-    def verdict(self, result: Result, broker: str) -> Verdict | None:
-        """Compare with Kafka. A row is level if the rounds overlap, or the medians differ by less than the rounds do."""
-        ours, kafka = result.median(broker, self.key), result.median(KAFKA, self.key)
+    def verdict(self, result: Result, broker: str, base: str = KAFKA) -> Verdict | None:
+        """Compare with a Kafka. A row is level if the rounds overlap, or the medians differ by less than the rounds do."""
+        ours, kafka = result.median(broker, self.key), result.median(base, self.key)
         if not (isinstance(ours, float) and isinstance(kafka, float)):
             return None
-        lower, higher = sorted((result.rounds(each, self.key) for each in (broker, KAFKA)), key=min)
+        lower, higher = sorted((result.rounds(each, self.key) for each in (broker, base)), key=min)
         times = max(ours, kafka) / min(ours, kafka) if ours and kafka else math.inf
         # The smaller spread: one stalled round must not hide that a broker has lost every round.
         if min(higher) <= max(lower) or times < max(LEVEL, min(spread(lower), spread(higher))):
@@ -114,8 +114,9 @@ COMPARED = {
 ALONE = {
     "replicas": (
         Line("full speed", "keyed3_full"),
-        Line("5,000 records/s: median", "keyed3_5k_p50"),
-        Line("5,000 records/s: 99th percentile", "keyed3_5k_p99"),
+        Line("2,000 records/s: median", "keyed3_2k_p50"),
+        Line("2,000 records/s: CPU of all three brokers", "keyed3_2k_cpu_sum"),
+        Line("2,000 records/s: disk writes of each broker", "keyed3_2k_writes"),
         Line("10,000 records/s: median", "keyed3_10k_p50"),
         Line("10,000 records/s: 99th percentile", "keyed3_10k_p99"),
         Line("secured, full speed", "deployed3_full"),
@@ -139,10 +140,17 @@ ALONE = {
 CONTROLLED = (
     Line("10,000 records/s", "keyed1_10k_p99"),
     Line("the same, secured", "deployed1_10k_p99"),
-    Line("three replicas, 5,000 records/s", "keyed3_5k_p99"),
     Line("three replicas, 10,000 records/s", "keyed3_10k_p99"),
     Line("three replicas, 10,000 records/s, secured", "deployed3_10k_p99"),
 )
+# The rows of the table of cluster sizes, with the ends of their keys.
+MANY_BROKERS = {
+    "CPU of an idle broker": "cpu",
+    "CPU of the idle controller": "controller_cpu",
+    "memory of a broker": "memory",
+    "memory of the controller": "controller_memory",
+    "a rack is lost, until all partitions take records": "pause",
+}
 DISK = (Line("synced appends of 64 KiB", "bare_produce"),)
 
 README = (

@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 
+from bench.brokers import KAFKA, KAFKA_SYNCED, KAFKAS
 from bench.keyed_rows import ROWS, SETUPS, Choice, Row, Setup
 
-# The brokers that take turns. KBROKER is compiled and has its defaults; the last two differ from it in one respect.
-KAFKA, KBROKER, UNSYNCED, UNCOMPILED = ALL = "kafka", "kbroker", "unsynced", "uncompiled"
+# The brokers that take turns. KBROKER is compiled and has its defaults; the other two differ from it in one respect.
+KBROKER, UNSYNCED, UNCOMPILED = "kbroker", "unsynced", "uncompiled"
 DEFAULTS = (KAFKA, KBROKER)
+VARIANTS = (*DEFAULTS, UNSYNCED, UNCOMPILED)
+# KAFKA_SYNCED takes only loads in which syncing matters.
+ALL = (*VARIANTS, KAFKA_SYNCED)
 ALONE = (KBROKER,)
 SYNCED = (KBROKER, UNCOMPILED)
 
@@ -20,13 +24,16 @@ _FIGURES = {
     "produce": ("produce", "produce_cpu"),
     "sync": ("sync1*",),
     "fetch": ("fetch", "fetch_cpu"),
-    "latency": ("e2e_*",),
+    "latency": ("e2e*",),
     "disk": ("bare_produce",),
     "failover": ("failover", "failover_worst"),
     "silence": ("failover_silent*",),
     "wide": ("wide_*", "failover_many"),
     "partitions": ("partition_*",),
+    "many-brokers": ("brokers*",),
 }
+# A round of the light load on three brokers. It gives no 99th percentile, so it need not include a checkpoint.
+LIGHT_S = 20
 _ROWS = {row.name: row for row in ROWS}
 
 
@@ -39,7 +46,8 @@ class Load:
     usual_s: int  # of one round, on two quiet cores with the default lengths
     row: Row | None = None
     replicas: int = 1
-    repeats_itself: bool = False  # one call makes many trials, and gives their median and the worst
+    once: bool = False  # one call is enough: it makes many trials itself, or its figure hardly varies
+    seconds: float | None = None  # of a row's round, in place of the usual length
 
     @property
     def title(self) -> str:
@@ -60,7 +68,7 @@ class Load:
     def turns(self, rounds: int) -> list[str]:
         """Return the brokers in the order of their rounds. Each round has another one first."""
         count = len(self.brokers)
-        firsts = range(1 if self.repeats_itself else rounds)
+        firsts = range(1 if self.once else rounds)
         return [self.brokers[(first + at) % count] for first in firsts for at in range(count)]
 
 
@@ -84,9 +92,8 @@ class Step:
         return self.start_s + sum(load.usual_s * len(load.turns(rounds)) for load in self.loads)
 
 
-def _replicated(case: str, *rows: str) -> Step:
-    usual_s = {"5k": 70, "10k": 70, "full": 12}
-    return Step(tuple(Load(case, ALONE, usual_s[row], _ROWS[row], replicas=3) for row in rows), 5)
+def _replicated(case: str, row: str, usual_s: int, seconds: float | None = None) -> Load:
+    return Load(case, ALONE, usual_s, _ROWS[row], replicas=3, seconds=seconds)
 
 
 # The most important come first: a run that is short of time leaves out the last ones. Within a step, a long load comes
@@ -95,38 +102,41 @@ STEPS = (
     Step((Load("start", (*DEFAULTS, UNCOMPILED), 2), Load("memory", (*DEFAULTS, UNCOMPILED), 7))),
     Step(
         (
-            Load("latency", DEFAULTS, 64),
+            Load("latency", (*DEFAULTS, KAFKA_SYNCED), 64),
             Load("sync", ALL, 8),
-            Load("fetch", ALL, 8),
+            Load("fetch", VARIANTS, 8),
             Load("produce", ALL, 6),
         ),
-        50,
+        85,
     ),
     Step((Load("disk", ALONE, 4),)),
     Step(
         (
-            Load("keyed", DEFAULTS, 67, _ROWS["10k"]),
+            Load("keyed", (*DEFAULTS, KAFKA_SYNCED), 67, _ROWS["10k"]),
             Load("keyed", ALL, 12, _ROWS["full"]),
             Load("keyed", DEFAULTS, 14, _ROWS["lz4"]),
             Load("keyed", DEFAULTS, 70, _ROWS["minute"]),
             # The last, because a broker that does not carry it stays busy afterwards.
             Load("keyed", DEFAULTS, 75, _ROWS["wide"]),
         ),
-        100,
+        200,
     ),
+    Step((Load("deployed", DEFAULTS, 67, _ROWS["10k"]), Load("deployed", VARIANTS, 12, _ROWS["full"])), 90),
     Step(
         (
-            Load("deployed", (*DEFAULTS, UNCOMPILED), 67, _ROWS["10k"]),
-            Load("deployed", ALL, 12, _ROWS["full"]),
+            _replicated("keyed", "10k", 70),
+            # After a heavier load, which has written all of the journals' space once.
+            _replicated("keyed", "2k", LIGHT_S + 7, LIGHT_S),
+            _replicated("keyed", "full", 12),
         ),
-        90,
+        5,
     ),
-    _replicated("keyed", "5k", "10k", "full"),
-    _replicated("deployed", "10k", "full"),
-    Step((Load("failover", ALONE, 35, repeats_itself=True),)),
-    Step((Load("silence", ALONE, 50, repeats_itself=True),)),
+    Step((_replicated("deployed", "10k", 70), _replicated("deployed", "full", 12)), 5),
+    Step((Load("failover", ALONE, 35, once=True),)),
+    Step((Load("silence", ALONE, 50, once=True),)),
     Step((Load("wide", ALONE, 40),)),
-    Step((Load("partitions", ALONE, 38),)),
+    Step((Load("partitions", ALONE, 38, once=True),)),
+    Step((Load("many-brokers", ALONE, 200, once=True),)),
 )
 CASES = tuple(dict.fromkeys(load.case for step in STEPS for load in step.loads))
 
@@ -135,7 +145,7 @@ def steps(peers: Collection[str], cases: Collection[str], keyed: Choice) -> Iter
     """Yield the steps, narrowed to what the command line has chosen. `peers` has KAFKA, KBROKER or both."""
 
     def is_chosen(load: Load, broker: str) -> bool:
-        if load.case not in cases or (KAFKA if broker == KAFKA else KBROKER) not in peers:
+        if load.case not in cases or (KAFKA if broker in KAFKAS else KBROKER) not in peers:
             return False
         return load.row is None or (
             load.row in keyed.rows and replace(load.setup(broker), secure=False) in keyed.setups

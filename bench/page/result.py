@@ -68,6 +68,10 @@ class Result:
                     kept = [float(f"{each:.5g}") for each in of[broker]]
                     self.figures.setdefault(broker, {})[_without_fsync(key)] = kept
 
+    def has_attempted(self, brokers: Iterable[str], patterns: Sequence[str]) -> bool:
+        """Tell whether the run has tried to measure these figures on each of these brokers."""
+        return all(pattern in self.gaps.get(broker, {}) for broker in brokers for pattern in patterns)
+
     def rounds(self, broker: str, key: str) -> list[float]:
         return self.figures.get(broker, {}).get(key, [])
 

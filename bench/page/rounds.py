@@ -26,7 +26,7 @@ def started(
 
 
 def _fresh(bench: Bench, load: Load, broker: str) -> None:
-    FRESH[load.case](bench if load.repeats_itself else replace(bench, rounds=1), broker)
+    FRESH[load.case](bench if load.once else replace(bench, rounds=1), broker)
 
 
 @contextlib.contextmanager
@@ -38,9 +38,16 @@ def _loaded(bench: Bench, step: Step, warm_s: Mapping[str, float]) -> Iterator[R
 @contextlib.contextmanager
 def _keyed(bench: Bench, step: Step) -> Iterator[Round]:
     bench = replace(bench, keyed=replace(bench.keyed, rows=tuple(load.row for load in step.loads)))
+    measures = {}
+
+    def start(broker: str) -> None:
+        measures[broker] = stack.enter_context(keyed.taking_turns(bench, broker, step.loads[0].setup(broker)))
+
+    def one_round(load: Load, broker: str) -> None:
+        if broker in measures:
+            measures[broker](replace(load.row, seconds=load.seconds or load.row.seconds))
+
     with contextlib.ExitStack() as stack:
-        measures = {
-            broker: stack.enter_context(keyed.taking_turns(bench, broker, step.loads[0].setup(broker)))
-            for broker in step.brokers
-        }
-        yield lambda load, broker: measures[broker](load.row)
+        for broker in step.brokers:  # one that fails here loses only its own column
+            bench.attempt(broker, "starting", partial(start, broker))
+        yield one_round

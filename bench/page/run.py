@@ -43,7 +43,7 @@ def measure(
 
     def save(step: Step) -> None:
         for load in step.loads:
-            wanted = dict.fromkeys(load.figures, 1 if load.repeats_itself else bench.rounds)
+            wanted = dict.fromkeys(load.figures, 1 if load.once else bench.rounds)
             for broker in load.brokers:
                 result.take(broker, wanted, bench.values, bench.not_carried)
         if OTHERS in bench.values:
@@ -54,8 +54,11 @@ def measure(
     def take_turns(step: Step) -> None:
         with started(step) as one_round:
             for load in step.loads:
+                earlier = len(bench.not_carried)
                 for broker in load.turns(bench.rounds):
-                    bench.attempt(broker, load.title, partial(one_round, load, broker))
+                    # One round that is not carried decides the cell, so the others would only take time.
+                    if all(name != broker for name, _ in bench.not_carried[earlier:]):
+                        bench.attempt(broker, load.title, partial(one_round, load, broker))
                 save(step)
 
     for step in steps:

@@ -34,6 +34,7 @@ CAPACITIES = (
 
 # The keyed loads whose CPU and disk writes the sizing gives.
 COSTS = {
+    "2,000 records/s, three replicas": "keyed3_2k",
     "10,000 records/s, secured": "deployed1_10k",
     "the same with three replicas": "deployed3_10k",
     "5,000 records/s in 1,000 partitions": "keyed1_wide",

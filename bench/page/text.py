@@ -7,14 +7,16 @@ from collections.abc import Callable, Iterable, Sequence
 
 from bench.page import lines, sizing
 from bench.page.lines import Line
-from bench.page.plan import ALL, KAFKA, KBROKER, UNCOMPILED, UNSYNCED
+from bench.page.plan import ALL, KAFKA, KAFKA_SYNCED, KBROKER, LIGHT_S, UNCOMPILED, UNSYNCED
 from bench.page.result import Result
+from bench.racks import CLUSTER_SIZES
 
 _BLOCK = re.compile(r"(?s)<!--bench:([\w-]+)-->\n.*?<!--/bench-->")
 NOT_MEASURED = "The run did not measure this."
 # A figure whose rounds differ by more shows the lowest and the highest.
 SHOWN_SPREAD = 1.25
 COLUMNS = {KBROKER: "kbroker", UNCOMPILED: "uncompiled", UNSYNCED: "without fsync"}
+SYNCED_HEADING = "Kafka with fsync"
 
 
 def filled(page: str, result: Result) -> str:
@@ -24,7 +26,8 @@ def filled(page: str, result: Result) -> str:
     def block(match: re.Match[str]) -> str:
         if match[1] not in found:
             raise ValueError(f"there is no block {match[1]}: choose of {', '.join(found)}")
-        return f"<!--bench:{match[1]}-->\n\n{found[match[1]]}\n\n<!--/bench-->"
+        content = f"\n{found[match[1]]}\n\n" if found[match[1]] else ""
+        return f"<!--bench:{match[1]}-->\n{content}<!--/bench-->"
 
     return _BLOCK.sub(block, page)
 
@@ -38,8 +41,11 @@ def blocks(result: Result) -> dict[str, str]:
     return {
         **{name: _compared(rows, result, figure=_figure) for name, (_, rows) in lines.COMPARED.items()},
         **{name: _alone(rows, result) for name, rows in lines.ALONE.items()},
-        "readme": _warning(result) + _compared(lines.of_readme(result), result, figure=_median),
-        "summary": _warning(result) + _summary(result),
+        "readme": _paragraphs(
+            _warning(result), _compared(lines.of_readme(result), result, figure=_median), _synced(result)
+        ),
+        "summary": _paragraphs(_warning(result), _synced(result), _summary(result)),
+        "many-brokers": _many_brokers(result),
         "capacities": _capacities(result),
         "costs": _costs(result),
         "gke": _gke(result),
@@ -55,9 +61,37 @@ def _compared(rows: Sequence[Line], result: Result, *, figure: Callable[[Line, R
     table = []
     for line in rows:
         cells = [figure(line, result, each) + _verdict(line.verdict(result, each)) for each in COLUMNS]
+        synced = figure(line, result, KAFKA_SYNCED)
+        synced += _verdict(line.verdict(result, KBROKER, KAFKA_SYNCED), subject="kbroker ")
         if any(cells):
-            table.append([line.name, line.metric.unit, figure(line, result, KAFKA), *cells])
-    return _table(["", "unit", kafka, *COLUMNS.values()], table, words=2)
+            table.append([line.name, line.metric.unit, figure(line, result, KAFKA), *cells, synced])
+    return _table(["", "unit", kafka, *COLUMNS.values(), SYNCED_HEADING], table, words=2)
+
+
+def _synced(result: Result) -> str:
+    """Explain the column of the Kafka that syncs, if the run has it."""
+    return (
+        f'"{SYNCED_HEADING}" has `log.flush.interval.messages=1`, so it promises what kbroker does. Few run Kafka so, '
+        "since it relies on replication instead.\nThat column has only rows in which syncing matters. Its brackets "
+        "compare kbroker with it, and all others compare with Kafka's default."
+    ) * (KAFKA_SYNCED in result.gaps)
+
+
+def _many_brokers(result: Result) -> str:
+    """Return the table of cluster sizes with its method, or nothing if the run has not attempted it."""
+    table = []
+    for name, figure in lines.MANY_BROKERS.items():
+        row = [Line(name, f"brokers{size}_{figure}") for size in CLUSTER_SIZES]
+        if any(cells := [_median(line, result, KBROKER) for line in row]):
+            table.append([name, row[0].metric.unit, *cells])
+    return _paragraphs(
+        "These clusters ran on [one small machine](performance.md#method), in three racks and with 100 replicas on "
+        "each broker. Memory is the resident set size.",
+        _table(["", "unit", *(f"{size} brokers" for size in CLUSTER_SIZES)], table, words=2),
+        "The lost rack holds the controller, and closes no connection, as after a power cut. So the pause is mostly "
+        "[the session time-out](performance.md#a-silent-leader). For the rack's other brokers the session begins "
+        "anew when a controller is elected, so three brokers pause least.",
+    ) * bool(table)
 
 
 def _alone(rows: Sequence[Line], result: Result, heading: str = "kbroker") -> str:
@@ -119,6 +153,11 @@ def _gke(result: Result) -> str:
 def _method(result: Result) -> str:
     m = result.method
     keyed_bytes = f" and {m.keyed_bytes_min >> 20} MiB" if m.keyed_bytes_min else ""
+    kafka = "Each Kafka" if KAFKA_SYNCED in result.gaps else "Kafka"
+    light = f" A round at 2,000 records/s lasts {LIGHT_S} s." * bool(result.rounds(KBROKER, "keyed3_2k_p50"))
+    once = " The memory for each partition has one round." * (
+        len(result.rounds(KBROKER, "partition_used_kb")) == 1 < m.rounds
+    )
     facts = {
         "Run": f"{m.date}: kbroker {m.version} at revision {m.revision} on {m.python}; "
         f"Apache Kafka {m.kafka} on {m.java}.",
@@ -132,9 +171,9 @@ def _method(result: Result) -> str:
             else ""
         ),
         "Lengths": f"A figure is the median of {_rounds(m.rounds)}. A round of latency lasts {m.latency_s:g} s, one "
-        f"with keys at least {m.keyed_s_min:g} s{keyed_bytes}, and the others at most {m.seconds:g} s. There are "
-        f"{m.kills} kills and {m.silences} SIGSTOPs.",
-        "Warming": f"Kafka gets {m.kafka_warm_s:g} s of load first, and {m.kafka_keyed_warm_s:g} s before rows with "
+        f"with keys at least {m.keyed_s_min:g} s{keyed_bytes}, and the others at most {m.seconds:g} s.{light} There are "
+        f"{m.kills} kills and {m.silences} SIGSTOPs.{once}",
+        "Warming": f"{kafka} gets {m.kafka_warm_s:g} s of load first, and {m.kafka_keyed_warm_s:g} s before rows with "
         f"keys. It may still gain after that. kbroker gets at most {m.kbroker_warm_s:g} s.",
     }
     if spreads := sorted(_spreads(result)):
@@ -157,7 +196,11 @@ def _rounds(count: int) -> str:
 
 def _warning(result: Result) -> str:
     reasons = result.method.trial
-    return f"**A trial, not a measurement: {'; '.join(reasons)}.**\n\n" if reasons else ""
+    return f"**A trial, not a measurement: {'; '.join(reasons)}.**" if reasons else ""
+
+
+def _paragraphs(*texts: str) -> str:
+    return "\n\n".join(filter(None, texts))
 
 
 def _figure(line: Line, result: Result, broker: str, key: str | None = None) -> str:
@@ -177,10 +220,10 @@ def _number(line: Line, value: float | str | None) -> str:
     return f"{value:,.{line.metric.digits}f}" if isinstance(value, float) else value or ""
 
 
-def _verdict(verdict: lines.Verdict | None) -> str:
+def _verdict(verdict: lines.Verdict | None, subject: str = "") -> str:
     if verdict is None:
         return ""
-    return " (level)" if verdict.word == "level" else f" ({verdict.factor} {verdict.word})"
+    return " (level)" if verdict.word == "level" else f" ({subject}{verdict.factor} {verdict.word})"
 
 
 def _table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, words: int) -> str:

@@ -47,6 +47,11 @@ def whole_result():
 LOADS = [load for step in plan.STEPS for load in step.loads]
 COMPARED = [*(line for _, some in lines.COMPARED.values() for line in some), *lines.README]
 WHOLE = whole_result()
+WHERE_SYNCING_MATTERS = {"produce", "sync1", "sync16", "e2e_p50", "keyed1_full", "keyed1_10k_writes"}
+
+
+def beside_synced(line):
+    return line.verdict(WHOLE, "kbroker", plan.KAFKA_SYNCED)
 
 
 def rows(result, block):
@@ -66,6 +71,7 @@ def test_the_steps_measure_each_row_of_the_pages():
 
     assert [] == [line for line in COMPARED if line.verdict(WHOLE, "kbroker") is None]
     assert [] == [line.key for line in lines.README if line.verdict(WHOLE, "uncompiled") is None]
+    assert [] == [line for line in COMPARED if line.key in WHERE_SYNCING_MATTERS and not beside_synced(line)]
     assert [] == [line for line in alone if WHOLE.median("kbroker", line.key) != 3.0]
     for block, wanted in {
         "costs": sizing.COSTS,
@@ -75,8 +81,25 @@ def test_the_steps_measure_each_row_of_the_pages():
         assert len(wanted) == len(rows(WHOLE, block))
 
 
-def test_each_load_has_all_rounds_unless_it_repeats_itself():
-    assert ["failover", "silence"] == [load.case for load in LOADS if load.turns(3).count("kbroker") != 3]
+def test_each_load_has_all_rounds_unless_one_call_is_enough():
+    once = [load.case for load in LOADS if load.turns(3).count("kbroker") != 3]
+
+    assert ["failover", "silence", "partitions", "many-brokers"] == once
+
+
+def test_the_run_is_planned_to_take_less_than_80_minutes():
+    assert sum(step.seconds(3) for step in plan.STEPS) < 80 * 60
+
+
+def test_both_kafkas_take_turns_if_kafka_is_chosen_and_only_the_second_syncs(tmp_path):
+    asked = options(["--page", "--only=produce"])
+    bench = Bench(3.0, 3, tmp_path, "python", {}, None, say=print)
+
+    (step,) = plan.steps(["kafka"], asked.only, asked.keyed)
+
+    assert [{}, {"log.flush.interval.messages": "1"}] == [
+        bench.new_peer(name)._config for name in step.brokers
+    ]
 
 
 def test_each_latency_of_three_brokers_has_its_control():
@@ -92,7 +115,7 @@ def test_the_command_line_narrows_the_steps():
     steps = plan.steps(["kafka", "kbroker"], asked.only, asked.keyed)
 
     assert [
-        (("kafka", "kbroker", "uncompiled"), "deployed1_10k"),
+        (("kafka", "kbroker"), "deployed1_10k"),
         (("kbroker",), "silence"),
     ] == [(step.brokers, step.title) for step in steps]
 
@@ -105,6 +128,7 @@ def test_the_command_line_narrows_the_steps():
         (["--page", "--fsync"], "leave out --fsync and --option"),
         (["--page", "--option=a=b"], "leave out --fsync and --option"),
         (["--option=a"], "write NAME=VALUE"),
+        (["--page", "--brokers=3,5"], "unknown 5; there are 3, 9, 27"),
         (["--minutes=5"], "--minutes needs --page"),
     ],
 )
@@ -148,6 +172,20 @@ def test_a_step_that_fails_in_a_later_round_has_no_result_and_the_next_one_has(t
     result = measured(tmp_path, {"produce": 1, "fetch": 1}, one_round)
 
     assert ["no result", 2.0] == [result.median("kbroker", key) for key in ("produce", "fetch")]
+
+
+def test_a_broker_that_does_not_carry_a_load_is_spared_its_other_rounds(tmp_path):
+    order = []
+
+    def one_round(bench, load, broker):
+        order.append(broker)
+        if (load.case, broker) == ("latency", "a"):
+            bench.fell_behind(broker, "e2e", 9.0)
+
+    result = measured(tmp_path, {"latency": 1, "fetch": 1}, one_round, ("a", "b"))
+
+    assert "abbb" + "abbaab" == "".join(order)
+    assert "not carried" == result.median("a", "e2e_p50")
 
 
 def test_a_step_that_does_not_fit_the_time_is_left_out_and_a_shorter_one_runs(tmp_path):
@@ -234,6 +272,36 @@ def test_a_growth_of_memory_below_zero_is_no_figure():
     result = result_with({"connection_kb": -1.4}, {"connection_kb": 2.9})
 
     assert ["| memory of an idle connection | KB | within the noise | 2.90 |"] == rows(result, "start")
+
+
+def test_the_kafka_that_syncs_has_the_last_column_and_changes_no_other_verdict():
+    figures = {"sync1": 9000, "fetch": 100}, {"sync1": 3000, "fetch": 100}
+    plain, result = result_with(*figures), result_with(*figures, **{plan.KAFKA_SYNCED: {"sync1": 1500}})
+
+    assert [
+        "| | unit | Apache Kafka 4.4 | kbroker | Kafka with fsync |",
+        "|---|---|--:|--:|--:|",
+        "| fetch | MB/s | 100 | 100 (level) | |",
+        "| round trips, 1 connection | requests/s | 9,000 | 3,000 (3.0x worse) | 1,500 (kbroker 2.0x better) |",
+    ] == text.blocks(result)["requests"].splitlines()
+    assert text.blocks(result)["summary"].endswith(text.blocks(plain)["summary"])
+    assert chart.drawn(plain) == chart.drawn(result)
+
+
+@pytest.mark.parametrize("block", ["readme", "summary"])
+def test_the_column_of_the_kafka_that_syncs_is_explained_only_if_the_run_has_it(block):
+    assert "Few run Kafka so" in text.blocks(WHOLE)[block]
+    assert "Few run Kafka so" not in text.blocks(result_with({"sync1": 2}, {"sync1": 1}))[block]
+
+
+def test_each_cluster_size_has_a_column_and_one_that_failed_says_so():
+    result = empty_result()
+    values = {"brokers3_pause": {"kbroker": [4.5]}, "brokers9_pause": {"kbroker": [5.0]}}
+    result.take("kbroker", {"brokers*": 1}, values, [])
+
+    assert "| s | 4.5 | 5.0 | no result |" in text.blocks(result)["many-brokers"]
+    assert NO_RESULT not in text.blocks(WHOLE)["many-brokers"]
+    assert "" == text.blocks(empty_result())["many-brokers"]
 
 
 def test_a_table_of_which_nothing_was_attempted_says_so():
@@ -343,6 +411,16 @@ def test_the_command_writes_the_blocks_and_keeps_the_prose_and_the_result(clone)
     assert (0, len(text.blocks(WHOLE))) == (page.count("\nold\n"), page.count("\nProse.\n"))
     assert WHOLE == Result.from_json((clone / command.STORED).read_text())
     assert all((clone / name).read_text() == content for name, content in command.files(WHOLE, clone).items())
+
+
+def test_the_command_names_the_loads_that_a_run_has_left_out(clone, capsys):
+    result = whole_result()
+    del result.gaps["kbroker"]["brokers*"]
+    (clone / "run.json").write_text(result.as_json())
+
+    command.main([str(clone / "run.json")], clone)
+
+    assert "the run left out all or part of: many-brokers\n" == capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
