@@ -35,7 +35,8 @@ DISK_SECONDS = 0.001
 
 
 def ip_of(machine: int) -> str:
-    return f"127.0.1.{100 + machine}"
+    block, last = divmod(100 + machine, 256)
+    return f"127.0.{1 + 2 * block}.{last}"  # the clients have 127.0.2.1
 
 
 def host_of(machine: int) -> str:
