@@ -10,7 +10,6 @@ if TYPE_CHECKING:
     from kbroker.config import Settings
     from kbroker.cooperative import Places, Queue
     from kbroker.model import BrokerId, TopicPartition
-    from kbroker.replication.leader.slowdown import Slowdown
     from kbroker.replication.log_checks import LogChecks
     from kbroker.replication.replicas import Replicas
     from kbroker.replication.roles import ReplicationCounters
@@ -37,6 +36,5 @@ class ReplicationContext:
     move_throttle: Throttle
     cuts: Places  # of truncations
     checks: LogChecks
-    slowdown: Slowdown
     # replicas of this broker that have fetched with an empty log, and have not been in sync since
     began_empty: set[TopicPartition] = field(default_factory=set)

@@ -50,6 +50,7 @@ PRODUCERS: Final = (
 
 # The number of a PROGRESS and of a PART that concern the whole session. Versions before 0.20.0 ignore both, as they do any
 # unknown number. The follower's flag asks for a slowdown, and the leader's `offset` is the follower's lag in bytes.
+# Its high watermark is 1 while it slows its producers for that follower.
 LAG: Final = -1
 
 # The last epoch in the FETCH of an empty log: -1, or this if the partition is tiered and the log knows no producer.

@@ -21,7 +21,6 @@ from kbroker.replication.follower.fetcher import Fetcher
 from kbroker.replication.follower.lag_watch import LagWatch
 from kbroker.replication.follower.role import Following
 from kbroker.replication.leader.followers import Followers
-from kbroker.replication.leader.slowdown import Slowdown
 from kbroker.replication.leader.tombstones import TombstoneBounds
 from kbroker.replication.log_checks import LogChecks
 from kbroker.replication.partition import Partition
@@ -71,7 +70,6 @@ class Replicator:
             move_throttle=Throttle(lambda: settings.kbroker_move_bytes_per_second),
             checks=LogChecks(repair_throttle, replicas.directory, queue),
             cuts=Places(1, queue),
-            slowdown=Slowdown(replicas.directory.admission, self.counters, clock),
         )
         self._connections = connections
         self._followers = Followers(self._context, log)
@@ -164,7 +162,7 @@ class Replicator:
 
     def slowed_for(self) -> list[int]:
         """Return the followers for whose catch-up this broker slows its producers."""
-        return self._context.slowdown.followers
+        return self._followers.slowdown.followers
 
     def not_reached_by(self) -> list[int]:
         """Return the partners that have not connected to this broker. Older versions connect only to leaders."""

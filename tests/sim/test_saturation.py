@@ -1,5 +1,6 @@
 """Saturated disks are shared fairly, and a follower catches up under their load."""
 
+import asyncio
 from unittest.mock import patch
 
 import pytest
@@ -134,6 +135,29 @@ def test_a_follower_that_does_not_gain_is_given_up_and_tried_again_later(sim, fl
         assert count == len(flood.logged(SLOWED))
         follower.limit_disk(RATE)
         sim.until(lambda: len(flood.logged(SLOWED)) > count, 15)
+
+
+def test_a_large_batch_of_a_backlog_is_not_starved_by_the_partitions_in_sync(sim, follower):
+    leader = sim.others(follower)[0]
+    replicas = [[leader.id, *(each.id for each in sim.others(leader))]]
+    for topic in ("busy", "backlog"):
+        sim.wait(sim.client.create_topic(topic, replicas=replicas))
+        sim.wait(sim.client.produce(topic, 0, b"first"))
+    follower.kill()
+    for _ in range(20):
+        sim.wait(sim.client.produce("backlog", 0, bytes(199_000)))
+    follower.start()
+    follower.limit_disk(RATE)
+    sim.until(lambda: 3 == len(sim.newest.state.topics["busy"].partitions[0].isr))
+
+    async def produce():
+        while True:
+            await sim.client.produce("busy", 0, bytes(2000), acks=1)
+            await asyncio.sleep(0.01)
+
+    producer = sim.spawn(produce())
+    sim.until(lambda: 3 == len(sim.newest.state.topics["backlog"].partitions[0].isr), 30)
+    producer.cancel()
 
 
 def test_a_follower_with_an_empty_disk_slows_nobody(sim, flood, follower):

@@ -224,6 +224,14 @@ def test_a_limited_rate_holds_only_the_producers_above_their_share():
     assert pytest.approx([2 * MIB, 2 * MIB, 40_000, MIB], rel=0.05) == [*bulk, small, leader]
 
 
+def test_a_limited_rate_does_not_hold_a_lone_small_producer_beside_leaders():
+    connections = [Connection(200, 40_000), Connection(500_000, 0.7 * SPEED, is_leader=True)]
+
+    small, _ = rates_of(connections, producers_rate=30_000)
+
+    assert small > 0.98 * 40_000
+
+
 def test_the_admission_forgets_its_senders_when_the_disk_is_no_longer_saturated():
     disk = Disk()
     for number in range(8):

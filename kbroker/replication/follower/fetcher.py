@@ -79,7 +79,7 @@ class Fetcher(Fetching, LinkUser, Settler):
         self._ticks = 0
         self._on_behind = on_behind  # a replica outside its in-sync set has made progress
         self._lag_entry: bytes | None = None  # for the next request
-        self.lag_bytes: int | None = None  # as the leader last told it
+        self.lag: tuple[int, bool] | None = None  # as the leader last told it: bytes, and whether it slows
         self._request_due = self._ping_due = self._settle_asked = self._portion_timer_set = False
 
     def start(self, broker_epoch: int) -> None:
@@ -101,15 +101,14 @@ class Fetcher(Fetching, LinkUser, Settler):
         return self._fetching.values()
 
     def ask_for_lag(self, *, wants_slowdown: bool) -> None:
-        """Have the leader tell `lag_bytes`, and slow its producers if wanted."""
+        """Have the leader tell `lag`, and slow its producers if wanted."""
         if self._connection is not None:
             self._lag_entry = pack_progress(LAG, 0, 0, wants_slowdown)
-            self._request_due = True
             self._ask_turn()
 
     def forget_lag(self) -> None:
-        """Drop `lag_bytes`: it is no longer asked for."""
-        self.lag_bytes = None
+        """Drop `lag`: it is no longer asked for."""
+        self.lag = None
 
     # -- calls from roles
 
@@ -153,7 +152,7 @@ class Fetcher(Fetching, LinkUser, Settler):
 
     def disconnected(self) -> None:
         """Begin all fetches anew in the next session."""
-        self._connection = None
+        self._connection = self._lag_entry = None
         self._close_ticket()
         self._taken = 0
         self._to_forget, self._invited, self._congested = [], {}, []
@@ -227,7 +226,7 @@ class Fetcher(Fetching, LinkUser, Settler):
             following = self._fetching.get(number)
             if following is None:  # rule 14: the epoch or the log has changed since that fetch
                 if number == LAG:
-                    self.lag_bytes = offset
+                    self.lag = offset, watermark > 0
                 continue
             if kind == DIVERGED:
                 following.on_diverged(epoch, offset)
@@ -311,6 +310,8 @@ class Fetcher(Fetching, LinkUser, Settler):
         if self._congested:
             self._congested = [each for each in self._congested if each.is_congested]
             self._request_due = not self._congested
+        if self._lag_entry is not None:
+            self._request_due = True
         while self._request_due or self._ping_due or self._to_report or self._to_fetch or self._to_forget:
             connection.responses.put(self._request())
 

@@ -10,7 +10,7 @@ decides from their sum:
 
     it copies much more than the logs grow       it does not ask: it catches up anyway
     it copies much less                          it does not ask: a quarter would not help
-    it has asked for a trial, and not gained     it does not ask for `REST_SECONDS`
+    it has not gained in a trial                 it does not ask for `REST_SECONDS`
     otherwise                                    it asks, and saturated leaders comply (`leader/slowdown.py`)
 
 Only replicas that return with their records count. A copy into an empty log can take hours, a move has its own throttle,
@@ -35,47 +35,45 @@ if TYPE_CHECKING:
 logger = logs.get_logger("replication")
 
 SAMPLE_SECONDS = 1.0
-# The leaders measure their producers for as long as the recent samples take, and then the trial begins.
-RECENT_SAMPLES = 5
-TRIAL_SAMPLES = 20
-# Bounds of the bytes that the follower copies for each byte of growth: the first in the recent samples, the others in all.
+# The *copied share* is the bytes that the follower copies for each byte by which its partitions grow.
+# Below this share, in the recent samples, a slowdown would not help.
 COPIED_SHARE_MIN = 0.5
+RECENT_SAMPLES = 5
+# Below this share, in a trial of so many samples with a slowdown, the follower has not gained.
 GAINING_SHARE_MIN = 1.02
+TRIAL_SAMPLES = 20
+# Above this share, in as many samples, it would gain well without a slowdown.
 COPIED_SHARE_MAX = 1.7
 REST_SECONDS = 180.0
 
 
 class LagTrend:
-    """The recent lag of one follower, and the requests that it has made."""
+    """The recent lag of one follower, and the slowdown that it has had."""
 
     def __init__(self) -> None:
-        self._samples: deque[tuple[int, int]] = deque(
-            maxlen=TRIAL_SAMPLES + 1
-        )  # lag, and total of copied bytes
-        self._requests = 0  # since it last gained without them
+        # the lag, and the total of copied bytes
+        self._samples: deque[tuple[int, int]] = deque(maxlen=TRIAL_SAMPLES + 1)
+        self._sampled_at = -inf
+        self._slowed_samples = 0  # in this trial
         self.rests_until = -inf
 
-    def wants_slowdown(self, now: float, lag_bytes: int, copied_bytes: int) -> bool:
-        """Take a sample, and tell whether to ask."""
+    def wants_slowdown(self, now: float, lag_bytes: int, copied_bytes: int, *, is_slowed: bool) -> bool:
+        """Take a sample, and tell whether to ask. A short break, as by a reconnect, begins no new trial."""
+        if now - self._sampled_at > RECENT_SAMPLES * SAMPLE_SECONDS:
+            self._samples.clear()
+            self._slowed_samples = 0
+        self._sampled_at = now
         self._samples.append((lag_bytes, copied_bytes))
+        self._slowed_samples += is_slowed and now >= self.rests_until
         count = len(self._samples) - 1
         share = self._copied_share(count) if count >= RECENT_SAMPLES else 1.0
         if share >= COPIED_SHARE_MAX:
-            self._requests = 0
+            self._slowed_samples = 0
             return False
+        if self._slowed_samples >= TRIAL_SAMPLES and share < GAINING_SHARE_MIN:
+            self._slowed_samples, self.rests_until = 0, now + REST_SECONDS
         is_too_slow = count >= RECENT_SAMPLES and self._copied_share(RECENT_SAMPLES) < COPIED_SHARE_MIN
-        if is_too_slow or now < self.rests_until:
-            return False
-        self._requests += 1
-        if self._requests > RECENT_SAMPLES + TRIAL_SAMPLES and share < GAINING_SHARE_MIN:
-            self._requests, self.rests_until = 0, now + REST_SECONDS
-            return False
-        return True
-
-    def caught_up(self) -> None:
-        """Forget the samples. A rest goes on, so that a follower that leaves the sets again and again slows nobody."""
-        self._samples.clear()
-        self._requests = 0
+        return not is_too_slow and now >= self.rests_until
 
     def _copied_share(self, samples: int) -> float:
         (first_lag, first_copied), (lag, copied) = self._samples[-1 - samples], self._samples[-1]
@@ -107,18 +105,21 @@ class LagWatch:
         if not (is_fit and any(self._returns(each) for fetcher in fetchers for each in fetcher.fetches())):
             for fetcher in fetchers:
                 fetcher.forget_lag()
-            return self._trend.caught_up()
+            return
         self.start()
-        lags = [fetcher.lag_bytes for fetcher in fetchers if fetcher.lag_bytes is not None]
+        lags = [fetcher.lag for fetcher in fetchers if fetcher.lag is not None]
+        lag_bytes, is_slowed = sum(size for size, _ in lags), any(slows for _, slows in lags)
         rested_until, now = self._trend.rests_until, context.clock.monotonic()
         if lags:
-            wants_slowdown = self._trend.wants_slowdown(now, sum(lags), context.counters.bytes_in)
+            wants_slowdown = self._trend.wants_slowdown(
+                now, lag_bytes, context.counters.bytes_in, is_slowed=is_slowed
+            )
         else:
             wants_slowdown = now >= rested_until
         if self._trend.rests_until != rested_until:
             logger.warning(
                 "this broker does not catch up with its leaders",
-                lag_bytes=sum(lags),
+                lag_bytes=lag_bytes,
                 cure="check its disk and network, or lower the load: kbroker client list shows who causes it",
             )
         for fetcher in fetchers:

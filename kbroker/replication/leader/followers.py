@@ -13,6 +13,7 @@ from kbroker.replication.frames import REQUEST, VERSION
 from kbroker.replication.leader.reviews import Reviews
 from kbroker.replication.leader.role import Leader, Leading, role_of
 from kbroker.replication.leader.session import FollowerSession
+from kbroker.replication.leader.slowdown import Slowdown
 from kbroker.replication.partition import Partition
 
 logger = logs.get_logger("replication")
@@ -25,6 +26,7 @@ class Followers(Leader):
         self._context = context
         self._sessions: dict[int, FollowerSession] = {}  # by follower
         self._reviews = Reviews(context, log, self._sessions)
+        self.slowdown = Slowdown(context.replicas.directory.admission, context.counters, context.clock)
         self._stopped = False
 
     def stop(self) -> None:
@@ -104,7 +106,7 @@ class Followers(Leader):
 
     def _open(self, connection: Connection, broker_epoch: int) -> FollowerSession:
         session = self._sessions[connection.context] = FollowerSession(
-            connection, broker_epoch, self._context
+            connection, broker_epoch, self._context, self.slowdown
         )
         self._context.queue.add(self._invite_to_all(session))
         self._reviews.add_all_incomplete()

@@ -39,6 +39,7 @@ from kbroker.replication.frames import (
 )
 from kbroker.replication.leader.divergence import Fetch, check_grounds, correction, missing_producers
 from kbroker.replication.leader.role import Feed, Leading, Session, role_of
+from kbroker.replication.leader.slowdown import Slowdown
 from kbroker.replication.leader.throttles import Throttles
 from kbroker.replication.leader.tombstones import admit
 from kbroker.storage.checks.spot_checks import check_edges
@@ -52,6 +53,8 @@ ANSWER_BYTES_MAX: Final = 2_000_000
 # A new high watermark goes with its partition's next records. After a whole round of this length it goes with those of any
 # partition, and after a round without an answer it goes alone. So it waits for three rounds at most.
 WATERMARK_SECONDS: Final = 0.05
+# Partitions that commits wait for may fill so many answers in a row. Then those that catch up get one.
+MEMBERS_ANSWERS_MAX: Final = 4
 # Fetches that begin in one turn: each reads epochs and headers. After a change of the leader thousands come at once.
 BEGINS_MAX: Final = 200
 # So many bytes of the state of producers count as one further fetch.
@@ -61,7 +64,10 @@ PRODUCER_BYTES_PER_BEGIN: Final = 1000
 class FollowerSession(Session, Settler):
     """The fetches of one follower. They end with its connection."""
 
-    def __init__(self, connection: Connection, broker_epoch: int, context: ReplicationContext) -> None:
+    def __init__(
+        self, connection: Connection, broker_epoch: int, context: ReplicationContext, slowdown: Slowdown
+    ) -> None:
+        self._slowdown = slowdown
         self.connection = connection
         self.broker: int = connection.context
         self.broker_epoch = broker_epoch
@@ -76,7 +82,7 @@ class FollowerSession(Session, Settler):
         # with something to send, in the order of their turns: those that commits wait for, and those that catch up
         self._ready: dict[Feed, None] = {}
         self._behind: dict[Feed, None] = {}
-        self._is_behind_due = False  # the last answer had no room for the latter, so they begin the next
+        self._answers_before_behind = MEMBERS_ANSWERS_MAX  # after so many more, the latter begin an answer
         self._later: dict[Feed, int] = {}  # with a new watermark alone, and the round in which that began
         self._round = 0
         self._is_round_quiet = False  # no partition was put into an answer in this round
@@ -162,12 +168,13 @@ class FollowerSession(Session, Settler):
 
     def _tell_lag(self, *, wants_slowdown: bool) -> Work[None]:
         if wants_slowdown:
-            self._context.slowdown.ask(self.broker)
+            self._slowdown.ask(self.broker)
         lag_bytes = 0
         for feed in list(self._feeds.values()):
             lag_bytes += feed.lag_bytes
             yield 1
-        self._corrections.append(pack_part(LAG, RECORDS, -1, lag_bytes, 0, 0, 0))
+        is_slowed = self.broker in self._slowdown.followers
+        self._corrections.append(pack_part(LAG, RECORDS, -1, lag_bytes, int(is_slowed), 0, 0))
         self._ask_turn()
 
     def begin_early(self) -> None:
@@ -333,19 +340,25 @@ class FollowerSession(Session, Settler):
             if self._is_round_quiet:
                 self._add_old_watermarks()
             answer = _Answer([])
-            if self._is_behind_due:
-                self._is_behind_due = False
-                if self._fill(answer, self._behind):
-                    self._fill(answer, self._ready)
-            elif not self._fill(answer, self._ready):
-                self._is_behind_due = bool(self._behind)
-            elif self._behind:
-                self._fill(answer, self._behind)
+            self._fill_in_order(answer)
             if answer.record_bytes:
                 self._in_flight += 1
                 self._counters.sent(answer.record_bytes)
             if answer.parts:
                 responses.put_pieces(answer.frame())
+
+    def _fill_in_order(self, answer: _Answer) -> None:
+        """Add the partitions that commits wait for, and give the room that is left to those that catch up."""
+        if self._answers_before_behind <= 0:
+            self._answers_before_behind = MEMBERS_ANSWERS_MAX
+            if self._fill(answer, self._behind):
+                self._fill(answer, self._ready)
+        elif not self._fill(answer, self._ready):
+            self._answers_before_behind -= 1
+        elif self._behind:
+            size = answer.record_bytes
+            if not self._fill(answer, self._behind) and answer.record_bytes == size:
+                self._answers_before_behind = 0  # their next batch fits only at the beginning
 
     def _fill(self, answer: _Answer, feeds: dict[Feed, None]) -> bool:
         """Add the first of these partitions to an answer. Tell whether it has room left."""
@@ -456,7 +469,7 @@ class _Answer:
                 self._pieces.append(region if data is None else data)
 
     def add_correction(self, part: bytes) -> None:
-        """Add a PART that ends a fetch, with the bytes that follow it."""
+        """Add a PART that ends a fetch or tells the lag, with the bytes that follow it."""
         self.add(part, None)
         self.record_bytes += len(part) - PART_BYTES
 

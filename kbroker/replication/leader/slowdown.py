@@ -25,7 +25,7 @@ logger = logs.get_logger("replication")
 SAMPLE_SECONDS = 0.25
 SAMPLES = 20
 # Producers are to lose a quarter at most. The rest of that quarter allows for an error of the measurement.
-RATE_SHARE = 0.77
+RATE_SHARE = 0.79
 ASKED_SECONDS = 3.0
 
 
@@ -46,9 +46,8 @@ class Slowdown:
         self._clock = clock
         self._asked_until: dict[int, float] = {}  # by follower; a timer runs while there is any
         self._samples: list[_Sample] = []
-        self._baseline: tuple[float, float] | None = (
-            None  # produced and copied; set while producers are slowed
-        )
+        # produced and copied; set while producers are slowed
+        self._baseline: tuple[float, float] | None = None
 
     @property
     def followers(self) -> list[int]:

@@ -314,7 +314,7 @@ class Produce:
                 return
 
     def _is_admitted(self, size: int) -> bool:
-        return self._done < self._admitted or self._context.admission.lets_pass(self._call.connection, size)
+        return self._done < self._admitted or self._context.admission.try_admit(self._call.connection, size)
 
     def _append_slowly(self, batch: Batch, partition: Partition) -> Steps[None]:
         """Append the batch that has suspended the loop: the disk or its log is behind, or its check needs pauses."""

@@ -19,6 +19,7 @@ producer with small requests would get one request for each flush. So a part of 
 producer below its share appends without a wait. Flushed bytes refill the reserve first, and its size follows its use.
 
 A leader can also `limit_producers` to a rate, so that a follower catches up. Producers below their share are not held.
+Meanwhile the disk counts as saturated, as it would be without that limit.
 
 Invariants
 ----------
@@ -99,7 +100,7 @@ class Admission(Settler):
         self.backlog_bytes = 0  # appended, and not flushed
         self.limit_bytes: int = 2 * LIMIT_BYTES_MIN
         self.is_full = False  # the limit is reached, or tickets wait: a leader must `ask`
-        self.is_contended = False  # full, saturated or limited: a producer needs `lets_pass`, or must `ask`
+        self.is_contended = False  # full, saturated or limited: a producer needs `try_admit`, or must `ask`
         self._granted_bytes = 0  # of open tickets
         self.producers = FairQueue()  # by connection
         self.leaders = FairQueue()  # by broker id
@@ -112,9 +113,8 @@ class Admission(Settler):
         # while contended
         self.produced_bytes = 0  # a total of the bytes that producers were granted
         self._period_ends = 0.0
-        self._unshared_bytes = (
-            0.0  # the producers' share of flushes that leaders waited for, until the next grants
-        )
+        # the producers' part of the flushes for which leaders or the rate have held them back, until the next grants
+        self._unshared_bytes = 0.0
         self._reserve_bytes = self._reserve_bytes_max = 0
         self._reserve_used_bytes = 0  # in this period, with what did not fit
         self._producers_rate = 0.0  # bytes a second; 0: no limit
@@ -139,8 +139,10 @@ class Admission(Settler):
 
     @property
     def is_saturated(self) -> bool:
-        """Whether senders wait for the disk, or did a moment ago."""
-        return self._full_since is not None or self._monotonic() - self._waited_until < SATURATED_SECONDS
+        """Whether senders wait for the disk, did a moment ago, or would without the producers' limit."""
+        if self._full_since is not None or self._producers_rate:
+            return True
+        return self._monotonic() - self._waited_until < SATURATED_SECONDS
 
     @property
     def saturated_seconds(self) -> float:
@@ -176,12 +178,14 @@ class Admission(Settler):
         kept = exp(-seconds / MEASURED_SECONDS)
         self._measured_bytes = kept * self._measured_bytes + self._synced_bytes
         self._busy_seconds = kept * self._busy_seconds + seconds
-        if not self._producers_rate and self.leaders.has_waiting():
+        if self._producers_rate or self.leaders.has_waiting():
             self._unshared_bytes += PRODUCERS_SHARE_MIN * self._synced_bytes
         self._synced_bytes = 0
         wanted = self.bytes_per_second * BACKLOG_SECONDS
         least = LIMIT_BYTES_MIN if self.is_saturated else 2 * LIMIT_BYTES_MIN
         self.limit_bytes = max(least, int(min(wanted, float(LIMIT_BYTES_MAX))))
+        if self._unshared_bytes:
+            self._ask_turn()
         if self.is_contended:
             self._renew_shares(now)
         if not self._has_room():
@@ -190,7 +194,7 @@ class Admission(Settler):
     def _renew_shares(self, now: float) -> None:
         """End the contention, or its period if that is over. Keep the reserve within its bounds."""
         wanted = self._reserve_bytes_max
-        if not (self.is_full or self.is_saturated or self._producers_rate):
+        if not (self.is_full or self.is_saturated):
             self.is_contended, wanted, self._reserve_used_bytes = False, 0, 0
             self.producers.forget_senders()
             self.leaders.forget_senders()
@@ -205,8 +209,8 @@ class Admission(Settler):
 
     # -- calls from senders
 
-    def lets_pass(self, producer: object, size: int) -> bool:
-        """Tell whether a producer may append `size` bytes now, while the disk is contended. If so, they are charged."""
+    def try_admit(self, producer: object, size: int) -> bool:
+        """Return whether a producer may append `size` bytes to a contended disk now, and charge it if so."""
         if (self.is_full or self._is_held()) and not self._take_from_reserve(producer, size):
             return False
         self.producers.charge(producer, size)
@@ -226,7 +230,7 @@ class Admission(Settler):
     def ask(self, sender: object, size: int, *, is_leader: bool = False) -> Ticket:
         """Return a ticket for about `size` bytes. A leader's always waits, a producer's may be granted already."""
         ticket = Ticket(sender, size, self._ticket_closed)
-        if not is_leader and (not self.is_contended or self.lets_pass(sender, size)):
+        if not is_leader and (not self.is_contended or self.try_admit(sender, size)):
             self._grant(ticket)
             if not self._has_room():
                 self.is_full = self.is_contended = True
@@ -283,13 +287,13 @@ class Admission(Settler):
         self._settle_asked = False
         while self._has_room() and (ticket := self._next()) is not None:
             self._grant(ticket)
-        self.producers.share_out(self._unshared_bytes)
+        self.producers.share_among_all(self._unshared_bytes)
         self._unshared_bytes = 0.0
         has_waiting = self.producers.has_waiting() or self.leaders.has_waiting()
         self.is_full = has_waiting or not self._has_room()
         if has_waiting and self._has_room() and not self._is_timer_set:  # the rate holds them
             self._is_timer_set = True
-            self._clock.call_at(self._held_until, self._on_timer)
+            self._clock.call_at(min(self._held_until, self._monotonic() + PERIOD_SECONDS), self._on_timer)
         if not has_waiting and self._full_since is not None:
             self._waited_until = self._monotonic()
             self._waited_seconds += self._waited_until - self._full_since

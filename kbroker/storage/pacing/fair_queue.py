@@ -71,9 +71,8 @@ class FairQueue:
         self._virtual = 0.0
         self._floor = self._next_floor = 0.0  # the virtual time at the ends of the last two periods
         self._period = 0
-        self._waiters: dict[
-            object, int
-        ] = {}  # the last period in which each has waited: this one, or the last
+        # the last period in which each has waited: this one, or the last
+        self._waiters: dict[object, int] = {}
 
     def has_waiting(self) -> bool:
         """Tell whether a ticket waits."""
@@ -105,12 +104,9 @@ class FairQueue:
         """Count bytes that a sender got without a wait."""
         self._served(sender, size, self._tag(sender, size))
 
-    def share_out(self, size: float) -> None:
-        """Advance the virtual time by each waiting sender's part of `size` bytes, but not beyond a waiting ticket."""
-        virtual = self._virtual + size / (len(self._heap) + 1)
-        if self.has_waiting():
-            virtual = min(virtual, self._heap[0][0])
-        self._virtual = max(self._virtual, virtual)
+    def share_among_all(self, size: float) -> None:
+        """Entitle each recent sender to an equal part of `size` bytes, although no other sender was served."""
+        self._advance(size / max(1, len(self._tags)))
 
     def end_period(self) -> None:
         """Let old unused shares expire, and forget the senders that have fallen behind them."""
@@ -134,5 +130,12 @@ class FairQueue:
     def _served(self, sender: object, size: int, tag: float) -> None:
         self._tags[sender] = tag
         if self.has_waiting():
-            self.share_out(float(size))
+            self._advance(size / (len(self._heap) + 1))
         self._virtual = max(self._virtual, tag - size)
+
+    def _advance(self, size: float) -> None:
+        """Raise the virtual time, but not beyond a waiting ticket."""
+        virtual = self._virtual + size
+        if self.has_waiting():
+            virtual = min(virtual, self._heap[0][0])
+        self._virtual = max(self._virtual, virtual)
