@@ -16,6 +16,10 @@ BYTE_RATES = ("producer_byte_rate", "consumer_byte_rate")
 REQUEST_TIME = "request_percentage"
 # A client that moves records gets a limit of request time too only if it takes so many percent of a broker's loop.
 BUSY_PERCENT = 10
+# Below both of these, half of what a client used in some seconds is no limit that it could work with.
+LIGHT_BYTES_PER_SECOND, LIGHT_PERCENT = 10 << 10, 1
+# A quota lets a client send in bursts. From this share of pauses on, a measurement may see only the time between two.
+HELD_BACK_SHARE = 0.5
 IDLE_LIMITS = [f"{key}=1MiB" for key in BYTE_RATES]
 
 
@@ -69,18 +73,19 @@ def rows_of(by_broker: Mapping[int, Iterable[ConnectedClient]]) -> list[dict[str
     parts: dict[tuple[Any, ...], dict[int, ConnectedClient]] = defaultdict(dict)
     # A quota counts all addresses of a user and client id together, and each broker by itself.
     usage: dict[tuple[Any, ...], dict[int, Counter[str]]] = defaultdict(lambda: defaultdict(Counter))
+    pauses: dict[tuple[Any, ...], float] = defaultdict(float)
     for node, clients in by_broker.items():
         for each in clients:
             parts[*_entity(each), each.software, each.version, each.address][node] = each
             usage[_entity(each)][node].update(
                 {key: getattr(each, key) for key in (*BYTE_RATES, REQUEST_TIME)}
             )
+            pauses[_entity(each)] = max(pauses[_entity(each)], each.throttled_share)
     rows = []
     for some in parts.values():
         clients = list(some.values())
         first, throttled = clients[0], max(each.throttled_share for each in clients)
-        limits = _half_of(usage[_entity(first)].values()) or ([] if throttled else IDLE_LIMITS)
-        words, note = _proposal(first, limits)
+        words, note = _proposal(first, usage[_entity(first)].values(), pauses[_entity(first)])
         rows.append(
             {
                 "user": first.user and first.user + "…" * first.is_user_shortened,
@@ -124,13 +129,23 @@ def _half_of(usages: Collection[Mapping[str, float]]) -> list[str]:
     return limits
 
 
-def _proposal(client: ConnectedClient, limits: list[str]) -> tuple[list[str], str | None]:
+def _is_light(usage: Mapping[str, float]) -> bool:
+    has_few_records = all(usage[key] < LIGHT_BYTES_PER_SECOND for key in BYTE_RATES)
+    return has_few_records and usage[REQUEST_TIME] < LIGHT_PERCENT
+
+
+def _proposal(
+    client: ConnectedClient, usages: Collection[Mapping[str, float]], throttled_share: float
+) -> tuple[list[str], str | None]:
     """Return the arguments of `quota set`, and a warning. A quota of both names outranks all others."""
     if client.user is None:
         return [], "no quota applies to a client before its login"
-    if not limits:
-        return [], "a quota has held this client back for the whole measurement"
+    limits = _half_of(usages)
+    if throttled_share >= HELD_BACK_SHARE or (throttled_share and not limits):
+        return [], "a quota already holds this client back: find it with `kbroker quota list`, and lower it"
     words, notes = [], []
+    if limits and all(map(_is_light, usages)):
+        notes.append("this client causes almost no load now, so raise the limit to what it needs when busy")
     for kind, name, is_unusable in (
         ("user", client.user, client.is_user_shortened or client.user.startswith("User:")),
         ("client-id", client.client_id, client.is_client_id_shortened),
@@ -143,4 +158,4 @@ def _proposal(client: ConnectedClient, limits: list[str]) -> tuple[list[str], st
             )
         else:
             words += [f"--{kind}", name]
-    return [*words, *limits], "; ".join(notes) or None
+    return [*words, *(limits or IDLE_LIMITS)], "; ".join(notes) or None

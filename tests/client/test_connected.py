@@ -47,6 +47,29 @@ def test_the_proposal_limits_what_the_client_uses(usage, limits):
     assert limits.split() == rows_of({0: [client(**usage)]})[0]["quota_words"][4:]
 
 
+def test_a_client_that_a_quota_mostly_pauses_gets_no_proposal_from_the_time_between_its_bursts():
+    paused = client(producer_byte_rate=4000, throttled_share=0.9)
+
+    for row in rows_of({0: [paused, client(address="b", producer_byte_rate=100)]}):
+        assert ([], True) == (row["quota_words"], "kbroker quota list" in row["quota_note"])
+
+
+@pytest.mark.parametrize(
+    "usage, is_warned",
+    [
+        ({"request_percentage": 0.006}, True),
+        ({"producer_byte_rate": 1300}, True),
+        ({"consumer_byte_rate": 1 << 20}, False),
+        ({"request_percentage": 5}, False),
+        ({}, False),
+    ],
+)
+def test_half_of_almost_no_load_is_proposed_with_a_warning(usage, is_warned):
+    [row] = rows_of({0: [client(**usage)]})
+
+    assert is_warned == ("almost no load" in (row["quota_note"] or ""))
+
+
 @pytest.mark.parametrize("user", [{"is_user_shortened": True}, {"user": "*"}, {"user": "User:ann"}])
 def test_a_user_that_no_command_can_name_gets_the_default_and_a_warning(user):
     [row] = rows_of({0: [client(**user)]})
