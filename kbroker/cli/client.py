@@ -7,7 +7,19 @@ from dataclasses import replace
 import click
 
 from kbroker.cli.common import Failure, Session, remote
-from kbroker.cli.output import JSON, NUMBER, PIPE, SIZE, Column, Format, Table, json_field, printable, prints
+from kbroker.cli.output import (
+    JSON,
+    NUMBER,
+    PIPE,
+    SIZE,
+    Column,
+    Format,
+    Row,
+    Table,
+    json_field,
+    printable,
+    prints,
+)
 from kbroker.cli.proposals import command_line, connection_words
 
 # Brokers leave out the idle connections of the client that asks. Those of other subcommands must stay in the list.
@@ -73,7 +85,8 @@ async def list_(session: Session, user: str | None, client_id: str | None, inter
     session.reach = replace(session.reach, client_id=CLIENT_ID)
     async with session.cluster() as cluster:
         found, gaps = await list_clients(cluster, interval)
-    rows = [row for row in found if user in (None, row["user"]) and client_id in (None, row["client_id"])]
+    user = user and user.removeprefix("User:")
+    rows = [row for row in found if _matches(row, "user", user) and _matches(row, "client_id", client_id)]
     connection = connection_words()
     for row in rows:
         words = row["quota_words"]
@@ -81,6 +94,8 @@ async def list_(session: Session, user: str | None, client_id: str | None, inter
     session.show(CLIENTS, rows, beside={"gaps": gaps})
     if not session.json:
         click.echo(f"open connections only, measured for {interval} s", err=True)
+        if found and not rows:
+            click.echo("no client has exactly that name; omit --user and --client-id to see all", err=True)
     if rows and session.is_for_people:
         if rows[0]["quota_command"]:
             click.echo(f"to limit the first client: {rows[0]['quota_command']}")
@@ -90,3 +105,11 @@ async def list_(session: Session, user: str | None, client_id: str | None, inter
             click.echo("--user and --client-id choose another client")
     if gaps:
         raise Failure("\n".join(map(printable, gaps)))
+
+
+def _matches(row: Row, key: str, wanted: str | None) -> bool:
+    """Tell whether the row has this name, or may have it and shows only its beginning."""
+    name = row[key]
+    if wanted in (None, name):
+        return True
+    return bool(wanted and name and row["is_shortened"] and name == wanted[: len(name) - 1] + "…")

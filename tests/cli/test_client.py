@@ -112,6 +112,15 @@ def test_a_terminal_gets_names_as_text_and_the_command_for_the_first_row(broker,
     assert (True, False, False) == ("\\x1b[2Jbusy" in shown, "\x1b[2J" in shown, "other" in shown)
 
 
+def test_a_client_is_found_by_its_principal_and_its_long_id_and_a_miss_says_so(cli, broker):
+    with sending(broker, dict.fromkeys(["y" * 300, "app"], MetadataRequest(topics=[]))):
+        found = cli(*LIST, "-o", "json", "--user", "User:ANONYMOUS", "--client-id", "y" * 300)
+        missed = cli(*LIST, "--client-id", "ap")
+
+    assert ["y" * 256 + "…"] == [row["client_id"] for row in found.json["clients"]]
+    assert ("", True) == (missed.out, "no client has exactly that name" in missed.err)
+
+
 def test_every_byte_of_large_fetches_is_counted_however_it_is_sent(broker):
     topic = broker.create_topic("large", config={"segment.bytes": 4 << 20})
     with RawClient(address_of(broker.bootstrap_servers)) as client:
