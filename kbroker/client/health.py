@@ -355,6 +355,8 @@ class Health:
             return "the voters would have no majority"
         if partitions:
             return f"{some(partitions)} would refuse writes"
+        if self._survey.quorum.is_denied:
+            return "the voters and disks cannot be checked without DESCRIBE on the cluster"
         return None
 
 

@@ -65,6 +65,7 @@ class Quorum(NamedTuple):
     leader: int | None = None
     voters: frozenset[int] | None = None
     are_brokers: bool = False  # as in kbroker. Kafka's voters may be controllers without a broker.
+    is_denied: bool = False  # the user may not describe the cluster
 
 
 class MinInSync(NamedTuple):
@@ -158,6 +159,8 @@ async def _quorum(cluster: Cluster) -> Quorum:
         if not connection.offers(DescribeQuorumRequest):
             return Quorum()
         answer = await connection.ask(DescribeQuorumRequest(topics=[log]))
+        if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            return Quorum(is_denied=True)
         part = next((part for topic in answer.topics for part in topic.partitions), None)
         if part is None or part.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
             return Quorum()

@@ -9,6 +9,7 @@ from kbroker.client import cluster as client
 from kbroker.testing import Broker, Cluster
 from tests.cli.conftest import LIMIT_S, on_terminal, status_when
 from tests.support import inside
+from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.long import long_except
 
 pytestmark = pytest.mark.slow
@@ -183,3 +184,17 @@ def test_consume_prints_the_other_partitions_and_reads_a_missing_one_when_it_ret
         assert (0, [b"0\n", b"1\n", b"2\n"]) == (reading.returncode, sorted([*first, rest]))
         assert b"waiting for single-" in warnings
         assert b"is read from offset 0" in warnings
+
+
+def test_no_broker_may_stop_for_a_user_who_cannot_see_the_voters(cli, monkeypatch):
+    monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
+    options = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "kbroker.sasl.users": f"anne={PASSWORD}",
+    }
+    with inside.Broker(config=AUTHORIZER | options) as guarded:
+        login = ("-b", guarded.bootstrap_servers, "--sasl-mechanism", "PLAIN", "--sasl-user", "anne")
+        [shown] = cli("cluster", "status", "-o", "json", *login).json["brokers"]
+
+    assert (False, True) == (shown["may_stop"], "DESCRIBE on the cluster" in shown["reason"])
