@@ -122,7 +122,9 @@ class SaturatedDisk(NamedTuple):
 
 def _saturated_disk(broker: int, found: Saturation) -> SaturatedDisk:
     waiting = [counted(found.producers, "producer connection")] if found.producers else []
-    waiting += [f"the records from leader {each}" for each in found.leaders]
+    if found.leaders:
+        noun = "leaders" if found.leaders[1:] else "leader"
+        waiting.append(f"the records from {noun} {', '.join(map(str, found.leaders))}")
     parts = [f"it holds back {' and '.join(waiting) or 'records'}"]
     parts += [f"producers are slowed until broker {each} has caught up" for each in found.slowed_for]
     hint = (

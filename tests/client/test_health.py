@@ -8,7 +8,7 @@ from kbroker.client.health import Health
 from kbroker.client.survey import Member, MinInSync, Quorum, Survey
 from kbroker.protocol.messages.cluster import OngoingPartitionReassignment
 from kbroker.protocol.messages.metadata import MetadataResponsePartition, MetadataResponseTopic
-from kbroker.protocol.messages.own import Refusal
+from kbroker.protocol.messages.own import Refusal, Saturation
 
 MAJORITY, ALL_THREE = MinInSync(2), MinInSync(3, is_set=True)
 
@@ -78,3 +78,9 @@ def test_doctor_warns_of_a_healthy_topic_that_can_lose_no_broker():
 
     assert "t will refuse writes as soon as one broker stops" == warning.detail
     assert [] == health([0, 1, 2], [0, 1, 2]).fragile_topics
+
+
+def test_a_saturated_disk_names_its_waiting_leaders_in_one_list():
+    [disk] = health([0], [0], saturations={0: Saturation(producers=2, leaders=[1, 2])}).saturated_disks
+
+    assert disk.reason.startswith("it holds back 2 producer connections and the records from leaders 1, 2: ")
