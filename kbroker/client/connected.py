@@ -143,6 +143,8 @@ def _proposal(
     limits = _half_of(usages)
     if throttled_share >= HELD_BACK_SHARE or (throttled_share and not limits):
         return [], "a quota already holds this client back: find it with `kbroker quota list`, and lower it"
+    if client.has_byte_limit and not limits:
+        return [], "this client is idle and already has a quota, which `kbroker quota list` shows"
     words, notes = [], []
     if limits and all(map(_is_light, usages)):
         notes.append("this client causes almost no load now, so raise the limit to what it needs when busy")

@@ -41,6 +41,7 @@ def test_the_proposal_halves_what_all_addresses_send_to_the_busiest_broker():
         ({"sent_bytes": 1e6, "request_percentage": 0.5}, "request_percentage=0.25"),
         ({}, "producer_byte_rate=1MiB consumer_byte_rate=1MiB"),
         ({"throttled_share": 1.0}, ""),
+        ({"has_byte_limit": True}, ""),  # 1 MiB might raise it
     ],
 )
 def test_the_proposal_limits_what_the_client_uses(usage, limits):

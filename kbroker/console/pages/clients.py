@@ -19,9 +19,8 @@ NUMBERS = (
     "requests_per_second",
     "throttled_percent",
 )
-KEYS: Keys = {"load": lambda _: 0} | {
-    key: itemgetter(key) for key in NAMES + NUMBERS
-}  # rows come sorted by load
+# Rows come sorted by load.
+KEYS: Keys = {"load": lambda _: 0} | {key: itemgetter(key) for key in NAMES + NUMBERS}
 
 
 async def list_all(page: Page) -> Response:

@@ -461,6 +461,7 @@ class ConnectedClient(Struct):
     version: str = string()
     address: str = string()
     connections: int = int32()
+    has_byte_limit: bool = boolean()  # a quota of its produced or fetched bytes applies
     throttled_share: float = float64()  # of the interval, for the connection with the most
     requests: float = float64()  # per second, like all that follow
     received_bytes: float = float64()

@@ -98,7 +98,7 @@ def _clients(
         names = _names(services, connection)
         client = clients.get(key := tuple(names.values()))
         if client is None:
-            client = clients[key] = ConnectedClient(**names)
+            client = clients[key] = ConnectedClient(**names, has_byte_limit=_has_byte_limit(services, peer))
         client.connections += 1
         client.throttled_share = max(client.throttled_share, throttled / seconds)
         if any(totals):
@@ -119,6 +119,11 @@ def _names(services: Services, connection: Connection) -> dict[str, Any]:
         "version": peer.software[1],
         "address": peer.ip,
     }
+
+
+def _has_byte_limit(services: Services, peer: Caller) -> bool:
+    names = peer.principal.partition(":")[2], peer.client_id or ""
+    return any(services.quotas.limit_of(key, *names) is not None for key in (PRODUCE, FETCH))
 
 
 def _add_rates(services: Services, client: ConnectedClient, peer: Caller, rates: list[float]) -> None:

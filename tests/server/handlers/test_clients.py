@@ -99,6 +99,16 @@ def test_the_asking_clients_other_connections_are_listed_only_if_they_are_busy(s
     assert [1] == [each.connections for each in scene.end(asking).clients]
 
 
+def test_an_idle_client_tells_whether_a_quota_limits_its_bytes(scene):
+    scene.house.quotas.load({(("client-id", "limited"),): {"consumer_byte_rate": 10.0}})
+    scene.connect("limited")
+    scene.connect("free")
+
+    found = scene.end(scene.begin()).clients
+
+    assert {"limited": True, "free": False} == {each.client_id: each.has_byte_limit for each in found}
+
+
 def test_only_the_throttling_within_the_interval_counts_and_a_burst_counts_as_the_limit(scene):
     scene.house.quotas.load({(("client-id", "bursting"),): {"producer_byte_rate": 10.0}})
     clock, throttled = scene.house.clock, scene.house.quotas.throttled
