@@ -118,6 +118,7 @@ def partition_views(stage: Stage) -> None:
         ),
         own.DescribeSegmentsRequest(topic=name),
         own.DescribeTiersRequest(topics=None),
+        own.ReuseOffsetsRequest(validate_only=True),
         cluster.AlterReplicaLogDirsRequest(
             dirs=[cluster.AlterReplicaLogDir(path=str(stage.broker.data), topics=[moved])]
         ),
