@@ -331,8 +331,11 @@ class PartitionLog(WrittenLog):
         try:
             segment.append(last, size, timestamp)
             self.end = last + 1
-            if batch.producer_id >= 0 and self.derived.note_batch(batch, base):
-                self._save_transactions()
+            if batch.producer_id >= 0:
+                self.derived.note_batch(batch, base)
+                transactions = self.derived.transactions
+                if transactions is not None and batch.is_control and transactions.is_save_due:
+                    self._save_transactions_early(transactions)
             self.writer.append(batch, segment, self.end)
         except OSError as error:
             raise self.take_back(error) from error
@@ -887,6 +890,14 @@ class PartitionLog(WrittenLog):
         files = self.derived.save_transactions(self.end, flushed=self.flushed)
         if files:
             self.unsynced.add_files(files)
+
+    def _save_transactions_early(self, transactions: Transactions) -> None:
+        """Save the aborted transactions only to free their memory. An error is left to the next checkpoint or roll."""
+        try:
+            self._save_transactions()
+        except OSError as error:
+            transactions.put_off_save(self.end)
+            logger.warning("aborted transactions not saved yet", partition=str(self.tp), error=str(error))
 
     # -- a clean stop
 

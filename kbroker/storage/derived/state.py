@@ -131,11 +131,8 @@ class DerivedState:
             epochs.assign(epoch, base)
         self.last_epoch = epoch
 
-    def note_batch(self, batch: RecordBatch, base: int) -> bool:
-        """Take note of a batch with a producer id that was appended at offset `base`. The producers are loaded.
-
-        True: `save_transactions` is due.
-        """
+    def note_batch(self, batch: RecordBatch, base: int) -> None:
+        """Take note of a batch with a producer id that was appended at offset `base`. The producers are loaded."""
         assert self._producers is not None
         took_batch(self._producers, batch, base)
         if batch.attributes & TRANSACTIONAL:
@@ -144,8 +141,7 @@ class DerivedState:
                 from kbroker.storage.derived.transactions import Transactions
 
                 transactions = self.transactions = Transactions(saved_to=base)  # no file speaks of any
-            return transactions.note_batch(batch, base)
-        return False
+            transactions.note_batch(batch, base)
 
     def write_begins(self) -> None:
         """Take note that a thread writes all batches so far."""

@@ -190,7 +190,7 @@ class TransactionFiles:
 
     def save(self, transactions: Transactions) -> list[File]:
         """Bring the `.txnindex` files up to date. Returns those that were written, and are not synced."""
-        written, names_new = [], False
+        written = []
         saved_to, index, disk = transactions.saved_to, transactions.recent, self._disk
         paged = {page.base: page.checksum for page in transactions.pages}  # of each segment's last page
         for number, segment in enumerate(self._segments.all):
@@ -203,7 +203,8 @@ class TransactionFiles:
             more = index.between(max(segment.base, saved_to), end)
             exists = disk.exists(path)
             if more or exists:
-                names_new |= not exists
+                if not exists:
+                    transactions.name_made()
                 file = disk.open(path, create=True)
                 try:
                     if file.size > there:  # entries of markers that are gone, or a part of one
@@ -215,9 +216,10 @@ class TransactionFiles:
                 written.append(file)
         had_checksums = disk.exists(f"{self._folder.path}/{ABORTED_CHECKSUMS}")
         if paged or index or had_checksums:
-            names_new |= not had_checksums
+            if not had_checksums:
+                transactions.name_made()
             written.append(self._save_checksums(paged, index))
-        transactions.index_saved(self._end, names_new=names_new)
+        transactions.index_saved(self._end)
         return written
 
     def _read(self, base: int) -> Work[Pages | None]:

@@ -41,7 +41,17 @@ class Transactions:
     reaches.
     """
 
-    __slots__ = ("_ended", "first_undecided", "names_new", "open", "pages", "recent", "saved_to", "unsaved")
+    __slots__ = (
+        "_ended",
+        "_save_failed_at",
+        "first_undecided",
+        "names_new",
+        "open",
+        "pages",
+        "recent",
+        "saved_to",
+        "unsaved",
+    )
 
     def __init__(self, begun: Mapping[int, int] | None = None, *, saved_to: int = 0) -> None:
         # producer -> offset of the first record; the oldest first, which is asked for again and again
@@ -55,6 +65,7 @@ class Transactions:
         # have some that are gone.
         self.saved_to = saved_to
         self.unsaved = False
+        self._save_failed_at = 0  # the log's end when an early save last failed
         self.names_new = False  # a file was made whose name may not be on the disk
         self.first_undecided = OFFSET_MAX
         self._look()
@@ -73,15 +84,13 @@ class Transactions:
 
     # -- what the log takes
 
-    def note_batch(self, batch: RecordBatch, base: int) -> bool:
-        """Take note of a transactional batch that was appended at offset `base`. True: the index should be saved now."""
+    def note_batch(self, batch: RecordBatch, base: int) -> None:
+        """Take note of a transactional batch that was appended at offset `base`."""
         if not batch.attributes & CONTROL:
             self.began(batch.producer_id, base)
-            return False
+            return
         marker = marker_in(batch.view)
-        aborted = marker is not None and marker.kind == ABORT
-        self.ended(batch.producer_id, base, aborted=aborted)
-        return aborted and self.recent.count_from(self.saved_to) >= aborted_pages.UNSAVED_ENTRIES_MAX
+        self.ended(batch.producer_id, base, aborted=marker is not None and marker.kind == ABORT)
 
     def began(self, producer_id: int, offset: int) -> None:
         """Take note of a producer's transactional records at `offset`: they open a transaction if none is open."""
@@ -106,10 +115,23 @@ class Transactions:
         self.pages, self.recent = pages, recent
         self.saved_to, self.unsaved = saved_to, unsaved
 
-    def index_saved(self, end: int, *, names_new: bool) -> None:
-        """Take note that the files are written up to offset `end`. `names_new`: a file was made."""
+    @property
+    def is_save_due(self) -> bool:
+        """Whether so many entries are new that the index should be saved before the next checkpoint."""
+        since = max(self.saved_to, self._save_failed_at)
+        return self.recent.count_from(since) >= aborted_pages.UNSAVED_ENTRIES_MAX
+
+    def put_off_save(self, end: int) -> None:
+        """Count the entries for `is_save_due` anew from offset `end`, since a save has failed there."""
+        self._save_failed_at = end
+
+    def name_made(self) -> None:
+        """Take note that a file is about to be made. Its name must be synced, even if this save fails."""
+        self.names_new = True
+
+    def index_saved(self, end: int) -> None:
+        """Take note that the files are written up to offset `end`."""
         self.saved_to, self.unsaved = end, False
-        self.names_new |= names_new
 
     def free_saved(self, segments: list[Segment], flushed: int) -> None:
         """Turn the older entries in memory into pages, as far as they are saved and their markers are flushed."""
@@ -184,6 +206,7 @@ class Transactions:
         self.unsaved |= self.recent.truncate(end) or count < len(self.pages)
         self.pages = self.pages[:count]
         self.saved_to = min(self.saved_to, end)
+        self._save_failed_at = min(self._save_failed_at, end)
 
     def reopen(self, begun: Mapping[int, int]) -> None:
         """Replace the open transactions (producer id -> first offset)."""

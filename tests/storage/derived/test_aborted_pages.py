@@ -108,6 +108,38 @@ def test_a_log_keeps_few_entries_of_its_active_segment_in_memory_before_any_chec
     assert (markers, 0) == (life.markers(), len(life.log.transactions.recent))
 
 
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOSPC])
+@pytest.mark.parametrize("name", [".txnindex", "aborted-checksums"])
+def test_an_early_save_that_fails_fails_no_append_and_waits_for_as_many_aborts_again(name, code):
+    with tiny_pages(5):
+        life, failed = Life(), []
+        life.disk.fail = lambda what, path: (failed.append(path) or code) if path.endswith(name) else None
+        markers = life.abort(14)
+        assert (2, markers, False) == (len(failed), life.markers(), life.log.health.refusing)
+
+        life.disk.fail = None
+        markers += life.abort(1)
+        assert 1 == len(life.log.transactions.recent)
+        life.restart(clean=False)
+        assert markers == life.markers()
+
+
+def test_the_names_of_files_that_a_failed_save_has_made_are_synced_by_the_next_checkpoint():
+    with tiny_pages(5):
+        life = Life()
+        life.writer.plain()
+        life.checkpoint()
+        life.disk.fail = lambda what, path: (
+            errno.ENOSPC if what in ("append", "write") and path.endswith("aborted-checksums") else None
+        )
+        life.abort(5)
+        life.disk.fail = None
+
+        life.checkpoint()
+
+    assert life.index_files().items() <= life.disk.synced_files(FOLDER).items()
+
+
 def test_a_log_with_few_aborts_reads_no_file_for_them():
     life = Life()
     markers = life.abort(5)
