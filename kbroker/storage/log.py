@@ -522,8 +522,11 @@ class PartitionLog(WrittenLog):
 
     def _refuse(self) -> None:
         if self.broken is not None:
-            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} is stopped: {self.broken!r}")
+            raise self._stopped()
         self.health.check_writable()
+
+    def _stopped(self) -> KafkaError:
+        return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} is stopped: {self.broken!r}")
 
     def flushed_to(self, end: int, cut_synced: bool) -> bool:
         """Take note of a flush that went well. Return whether more is readable."""
@@ -1045,6 +1048,10 @@ class PartitionLog(WrittenLog):
         except OSError as error:
             if self.deleted:  # a report would blame a new topic of this name
                 raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{self.tp} was deleted") from error
+            if (
+                self.broken is not None
+            ):  # a change that failed half-way may have moved the file, which is no damage
+                raise self._stopped() from error
             raise self.unreadable(error) from error
 
     def unreadable(self, error: OSError) -> KafkaError:

@@ -11,7 +11,7 @@ new one, or a `.log.swap` that says what to complete (`recovery`):
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Protocol
 
 from kbroker.cooperative import Job, Steps, in_thread, sleep
@@ -187,14 +187,26 @@ class Installation:
         fresh = Segment(disk, self._folder.path, cleaned.base, cleaned.size, self._log.config)
         fresh.put_at(path + SWAP, old[-1].created_ms)
         self._fresh, self._old = fresh, old
-        for segment in old:
-            self._gone += segment.mark_deleted(self._folder.context.health.reserve)
         stem = path.removesuffix(".log")
-        for suffix in (".index", ".timeindex", *([ABORTED] if cleaned.aborted else [])):
-            disk.rename(f"{stem}{suffix}{CLEANED}", stem + suffix)
+        try:
+            for segment in old:
+                self._gone += segment.mark_deleted(self._folder.context.health.reserve)
+            for suffix in (".index", ".timeindex", *([ABORTED] if cleaned.aborted else [])):
+                disk.rename(f"{stem}{suffix}{CLEANED}", stem + suffix)
+        except OSError:
+            self._rename_aborted_back()
+            raise
         self._segments.replace(old, fresh)
         self._log.derived.compacted(cleaned.base, self._segments.base_after(fresh), cleaned.aborted)
         return fresh
+
+    def _rename_aborted_back(self) -> None:
+        """Give the old `.txnindex` files their names again: their segments are still served, and pages are read by name."""
+        for path in (each.paths[3] for each in self._old):
+            for gone in self._gone:
+                if gone.startswith(path):
+                    with suppress(OSError):  # reads that need the file fail until the next start
+                        self._folder.context.disk.rename(gone, path)
 
     def _remove_old(self) -> None:
         if self._gone:

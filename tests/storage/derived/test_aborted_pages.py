@@ -16,7 +16,7 @@ from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.storage.derived import aborted_pages, transaction_files
 from kbroker.storage.files.text_files import replace_file
 from kbroker.storage.segments.scan import NotCached
-from tests.support.compacting import batches, compact, job
+from tests.support.compacting import batches, compact, job, made
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config
 from tests.support.transactions import Writer, all_aborted, shown, stable_end, tiny_pages, told_by
@@ -254,6 +254,31 @@ def test_compaction_ends_at_a_damaged_index(tiny):
 
     with pytest.raises(OSError, match="has changed"):
         life.compact()
+
+
+@pytest.mark.parametrize("renames_back", [True, False])
+def test_a_swap_that_fails_half_way_is_no_damage(tiny, renames_back):
+    life = Life(cleanup_policy=("compact",))
+    markers = life.abort(6)
+    life.log.roll()
+    life.checkpoint()
+    life.log.health.repair_with(lambda tp: True)
+    (cleaned,) = made(life.broker, life.log)
+    failing = (".timeindex",) if renames_back else (".timeindex", ".txnindex")
+    life.disk.fail = lambda what, path: errno.ENOSPC if what == "rename" and path.endswith(failing) else None
+
+    life.log.swap(cleaned, life.log.truncations, lambda replaced: None)
+    life.broker.settle()
+
+    assert life.log.broken is not None
+    if renames_back:
+        assert markers == life.markers()
+    else:
+        with pytest.raises(KafkaError, match="is stopped"):
+            life.markers()
+    assert not life.log.health.damaged
+    life.restart(clean=False)
+    assert markers == life.markers()
 
 
 def test_a_lookup_works_again_after_a_read_error(tiny, monkeypatch):
