@@ -7,6 +7,7 @@ topics never needs it.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 from functools import partial
 from heapq import nlargest
@@ -274,12 +275,13 @@ class Cleaner:
         if end is not None and partition.gone is None:
             self._directory.checkpoints.compacted.move(partition.tp, end)
         if error is not None and cleaning.wanted:
-            self._note_failure(partition, error)
+            self._note_failure(cleaning, error)
         self._start_rounds()
 
-    def _note_failure(self, partition: Partition, error: BaseException) -> None:
+    def _note_failure(self, cleaning: _Cleaning, error: BaseException) -> None:
         from kbroker.storage.compaction.cleaner import Stopped, Uncleanable
 
+        partition = cleaning.partition
         if isinstance(error, Stopped):  # it was not wanted at a check, and is again
             return
         if isinstance(error, Uncleanable):
@@ -287,6 +289,13 @@ class Cleaner:
             logger.error("log cannot be compacted", partition=str(partition.tp), why=str(error))
             if self._partitions.replicator is not None:
                 self._partitions.replicator.check(partition)
+        elif (
+            isinstance(error, OSError) and error.errno == errno.EBADMSG
+        ):  # as of a page of aborted transactions
+            if cleaning.is_outdated:
+                logger.info("log not compacted: it has changed meanwhile", partition=str(partition.tp))
+            else:
+                partition.log.unreadable(error)
         elif isinstance(error, OSError):
             logger.warning("log not compacted, later again", partition=str(partition.tp), error=str(error))
         else:
@@ -320,6 +329,7 @@ class _Cleaning:
         self._waited_seconds = 0.0
         self._round_ended = ended
         self._truncations = partition.log.truncations
+        self._log_start = partition.log.start
         self._end: int | None = None  # the log is clean up to here, once the round is complete
 
     def start(self) -> None:
@@ -335,6 +345,12 @@ class _Cleaning:
             and partition.config.compacted
             and self._tombstone_limit(partition) >= self.job.tombstones_below
         )
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the log itself may have changed or removed files that the round reads."""
+        log = self.partition.log
+        return log.truncations != self._truncations or log.start != self._log_start or log.broken is not None
 
     def stop(self) -> None:
         """End the round after its current step."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 
 import pytest
 
@@ -15,6 +16,7 @@ from kbroker.replication.partition import COMMITTED, Partition
 from kbroker.storage.checkpoints.compacted_offsets import CompactedOffsets
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import region_bytes
+from tests.support.transactions import Writer, tiny_pages
 
 BACKOFF_MS = 1000
 MIB = 1 << 20
@@ -552,3 +554,57 @@ def test_a_check_of_very_many_compacted_logs_takes_several_turns(hosted):
         hosted.broker.settle()
 
     assert last.log.segments[-1].base == compacted_to(hosted)
+
+
+@pytest.fixture
+def with_aborts(hosted):
+    """A dirty partition whose first and last segment have pages of aborted transactions."""
+    with tiny_pages():
+        hosted.create("orders", configs=COMPACTED)
+        partition = hosted.get("orders")
+        writer = Writer(partition.log, partition.leader_epoch)
+        writer.send(1)
+        writer.abort(1)
+        fill(hosted, partition, 2)
+        writer.send(1)
+        writer.abort(1)
+        hosted.broker.settle()
+        saved(hosted)
+        yield partition
+
+
+def test_a_damaged_page_of_aborted_transactions_that_a_round_meets_is_reported(hosted, with_aborts):
+    log = with_aborts.log
+    log.health.repair_with(lambda tp: True)
+    hosted.disk.remove(log.segments[0].paths[3])
+    cleaner(hosted)
+
+    look(hosted)
+
+    assert (True, None) == (log.health.is_damaged(log.tp), compacted_to(hosted))
+
+
+def test_a_page_that_a_truncation_takes_from_a_round_is_no_damage(hosted, with_aborts, monkeypatch, caplog):
+    caplog.set_level(logging.INFO)
+    log, new_round = with_aborts.log, Cleaner._new_round
+
+    def truncate_after_the_choice(self, job):
+        made = new_round(self, job)
+        go_on = made.next
+
+        def truncate_first():
+            log.truncate_to(1)
+            log.save()
+            return go_on()
+
+        made.next = truncate_first
+        return made
+
+    monkeypatch.setattr(Cleaner, "_new_round", truncate_after_the_choice)
+    cleaner(hosted)
+
+    look(hosted)
+
+    assert "it has changed meanwhile" in caplog.text
+    assert "is missing or has changed" not in caplog.text
+    assert not log.health.damaged
