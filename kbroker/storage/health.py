@@ -27,6 +27,7 @@ FREE_SHARE_AGAIN = 100  # or that fraction of a small disk more than when the wr
 FREE_SHARE_ENOUGH = 8  # up to this fraction
 FREE_INODES_AGAIN = 16  # a roll makes four files, and the reserve takes its spare files back
 CHECK_S = 1.0  # how often a directory that refuses writes is checked
+READ_SHORTAGE_LINE_S = 60.0  # between two log lines about reads that lack descriptors or memory
 
 RESERVE_FILE = "disk.reserve"
 SPARE_FILES = 8  # the deletion of a topic replaces up to four checkpoints
@@ -42,6 +43,7 @@ class DirectoryHealth:
         "_disk",
         "_free_when_full",
         "_is_out_of_inodes",
+        "_next_shortage_line",
         "_on_failure",
         "_path",
         "_repair",
@@ -70,6 +72,7 @@ class DirectoryHealth:
         self._shortage: str | None = None  # the error, when something other than space ran out
         self._damaged: set[TopicPartition] = set()  # logs with damage in the log lines
         self._unreadable: set[TopicPartition] = set()  # logs with a read error in the log lines
+        self._next_shortage_line = 0.0  # from this time on, a read that lacks something is logged
         self._on_failure: Callable[[DiskFailed], None] | None = None
         self._repair: Callable[[TopicPartition], bool] = lambda tp: False
 
@@ -196,7 +199,11 @@ class DirectoryHealth:
         Other segments can mostly still be read. A removal that no replica can repair fails the directory: the next
         start finds out what is left, and readers learn where the log begins.
         """
-        if (removed or error.errno in OF_DAMAGE) and self._repair(tp):
+        if error.errno in SCARCE:  # it passes, and says nothing of the log
+            if (now := self._clock.monotonic()) >= self._next_shortage_line:
+                self._next_shortage_line = now + READ_SHORTAGE_LINE_S
+                logger.error("log cannot be read now", partition=str(tp), error=str(error))
+        elif (removed or error.errno in OF_DAMAGE) and self._repair(tp):
             self.damage_found(tp, 0, str(error))
         elif removed:
             self.file_removed(error.filename)

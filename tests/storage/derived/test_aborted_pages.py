@@ -281,7 +281,7 @@ def test_a_swap_that_fails_half_way_is_no_damage(tiny, renames_back):
     assert markers == life.markers()
 
 
-def test_a_lookup_works_again_after_a_read_error(tiny, monkeypatch):
+def test_a_lookup_that_lacks_a_descriptor_is_logged_once_and_is_no_damage(tiny, monkeypatch, caplog):
     life = Life()
     markers = life.abort(6)
 
@@ -290,10 +290,12 @@ def test_a_lookup_works_again_after_a_read_error(tiny, monkeypatch):
 
     with monkeypatch.context() as patches:
         patches.setattr(life.disk, "open", no_descriptor)
-        with pytest.raises(KafkaError, match="too many open files"):
-            life.markers()
+        for _ in range(3):
+            with pytest.raises(KafkaError, match="too many open files"):
+                life.markers()
 
-    assert markers == life.markers()
+    assert (markers, set()) == (life.markers(), life.log.health.damaged)
+    assert 1 == caplog.text.count("log cannot be read now")
 
 
 CHANGES = {
