@@ -114,15 +114,21 @@ class TransactionFiles:
         ]
 
     def _save_checksums(self, paged: dict[int, Checksum], recent: AbortedIndex) -> File:
-        """Write the checksums in place: a torn file only makes the next start read some segments."""
+        """Write the checksums over the old ones, which stay for the segments that have not changed.
+
+        A mix of old and new bytes, or an old end, only makes the next start read the segments whose checksums differ.
+        """
         checksums = dict(paged)
         for at, each in enumerate(self._segments.all):
             if more := recent.between(each.base, self._end_of(at)):
                 checksums[each.base] = paged.get(each.base, Checksum()).plus(more)
+        content = b"".join(_CHECKSUM.pack(base, each.value) for base, each in checksums.items())
         file = self._disk.open(f"{self._folder.path}/{ABORTED_CHECKSUMS}", create=True)
         try:
-            file.truncate(0)
-            file.append([b"".join(_CHECKSUM.pack(base, each.value) for base, each in checksums.items())])
+            if content:
+                file.write_at([content], 0)
+            if file.size > len(content):
+                file.truncate(len(content))
         finally:
             file.close()
         return file

@@ -17,7 +17,7 @@ from kbroker.storage.derived import aborted_pages, transaction_files
 from kbroker.storage.files.text_files import replace_file
 from kbroker.storage.segments.scan import NotCached
 from tests.support.compacting import batches, compact, job, made
-from tests.support.memory_disk import MemoryDisk
+from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config
 from tests.support.transactions import Writer, all_aborted, shown, stable_end, tiny_pages, told_by
 
@@ -177,6 +177,54 @@ def test_saving_reads_no_page_and_the_next_start_no_segment(tiny, monkeypatch):
         markers += life.abort(9)
         life.checkpoint()
     monkeypatch.setattr(transaction_files.TransactionFiles, "_walk", None)
+    life.restart()
+
+    assert markers == life.markers()
+
+
+def test_a_kill_before_the_checksums_are_written_leaves_the_old_ones(monkeypatch):
+    life = Life(segment_bytes=1000)
+    markers = life.abort(15)
+    life.checkpoint()
+    markers += life.abort(1)
+    old, open_file = life.index_files()["aborted-checksums"], life.disk.open
+
+    def kill(*_):
+        raise Crashed
+
+    def open_to_kill(path, **options):
+        file = open_file(path, **options)
+        if path.endswith("aborted-checksums"):
+            file.append = file.write_at = kill
+        return file
+
+    with monkeypatch.context() as patches:
+        patches.setattr(life.disk, "open", open_to_kill)
+        with pytest.raises(Crashed):
+            life.log.save()
+    life.disk.kill()
+
+    assert old == life.disk.read(f"{FOLDER}/aborted-checksums")
+    life.open()
+    assert markers == life.markers()
+
+
+@pytest.mark.parametrize("written", [0, 7, 12, 22, 36])
+def test_checksums_that_were_overwritten_in_part_lose_no_entry(written):
+    life = Life(segment_bytes=1000)
+    life.abort(19)
+    life.checkpoint()
+    old = life.index_files()["aborted-checksums"]
+    life.delete_segments_below(life.log.segments[1].base)
+    life.abort(1)
+    markers = life.markers()
+    life.restart()
+    new = life.index_files()["aborted-checksums"]
+    assert (48, 36) == (len(old), len(new))
+    replace_file(life.disk, f"{FOLDER}/aborted-checksums", new[:written] + old[written:], fsync=True)
+    life.disk.remove(life.log.segments[1].paths[3])
+    life.disk.sync_dir(FOLDER)
+
     life.restart()
 
     assert markers == life.markers()
