@@ -14,9 +14,10 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import features, restored_state
 from kbroker.config import Settings
 from kbroker.config.bucket_url import parse_bucket_url
-from kbroker.errors import StartError
+from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.node.restore.own_bucket import objection
 from kbroker.protocol.markers import ABORT, COMMIT
+from kbroker.storage.log import PartitionLog
 from kbroker.testing import Broker
 from tests.faults.clusters import contents
 from tests.support import inside
@@ -326,6 +327,25 @@ def test_records_whose_abort_marker_is_lost_are_committed_by_no_later_marker(bac
         assert [0, 2, 3, 6, 8] == offsets(broker)
 
     assert [{"partition": "t-0", "offsets": "4-5", "transactions_aborted_in": "2-10"}] == named_losses(caplog)
+
+
+def test_a_restore_names_its_losses_though_the_aborted_transactions_cannot_be_read(
+    backup, monkeypatch, caplog
+):
+    entry = backup.entry(in_transaction(0, 1), marker_at(1, 1, ABORT), batch_at(2))
+    backup.point(entry)
+    backup.bucket.delete([entry.extents[1].name])
+
+    def unreadable(*_, **__):
+        raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, "too many open files")
+
+    monkeypatch.setattr(PartitionLog, "aborted_within", unreadable)
+    with inside.Broker(kbroker_restore_url=backup.url, kbroker_restore_partial_enable=True) as broker:
+        assert [0, 2] == offsets(broker)
+
+    assert [{"partition": "t-0", "offsets": "1-1", "transactions_aborted_in": "unknown"}] == named_losses(
+        caplog
+    )
 
 
 @pytest.mark.parametrize("at", [20, -1], ids=["summary", "entries"])

@@ -92,7 +92,7 @@ def last_marker(
 
 
 def gaps_of(log: PartitionLog, losses: Sequence[Loss]) -> list[Gap]:
-    """Return what a filled log lacks."""
+    """Return what a filled log lacks. KafkaError if its aborted transactions cannot be read."""
     gaps = []
     for base, end in joined(each[2:] for each in losses):
         across = log.aborted_within(base, base)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 from uuid import UUID
@@ -27,6 +27,7 @@ from kbroker.node import startup, waiting
 from kbroker.observe import logs
 from kbroker.server.services import Services
 from kbroker.sizes import size_text
+from kbroker.storage.log import PartitionLog
 
 logger = logs.get_logger("backup")
 
@@ -86,10 +87,10 @@ class Filler:
     def name_losses(self) -> None:
         """Log all offsets that this broker's logs lack."""
         for key, filling in self._fillings.items():
-            for gap in losses.gaps_of(filling.log, self._state.losses_of(*key)):
-                fields = {"partition": str(filling.log.tp), "offsets": losses.offsets_text(gap.base, gap.end)}
-                if gap.aborted_end:
-                    fields["transactions_aborted_in"] = losses.offsets_text(gap.aborted_base, gap.aborted_end)
+            for offsets, aborted_in in _gap_texts(filling.log, self._state.losses_of(*key)):
+                fields = {"partition": str(filling.log.tp), "offsets": offsets}
+                if aborted_in:
+                    fields["transactions_aborted_in"] = aborted_in
                 if filling.log.tp.topic == GROUPS_TOPIC:
                     fields["cure"] = (
                         "groups may have older offsets or none: check them before their consumers start"
@@ -231,3 +232,16 @@ class Filler:
     async def _until_saved(self) -> None:
         directory = self._directory
         await waiting.until(self._clock, lambda: directory.idle or directory.health.failed is not None)
+
+
+def _gap_texts(log: PartitionLog, noted: Sequence[c.Loss]) -> list[tuple[str, str]]:
+    """Return the offsets of each gap, and those in which transactions were aborted for it, if any."""
+    text = losses.offsets_text
+    try:
+        gaps = losses.gaps_of(log, noted)
+    except KafkaError:  # the log has reported why, and the restore is complete all the same
+        return [(text(*each), "unknown") for each in losses.joined((each.base, each.end) for each in noted)]
+    return [
+        (text(gap.base, gap.end), text(gap.aborted_base, gap.aborted_end) if gap.aborted_end else "")
+        for gap in gaps
+    ]
