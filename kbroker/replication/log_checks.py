@@ -49,9 +49,11 @@ class LogChecks:
         self._jobs = JobGroup(queue)
         self._jobs.on_event(self._added, self._read_in_turns, lambda: RETRY_SECONDS if self._waiting else inf)
 
-    def read_all(self, partition: Partition, done: Callable[[], None]) -> LogCheck:
-        """Check a log from its start to its present end."""
-        return self._add(LogCheck(partition.log, 0), partition, done)
+    def read_all(
+        self, partition: Partition, done: Callable[[], None], *, with_aborted: bool = False
+    ) -> LogCheck:
+        """Check a log from its start to its present end; `with_aborted`, its pages of aborted transactions too."""
+        return self._add(LogCheck(partition.log, 0, with_aborted=with_aborted), partition, done)
 
     def read_from(self, partition: Partition, offset: int) -> None:
         """Check the batches around `offset` and behind it, unless the log is known to be damaged."""

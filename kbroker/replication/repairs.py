@@ -224,7 +224,7 @@ class Repairs:
             case.damaged_at_start = start
         if case.damaged_at_start == start:
             self._end_check(case)
-        elif self._is_whole(case):
+        elif self._is_whole(case, with_aborted=True):
             self._directory.health.forget(case.tp)
             case.damaged_at_start = None
             return True
@@ -248,11 +248,16 @@ class Repairs:
         self._context.counters.repaired()
         logger.info("replica repaired", partition=str(case.tp))
 
-    def _is_whole(self, case: _Case) -> bool:
-        """Have the whole log read, and tell whether that has ended without damage."""
+    def _is_whole(self, case: _Case, *, with_aborted: bool = False) -> bool:
+        """Have the whole log read, and tell whether that has ended without damage.
+
+        `with_aborted`: read its `.txnindex` files too. The source of a copy needs none, since only batches are fetched.
+        """
         if case.check is None:
             partition = self._context.replicas.hosted(*case.tp)
-            case.check = self._context.checks.read_all(partition, self._changed.set)
+            case.check = self._context.checks.read_all(
+                partition, self._changed.set, with_aborted=with_aborted
+            )
         return bool(case.check.whole)
 
     def _end_check(self, case: _Case) -> None:

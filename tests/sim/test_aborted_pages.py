@@ -2,10 +2,12 @@
 
 import pytest
 
+from kbroker.errors import KafkaError
+from tests.sim import damaged
 from tests.sim.backups import backed_up
 from tests.sim.tiered import TIERED, archive_of, partition_of
 from tests.sim.transactional import Scene
-from tests.support.transactions import Writer, tiny_pages
+from tests.support.transactions import Writer, all_aborted, tiny_pages
 
 SMALL = {"internal.segment.bytes": "600"}
 COMPACTED = SMALL | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
@@ -86,6 +88,27 @@ def test_a_leader_whose_index_vanishes_is_repaired_and_shows_no_aborted_record()
         assert leader.lines("log damaged")
         sim.run(10)
         assert expected == scene.committed(at=leader)
+
+
+@pytest.mark.slow
+def test_a_replica_whose_repair_waits_is_healed_only_once_its_damaged_index_is_deleted():
+    with backed_up(3, config=SMALL | {"min.insync.replicas": "3"}) as sim:
+        transact(Scene(sim), b"first")
+        leader, log = sim.leader_of("t"), partition_of(sim).log
+        bases = [each.base for each in log.segments]
+        leader.remove(damaged.segment(bases[2], "txnindex"))
+
+        async def read():
+            with pytest.raises(KafkaError, match="is missing"):
+                all_aborted(log)
+
+        sim.wait(leader.process.create_task(read()))
+        sim.until(lambda: leader.lines("repair waits"))
+
+        for start, is_damaged in (bases[1], True), (bases[3], False):
+            sim.wait(sim.client.delete_records("t", 0, start))
+            sim.run(3)
+            assert (start, is_damaged) == (log.start, bool(damaged.view(sim).condition))
 
 
 def test_nothing_is_sealed_while_the_index_is_missing():

@@ -15,6 +15,8 @@ from kbroker.storage.segments.region import base_offset_at
 from kbroker.storage.segments.scan import Damaged
 from kbroker.storage.segments.segment import Segment
 
+STEP_PAGES_MAX = 120  # of aborted transactions in one stretch: about STEP_BYTES_MAX
+
 
 class Place(NamedTuple):
     """A place in a log where a batch begins."""
@@ -29,9 +31,19 @@ class LogCheck:
 
     The caller has a thread `verify` the `stretch`, and passes the result to `go_on`. Damage is reported to the log.
     `hint` is a place in the first segment at which to begin; it may be wrong.
+    `with_aborted`: each segment's pages of aborted transactions are checked too.
     """
 
-    def __init__(self, log: PartitionLog, offset: int, size: float = inf, hint: Place | None = None) -> None:
+    def __init__(
+        self,
+        log: PartitionLog,
+        offset: int,
+        size: float = inf,
+        hint: Place | None = None,
+        *,
+        with_aborted: bool = False,
+    ) -> None:
+        self._with_aborted = with_aborted
         self.whole: bool | None = None  # None until the check has ended
         self.stretch: Stretch | None = None  # the next to verify
         self.place = Place(0, 0, 0)  # where that stretch begins
@@ -56,6 +68,11 @@ class LogCheck:
         while (offset := max(offset, log.start)) < min(goal, log.readable) and log.broken is None:
             segment, truncations = log.segments[segment_number(log, offset)], log.truncations
             first = Place(segment.base, 0, segment.base)
+            if self._with_aborted:
+                if not (yield from _check_pages(log, segment, first)):
+                    return False
+                if log.truncations != truncations or segment not in log.segments:
+                    continue
             if hint is not None and hint.base == segment.base and hint.position <= segment.size:
                 self.place = hint
             else:
@@ -88,6 +105,24 @@ class LogCheck:
 def segment_number(log: PartitionLog, offset: int) -> int:
     """Return the number of the last segment that begins at or below `offset`; 0 if there is none."""
     return max(bisect_right(log.segments, offset, key=lambda segment: segment.base) - 1, 0)
+
+
+def _check_pages(log: PartitionLog, segment: Segment, place: Place) -> Generator[Stretch, Verified, bool]:
+    """Have a segment's pages of aborted transactions verified. Return False after a report of damage."""
+    transactions, truncations = log.transactions, log.truncations
+    pages = (
+        ()
+        if transactions is None
+        else tuple(each for each in transactions.pages if each.base == segment.base)
+    )
+    for at in range(0, len(pages), STEP_PAGES_MAX):
+        found = yield _stretch_at(log, segment, place)._replace(pages=pages[at : at + STEP_PAGES_MAX])
+        if not _is_unchanged(log, segment, truncations):
+            break
+        if found.damage is not None:
+            log.damaged(Damaged(0, found.damage))
+            return False
+    return True
 
 
 def _place_before(segment: Segment, offset: int) -> Place | None:

@@ -1,13 +1,19 @@
-"""Checks a stretch of a segment file as it is on the disk: lengths, CRCs, offsets and leader epochs."""
+"""Checks a stretch of a segment file as it is on the disk: lengths, CRCs, offsets and leader epochs.
+
+A stretch may name pages of the segment's aborted transactions instead, which are checked against their CRCs.
+"""
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.seams import Disk
 from kbroker.storage.derived.epochs import EpochCache
 from kbroker.storage.files.failures import passes
 from kbroker.storage.segments.scan import Damaged, check_by, check_place
+
+if TYPE_CHECKING:
+    from kbroker.storage.derived.aborted_pages import Pages
 
 # Bytes read at once. Their check holds the interpreter for about a millisecond where batches are smallest.
 READ_BYTES = 64 << 10
@@ -26,6 +32,7 @@ class Stretch(NamedTuple):
     gaps: bool  # the log is or was compacted
     epochs: EpochCache  # a copy that nothing changes
     closed: bool = False  # the file ends at `size`
+    pages: Pages = ()  # if there are any, they are checked in place of batches
 
 
 class Verified(NamedTuple):
@@ -41,7 +48,9 @@ def verify(disk: Disk, stretch: Stretch, size_min: int = 1) -> Verified:
 
     OSError if descriptors or memory are short.
     """
-    path, position, offset, size, end, complete, gaps, epochs, closed = stretch
+    path, position, offset, size, end, complete, gaps, epochs, closed, pages = stretch
+    if pages:
+        return Verified(position, offset, _damage_of_pages(disk, path.rpartition("/")[0], pages))
 
     def read(at: int, size: int) -> memoryview:
         return memoryview(disk.read_uncached(path, at, size))
@@ -66,3 +75,16 @@ def verify(disk: Disk, stretch: Stretch, size_min: int = 1) -> Verified:
             raise
         return Verified(position, offset, f"it cannot be read: {error.strerror}")
     return Verified(position, offset, None)
+
+
+def _damage_of_pages(disk: Disk, folder: str, pages: Pages) -> str | None:
+    from kbroker.storage.derived.aborted_pages import read_page
+
+    try:
+        for page in pages:
+            read_page(disk, folder, page)
+    except OSError as error:
+        if passes(error):
+            raise
+        return str(error)
+    return None
