@@ -248,21 +248,20 @@ class TransactionFiles:
         return pages
 
     def _walk(self, start: int, end: int) -> Work[Transactions]:
-        """Read the batches between two offsets: return the transactions aborted there, and those open at `end`."""
+        """Read the batches between two offsets: return the transactions aborted there, and those open at `end`.
+
+        Damage hides the markers in the rest of its segment, so it is reported.
+        """
         begun, at = self._snapshots.begun_at(start)
         transactions = Transactions(begun)
         for number, segment in enumerate(self._segments.all):
             if self._end_of(number) <= at or segment.base >= end:
                 continue
-            for batch in scan.walk_produced_in_slices(segment.file, 0, segment.file.size):
-                if batch is None:
-                    yield SLICE_BYTES // ITEM_BYTES
-                elif batch.attributes & TRANSACTIONAL and at <= batch.base < end:
-                    if batch.attributes & CONTROL:
-                        aborted = is_abort(scan.read_batch(segment.file, batch))
-                        transactions.ended(batch.producer_id, batch.base, aborted=aborted)
-                    else:
-                        transactions.began(batch.producer_id, batch.base)
+            try:
+                yield from _note_batches(transactions, segment, at, end)
+            except scan.Damaged as error:
+                why = f"{segment.file.path}: {error.why}; aborted transactions behind it are not known"
+                self._folder.context.health.damage_found(self._folder.tp, error.position, why)
         transactions.recent.delete_before(start)
         return transactions
 
@@ -281,6 +280,19 @@ class TransactionFiles:
             segment.unload()
             segment.release()
         return lost
+
+
+def _note_batches(transactions: Transactions, segment: Segment, start: int, end: int) -> Work[None]:
+    """Tell `transactions` of a segment's transactional batches from offset `start` to below `end`. Raises Damaged."""
+    for batch in scan.walk_produced_in_slices(segment.file, 0, segment.file.size, strict=True):
+        if batch is None:
+            yield SLICE_BYTES // ITEM_BYTES
+        elif batch.attributes & TRANSACTIONAL and start <= batch.base < end:
+            if batch.attributes & CONTROL:
+                aborted = is_abort(scan.read_batch(segment.file, batch))
+                transactions.ended(batch.producer_id, batch.base, aborted=aborted)
+            else:
+                transactions.began(batch.producer_id, batch.base)
 
 
 def _has_marker(segment: Segment, entry: AbortedTxn) -> bool:

@@ -287,6 +287,23 @@ def test_a_damaged_index_is_reported_for_a_repair_by_other_replicas(tiny):
     assert life.log.health.is_damaged(TP)
 
 
+def test_a_rebuild_that_meets_a_damaged_batch_reports_the_log_as_damaged():
+    life = Life(segment_bytes=1000)
+    life.abort(15)
+    life.restart()
+    path, first_size = life.log.segments[0].paths[0], batches(life.log)[0].size
+    life.disk.find(path).data[first_size + 16] = 9  # the magic of the first marker
+    life.disk.sync_path(path)
+    life.restart()
+    assert not life.log.health.damaged
+    life.disk.remove(FIRST)
+    life.disk.sync_dir(FOLDER)
+
+    life.restart()
+
+    assert life.log.health.is_damaged(TP)
+
+
 def test_a_truncation_into_a_damaged_page_fails_and_leaves_the_directory_working(tiny):
     life, markers = damaged("changed")
 
