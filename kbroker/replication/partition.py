@@ -705,10 +705,7 @@ class Partition(Observer, Settler):
             return region.archived.aborted_from(offset)
         log = self.log
         transactions = log.derived.transactions
-        if transactions is None:
-            return []
-        pages = transactions.pages
-        if transactions.recent.last_marker < offset and (not pages or pages[-1].last_marker < offset):
+        if transactions is None or transactions.last_aborted_marker < offset:
             return []
         return log.aborted_within(offset, log.end_of(region, offset), wait=wait)
 

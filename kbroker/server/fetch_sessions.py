@@ -200,7 +200,9 @@ class SessionPartition(Watcher):
                     self.is_full, self.sifted_headers = sifted.is_full, sifted.headers
             aborted = None
             if decided:
-                aborted = NO_ABORTED if region is None else _aborted_in(partition, self.offset, region, wait)
+                aborted = (
+                    NO_ABORTED if region is None else _aborted_in(partition, self.offset, region, wait=wait)
+                )
         except KafkaError as error:
             return self.refusal(error.code)
         except NotLoaded as missing:  # rule T14
@@ -260,7 +262,7 @@ class SessionPartition(Watcher):
         return PartitionAnswer(self.topic, self.index, -1, -1, -1, aborted=NO_ABORTED, error_code=error)
 
 
-def _aborted_in(partition: Partition, offset: int, region: Region, wait: bool) -> list[AbortedTransaction]:
+def _aborted_in(partition: Partition, offset: int, region: Region, *, wait: bool) -> list[AbortedTransaction]:
     found = partition.aborted_in(offset, region, wait=wait)
     if not found:
         return NO_ABORTED

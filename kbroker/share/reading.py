@@ -47,7 +47,7 @@ def trim(
     """
     wanted, at, size, work = offer.last, offer.first, 0, 0
     skipped: list[tuple[int, int]] = []
-    aborted = _aborted_of(partition, region, offer.first, wait) if decided else None
+    aborted = _aborted_of(partition, region, offer.first, wait=wait) if decided else None
     try:
         for batch in scan.walk(region.file, region.at, region.at + region.size, wait=wait):
             if batch.last >= partition.high_watermark or batch.last < at or (size and batch.base < at):
@@ -74,7 +74,7 @@ def trim(
     return Batches(region.first_bytes(size), last, skipped)
 
 
-def _aborted_of(partition: Partition, region: Region, offset: int, wait: bool) -> AbortedBatches | None:
+def _aborted_of(partition: Partition, region: Region, offset: int, *, wait: bool) -> AbortedBatches | None:
     if region.archived is None:
         log = partition.log
         return None if log.transactions is None else AbortedBatches(partial(log.aborted_within, wait=wait))

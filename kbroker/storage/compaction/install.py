@@ -122,10 +122,12 @@ class Installation:
         cleaned, log = self._cleaned, self._log
         if self._folder.deleted or log.broken is not None or self._folder.context.health.failed is not None:
             return []
+        if log.truncations != self._truncations:
+            return []
+        # The new segment's aborted transactions become pages, and pages come before all entries in memory. So the
+        # entries of earlier segments must become pages too, which only saved ones can.
         transactions = log.derived.transactions
-        if log.truncations != self._truncations or (
-            transactions and not transactions.is_saved_below(cleaned.base)
-        ):
+        if transactions and not transactions.is_saved_below(cleaned.base):
             return []
         segments, count = self._segments.all, len(cleaned.replaced)
         for number, segment in enumerate(segments):

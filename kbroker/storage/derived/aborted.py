@@ -168,9 +168,8 @@ class AbortedIndex:
         found: list[AbortedTxn] = []
         producers, firsts, markers, stables = self._columns()
         at, count = bisect_left(markers, start), len(markers)
-        if not begun_from and at < (
-            inside := bisect_left(markers, end)
-        ):  # all of these, without a step of Python for each
+        inside = at if begun_from else bisect_left(markers, end)
+        if at < inside:  # all with a marker below `end`, without a step of Python for each
             rows = zip(*[numbers[at:inside] for numbers in self._columns()], strict=True)
             found, at = list(map(tuple.__new__, repeat(AbortedTxn), rows)), inside
         while at < count:
@@ -232,8 +231,8 @@ class AbortedIndex:
 class AbortedBatches:
     """Tells a reader which batches were aborted. Valid while the log stays as it is.
 
-    It asks `within`, which works as `AbortedIndex.within` does. While the reader goes forward, each call covers twice the
-    offsets of the one before.
+    It calls `within(start, end, begun_from)` for the transactions that overlap these offsets and began at `begun_from` or
+    later. While the reader goes forward, each call covers twice the offsets of the one before.
     """
 
     __slots__ = ("_base", "_by_producer", "_known_to", "_offsets", "_within")

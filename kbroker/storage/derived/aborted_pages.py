@@ -65,34 +65,37 @@ def extended(pages: Pages, base: int, entries: AbortedIndex) -> Pages:
     found, at = list(pages), 0
     while at < len(entries):
         last = found[-1] if found and found[-1].base == base else None
-        begun = found.pop() if last is not None and last.entries < PAGE_ENTRIES else None
-        some = entries.slice(at, at + PAGE_ENTRIES - (begun.entries if begun else 0))
-        found.append(_page(base, some, last.checksum if last else Checksum(), begun))
+        unfilled = found.pop() if last is not None and last.entries < PAGE_ENTRIES else None
+        some = entries.slice(at, at + PAGE_ENTRIES - (unfilled.entries if unfilled else 0))
+        found.append(_page(base, some, last.checksum if last else Checksum(), unfilled))
         at += len(some)
     return tuple(found)
 
 
-def _page(base: int, some: AbortedIndex, before: Checksum, begun: Page | None = None) -> Page:
+def _page(base: int, some: AbortedIndex, before: Checksum, unfilled: Page | None = None) -> Page:
+    """Return a new page of some entries, or the page `unfilled` with them. `before`: the file's checksum up to them."""
     first, last = some[0], some[-1]
-    begun = begun or Page(base, before.entries * ENTRY_SIZE, 0, 0, first.first, first.marker, 0, 0, before)
-    return begun._replace(
-        entries=begun.entries + len(some),
-        crc=crc32c_from(some.encode(), begun.crc),
-        least_first=min(begun.least_first, some.least_first),
+    unfilled = unfilled or Page(
+        base, before.entries * ENTRY_SIZE, 0, 0, first.first, first.marker, 0, 0, before
+    )
+    return unfilled._replace(
+        entries=unfilled.entries + len(some),
+        crc=crc32c_from(some.encode(), unfilled.crc),
+        least_first=min(unfilled.least_first, some.least_first),
         last_marker=last.marker,
         last_stable=last.stable,
         checksum=before.plus(some),
     )
 
 
-def count_below(pages: Pages, offset: int) -> int:
+def pages_below(pages: Pages, offset: int) -> int:
     """Count the pages whose markers are all below `offset`."""
     return bisect_left(pages, offset, key=attrgetter("last_marker"))
 
 
 def split(pages: Pages, offset: int, read: Read) -> Pages:
     """Return pages of the same entries, of which none has markers on both sides of `offset`."""
-    at = count_below(pages, offset)
+    at = pages_below(pages, offset)
     if at == len(pages) or (page := pages[at]).first_marker >= offset:
         return pages
     entries = read(page)
@@ -106,7 +109,10 @@ def split(pages: Pages, offset: int, read: Read) -> Pages:
 def within(
     pages: Pages, recent: AbortedIndex, read: Read, start: int, end: int, begun_from: int = 0
 ) -> list[AbortedTxn]:
-    """Return what `AbortedIndex.within` would, of the pages and the entries that follow them."""
+    """Return the transactions of the pages and of `recent` that may have records from offset `start` to below `end`.
+
+    They are in the order of their markers. Those that began below `begun_from` are left out.
+    """
     found: list[AbortedTxn] = []
     for page in _overlapping(pages, start, end):
         found += read(page).within(start, end, begun_from)
@@ -115,7 +121,7 @@ def within(
 
 def _overlapping(pages: Pages, start: int, end: int) -> Iterator[Page]:
     """Yield the pages that may have transactions with records from `start` to below `end`, also of later segments."""
-    for at in range(count_below(pages, start), len(pages)):
+    for at in range(pages_below(pages, start), len(pages)):
         page = pages[at]
         if page.least_first < end:
             yield page
@@ -133,7 +139,10 @@ def look_up(
     *,
     wait: bool,
 ) -> list[AbortedTxn]:
-    """Do what `within` does for an open log, through the cache. OSError; without `wait`, NotCached."""
+    """Return an open log's transactions that overlap the offsets, reading its pages through the broker's cache.
+
+    Raises OSError. Without `wait`, raises NotCached in place of waiting for the disk.
+    """
     disk, cache = folder.context.disk, folder.context.indexes
 
     def read(page: Page) -> AbortedIndex:

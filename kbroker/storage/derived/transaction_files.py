@@ -11,7 +11,7 @@ A start reads the files a page at a time. It holds a segment's entries only to w
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import closing
 from itertools import chain
 from struct import Struct, error
@@ -26,16 +26,16 @@ from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
 from kbroker.storage.derived.aborted_pages import (
     Page,
     Pages,
-    count_below,
     extended,
     index_path,
+    pages_below,
     split,
 )
 from kbroker.storage.derived.transactions import Transactions
 from kbroker.storage.files.text_files import replace_file
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.scan import SLICE_BYTES
-from kbroker.storage.segments.segment import ABORTED_CHECKSUMS, Segment
+from kbroker.storage.segments.segment import ABORTED_CHECKSUMS, OFFSET_MAX, Segment
 
 if TYPE_CHECKING:
     from kbroker.seams import File
@@ -82,7 +82,10 @@ class TransactionFiles:
         if not files and checksums is None:
             files = self._missing()
         stale = any(each[-1].last_marker >= trusted for each in files.values() if each)
-        pages, corrected = yield from self._correct(files, trusted, compacted=compacted)
+        files = {base: own and self._truncated(own, trusted) for base, own in files.items()}
+        moved = self._moved_entries(files)
+        pages, corrected = yield from self._rewrite_wrong_files(files, moved, trusted, compacted=compacted)
+        self._remove_files_without_segment(files)
         if trusted < self._end:
             # Segments below the log's start may be there again, or not: markers in them concern no reader.
             since = trusted if start > self._end else max(trusted, start)
@@ -148,29 +151,35 @@ class TransactionFiles:
             files[segment.base] = None
         return files
 
-    def _correct(
-        self, files: dict[int, Pages | None], trusted: int, *, compacted: bool
+    def _truncated(self, pages: Pages, offset: int) -> Pages:
+        """Return pages of the entries whose marker is below `offset`."""
+        pages = split(pages, offset, self._entries)
+        return pages[: pages_below(pages, offset)]
+
+    def _moved_entries(self, files: dict[int, Pages | None]) -> AbortedIndex:
+        """Return the entries that are in the wrong file, since compaction has moved their markers to another segment."""
+        ends = {each.base: self._end_of(at) for at, each in enumerate(self._segments.all)}
+        moved = AbortedIndex()
+        for base, own in files.items():
+            end = ends.get(base, 0)
+            for page in own[pages_below(own, end) :] if own else ():
+                moved.merge(self._entries(page).between(end, OFFSET_MAX))
+        return moved
+
+    def _rewrite_wrong_files(
+        self, files: dict[int, Pages | None], moved: AbortedIndex, trusted: int, *, compacted: bool
     ) -> Work[tuple[list[Page], bool]]:
-        """Write the files anew that are wrong about markers below `trusted`; remove those of no segment.
+        """Write the segments' files anew that are wrong about markers below `trusted`.
 
         Return the pages of these markers, and whether a file was written.
         """
-        ends = {each.base: self._end_of(at) for at, each in enumerate(self._segments.all)}
-        # A file may speak of markers that compaction has moved to another segment.
-        moved = AbortedIndex()
-        for base, own in files.items():
-            if own:
-                own = split(own, trusted, self._entries)
-                own = files[base] = own[: count_below(own, trusted)]
-                for page in own[count_below(own, ends.get(base, 0)) :]:
-                    moved.merge(self._entries(page).between(ends.get(base, 0), trusted))
         pages: list[Page] = []
         corrected = False
-        for segment in self._segments.all:
-            own, end = files.pop(segment.base, ()), min(ends[segment.base], trusted)
+        for number, segment in enumerate(self._segments.all):
+            own, end = files.get(segment.base, ()), min(self._end_of(number), trusted)
             right = moved.between(segment.base, end)
             lost = (yield from self._lost_markers(segment, own or (), right)) if compacted else set()
-            if own is None or right or lost or count_below(own, end) < len(own):
+            if own is None or right or lost or pages_below(own, end) < len(own):
                 for page in own or ():
                     right.merge(self._entries(page).between(0, end))
                 right.remove(lost)
@@ -181,9 +190,11 @@ class TransactionFiles:
                 replace_file(self._disk, segment.paths[3], right.encode(), fsync=fsync)
                 own, corrected = extended((), segment.base, right), True
             pages += own
-        for base in files:
-            self._disk.remove(self._path(base))
         return pages, corrected
+
+    def _remove_files_without_segment(self, bases: Iterable[int]) -> None:
+        for base in sorted(set(bases) - {each.base for each in self._segments.all}):
+            self._disk.remove(self._path(base))
 
     def _path(self, base: int) -> str:
         return index_path(self._folder.path, base)

@@ -15,7 +15,7 @@ from kbroker.protocol.markers import ABORT, marker_in
 from kbroker.protocol.records import CONTROL
 from kbroker.storage.derived import aborted_pages
 from kbroker.storage.derived.aborted import AbortedIndex, AbortedTxn
-from kbroker.storage.derived.aborted_pages import Pages, count_below
+from kbroker.storage.derived.aborted_pages import Pages, pages_below
 from kbroker.storage.files.failures import OF_DAMAGE
 from kbroker.storage.segments.scan import Damaged
 from kbroker.storage.segments.segment import OFFSET_MAX
@@ -74,10 +74,18 @@ class Transactions:
         """Whether there are transactions to remember, or files to write."""
         return bool(self.open or self._ended or self.pages or self.recent or self.unsaved)
 
+    @property
+    def last_aborted_marker(self) -> int:
+        """Offset of the newest aborted transaction's marker, or -1. Reads from beyond it meet no aborted record."""
+        return self.pages[-1].last_marker if self.pages and not self.recent else self.recent.last_marker
+
     def aborted_within(
         self, folder: LogFolder, start: int, end: int, begun_from: int, *, wait: bool
     ) -> list[AbortedTxn]:
-        """Return the aborted transactions that overlap some offsets, as `aborted_pages.look_up` does."""
+        """Return the aborted transactions that may have records from offset `start` to below `end`.
+
+        Those that began below `begun_from` are left out. Raises OSError; without `wait`, NotCached.
+        """
         if not self.pages or self.pages[-1].last_marker < start:
             return self.recent.within(start, end, begun_from)
         return aborted_pages.look_up(folder, self.pages, self.recent, start, end, begun_from, wait=wait)
@@ -152,7 +160,7 @@ class Transactions:
     def compacted(self, segments: list[Segment], first: int, after: int, pages: Pages) -> None:
         """Replace the entries from offset `first` to below `after` by those of the file that compaction has written."""
         self._page_out(segments, first)
-        before, behind = count_below(self.pages, first), count_below(self.pages, after)
+        before, behind = pages_below(self.pages, first), pages_below(self.pages, after)
         self.unsaved |= self.recent.delete_before(after) or before < behind  # its checksum
         self.pages = self.pages[:before] + pages + self.pages[behind:]
 
@@ -180,7 +188,7 @@ class Transactions:
 
     def delete_before(self, base: int) -> None:
         """Forget the aborted transactions of the segments before the one at `base`."""
-        self.pages = self.pages[count_below(self.pages, base) :]
+        self.pages = self.pages[pages_below(self.pages, base) :]
         self.recent.delete_before(base)
 
     def prepare_cut(self, folder: LogFolder, end: int) -> None:
@@ -201,7 +209,7 @@ class Transactions:
             if again.first < end:
                 begun[again.producer_id] = again.first
         self.reopen(begun)
-        count = count_below(self.pages, end)
+        count = pages_below(self.pages, end)
         assert count == len(self.pages) or self.pages[count].first_marker >= end, f"a page spans offset {end}"
         self.unsaved |= self.recent.truncate(end) or count < len(self.pages)
         self.pages = self.pages[:count]
