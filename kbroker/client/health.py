@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Collection
 from enum import StrEnum
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from kbroker.client.admin import Place
 from kbroker.client.survey import MinInSync, Survey
 from kbroker.client.tier_health import differing_urls, missing_bucket
 from kbroker.config.tiering import ignored_encryption_text
@@ -180,6 +182,12 @@ class Health:
         """The partitions that are not healthy, the worst first."""
         found = [each for each in self.partitions if each.condition != Condition.HEALTHY]
         return sorted(found, key=lambda each: list(Condition).index(each.condition))
+
+    @property
+    def unchecked(self) -> str | None:
+        """The facts that the user's rights hide from this judgement, with each missing right."""
+        places = {place for disk in self._survey.disks.values() for place in disk.sizes}
+        return self._unchecked(places)
 
     @property
     def demotions(self) -> list[tuple[int, str]]:
@@ -357,9 +365,23 @@ class Health:
             return "the voters would have no majority"
         if partitions:
             return f"{some(partitions)} would refuse writes"
-        if self._survey.quorum.is_denied:
+        disk = self._survey.disks.get(id)
+        return self._unchecked(() if disk is None else disk.sizes)
+
+    def _unchecked(self, places: Collection[Place]) -> str | None:
+        """Say what cannot be checked of these replicas. A disk lists even those that Metadata hides from the user."""
+        survey = self._survey
+        if survey.quorum.is_denied:
             return "the voters and disks cannot be checked without DESCRIBE on the cluster"
-        return None
+        topics = {topic for topic, _ in places}
+        hidden = topics - {each.name for each in survey.topics}
+        unread = {topic for topic in topics if survey.min_in_sync.get(topic, MinInSync()).is_denied}
+        gaps = [
+            f"{some(sorted(names))} cannot be checked without {right} on the {'topics' if len(names) > 1 else 'topic'}"
+            for names, right in ((hidden, "DESCRIBE"), (unread, "DESCRIBE_CONFIGS"))
+            if names
+        ]
+        return "; ".join(gaps) or None
 
 
 def moves_under_way(found: Survey) -> list[dict[str, Any]]:

@@ -73,6 +73,7 @@ class MinInSync(NamedTuple):
 
     value: int = 1
     is_set: bool = False
+    is_denied: bool = False  # the user may not read it
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,7 +231,12 @@ async def _min_in_sync(cluster: Cluster, topics: Sequence[MetadataResponseTopic]
         for name in names
     ]
     answer = await (await cluster.any()).ask(DescribeConfigsRequest(resources=resources), oldest=1)
-    return {
+    denied = {
+        result.resource_name: MinInSync(is_denied=True)
+        for result in answer.results
+        if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    }
+    return denied | {
         result.resource_name: MinInSync(int(config.value or 1), config.config_source != DEFAULT_CONFIG)
         for result in answer.results
         for config in result.configs

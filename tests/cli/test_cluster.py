@@ -11,6 +11,7 @@ from tests.cli.conftest import LIMIT_S, on_terminal, status_when
 from tests.support import inside
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.long import long_except
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -198,3 +199,23 @@ def test_no_broker_may_stop_for_a_user_who_cannot_see_the_voters(cli, monkeypatc
         [shown] = cli("cluster", "status", "-o", "json", *login).json["brokers"]
 
     assert (False, True) == (shown["may_stop"], "DESCRIBE on the cluster" in shown["reason"])
+
+
+def test_no_broker_may_stop_for_a_user_who_cannot_check_its_topics(cli):
+    with Cluster(3, config=AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}) as guarded:
+        there = ("-b", guarded.bootstrap_servers)
+        cli("topic", "create", "hidden", "-r", "3", *there)
+        cli("topic", "create", "unread", "-r", "3", *there)
+        cli("acl", "allow", "bob", "describe", "--topic", "hidden", *there)
+        cli("acl", "allow", "ANONYMOUS", "describe", "--topic", "unread", *there)
+        reason = (
+            "hidden cannot be checked without DESCRIBE on the topic; "
+            "unread cannot be checked without DESCRIBE_CONFIGS on the topic"
+        )
+
+        def is_named():
+            shown = cli("cluster", "status", "-o", "json", *there)
+            verdicts = [(each["may_stop"], each["reason"]) for each in shown.json["brokers"]]
+            return verdicts == [(False, reason)] * 3 and f"warning: {reason}" in shown.err
+
+        eventually(is_named)

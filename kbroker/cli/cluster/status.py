@@ -52,6 +52,8 @@ async def status(session: Session) -> None:
         found = await survey(cluster, with_plan=True)
     name_silent_brokers(cluster)
     health, quorum = Health(found), found.quorum
+    if health.unchecked:
+        click.echo(printable(f"warning: {health.unchecked}"), err=True)
     tiering, borrowed = tier_health(found), borrowing(found)
     document = {
         "ok": health.ok,
