@@ -8,7 +8,6 @@ from enum import StrEnum
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from kbroker.client.admin import Place
 from kbroker.client.survey import MinInSync, Survey
 from kbroker.client.tier_health import differing_urls, missing_bucket
 from kbroker.config.tiering import ignored_encryption_text
@@ -186,8 +185,7 @@ class Health:
     @property
     def unchecked(self) -> str | None:
         """The facts that the user's rights hide from this judgement, with each missing right."""
-        places = {place for disk in self._survey.disks.values() for place in disk.sizes}
-        return self._unchecked(places)
+        return self._unchecked(self._survey.members.keys())
 
     @property
     def demotions(self) -> list[tuple[int, str]]:
@@ -365,21 +363,24 @@ class Health:
             return "the voters would have no majority"
         if partitions:
             return f"{some(partitions)} would refuse writes"
-        disk = self._survey.disks.get(id)
-        return self._unchecked(() if disk is None else disk.sizes)
+        return self._unchecked([id])
 
-    def _unchecked(self, places: Collection[Place]) -> str | None:
-        """Say what cannot be checked of these replicas. A disk lists even those that Metadata hides from the user."""
+    def _unchecked(self, brokers: Collection[int]) -> str | None:
+        """Say what cannot be checked of the replicas on these brokers."""
         survey = self._survey
         if survey.quorum.is_denied:
             return "the voters and disks cannot be checked without DESCRIBE on the cluster"
-        topics = {topic for topic, _ in places}
-        hidden = topics - {each.name for each in survey.topics}
+        topics = {topic for id, disk in survey.disks.items() if id in brokers for topic, _ in disk.sizes}
+        hidden = topics & survey.hidden_topics
         unread = {topic for topic in topics if survey.min_in_sync.get(topic, MinInSync()).is_denied}
         gaps = [
             f"{some(sorted(names))} cannot be checked without {right} on the {'topics' if len(names) > 1 else 'topic'}"
             for names, right in ((hidden, "DESCRIBE"), (unread, "DESCRIBE_CONFIGS"))
             if names
+        ]
+        gaps += [
+            f"broker {id} may hold topics that cannot be checked without DESCRIBE on all topics"
+            for id in sorted(survey.unseen_brokers.intersection(brokers))
         ]
         return "; ".join(gaps) or None
 

@@ -14,6 +14,7 @@ from kbroker.client.admin import TOPIC, Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.errors import Silent
+from kbroker.client.hidden_topics import can_hide_topics, undescribable
 from kbroker.client.log_dirs import DiskUse, disk_use
 from kbroker.client.tiers import tiers_of
 from kbroker.errors import ErrorCode
@@ -91,6 +92,8 @@ class Survey:
     above_share: Mapping[int, str] = field(default_factory=dict)  # the reasons, by broker
     saturations: Mapping[int, Saturation] = field(default_factory=dict)  # by broker
     disks: Mapping[int, DiskUse] = field(default_factory=dict)
+    hidden_topics: frozenset[str] = frozenset()  # on those disks; the user may not describe them
+    unseen_brokers: frozenset[int] = frozenset()  # those without a disk here, if ACLs can hide topics on them
     moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
     plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)  # the controller's
     backups: Sequence[DescribeBackupResponse] = ()  # of the brokers that have a bucket
@@ -119,8 +122,13 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
     can_catch_up = quorum.has_majority and quorum.leader not in cluster.silent
     moves = await _moves(cluster) if can_catch_up else None
     plan = await _plan(cluster, quorum.leader) if with_plan and moves is not None else None
+    registered = await fenced_brokers(cluster) | members
+    # A disk lists the topics that Metadata hides, but also those that have just been created or deleted.
+    unlisted = {topic for disk in disks.values() for topic, _ in disk.sizes}
+    unlisted -= {each.name for each in answer.topics}
+    unseen = frozenset(() if quorum.is_denied else registered.keys() - disks.keys())
     return Survey(
-        members=dict(sorted((await fenced_brokers(cluster) | members).items())),
+        members=dict(sorted(registered.items())),
         topics=sorted(answer.topics, key=lambda topic: topic.name or ""),
         quorum=quorum,
         controller=cluster.controller_id if quorum.leader is None and quorum.has_majority else quorum.leader,
@@ -131,6 +139,8 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         above_share={node: each.above_share for node, each in refusals.items() if each.above_share},
         saturations={node: each.saturation for node, each in refusals.items() if each.saturation},
         disks=disks,
+        hidden_topics=frozenset(await undescribable(cluster, sorted(unlisted))),
+        unseen_brokers=unseen if unseen and await can_hide_topics(cluster) else frozenset(),
         moves=moves or {},
         plan=plan or DescribeMovesResponse(),
         backups=[each for each in backups.values() if each.url],

@@ -29,6 +29,7 @@ from kbroker.client import acls, admin
 from kbroker.client.backups import lacks_bucket, left_out_warnings
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
+from kbroker.client.hidden_topics import undescribable
 from kbroker.client.retention import find_losses
 from kbroker.client.schemas.registry import Registry
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, SET_BUCKET, is_tiered
@@ -38,7 +39,7 @@ from kbroker.provisioning.changes import ALLOW_DELETE, Change, Plan, Step, some_
 from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition, label_of
 from kbroker.provisioning.files import Files
 from kbroker.provisioning.plan import Choices, make_plan
-from kbroker.provisioning.reading import read_cluster, undescribable, why_hidden
+from kbroker.provisioning.reading import read_cluster, why_hidden
 from kbroker.provisioning.state import Login, State
 from kbroker.provisioning.subjects import Subjects
 from kbroker.security.acls import Acl

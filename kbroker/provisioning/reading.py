@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from kbroker.client import acls, admin, groups, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
+from kbroker.client.hidden_topics import undescribable
 from kbroker.config.options import DEAD_LETTER_TOPIC, BadValue
 from kbroker.config.topic_state import MARKS, MIRROR_SOURCE
 from kbroker.config.topics import TOPIC_OPTIONS
@@ -85,16 +86,6 @@ async def read_cluster(cluster: Cluster, sections: Collection[str], only: Defini
         if state.topic_ids.keys() - {topic.name for topic in only.topics}:
             await _dead_letter_topics(cluster, only, state)
     return state
-
-
-async def undescribable(cluster: Cluster, names: Sequence[str]) -> list[str]:
-    """Return the names of topics that this login may not describe, whether they exist or not."""
-    return [
-        topic.name or ""
-        for batch in batches(names)
-        for topic in (await cluster.metadata(list(batch))).topics
-        if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
-    ]
 
 
 def why_hidden(cluster: Cluster, only: Definitions, names: Sequence[str]) -> str:

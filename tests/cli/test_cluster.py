@@ -10,6 +10,7 @@ from kbroker.testing import Broker, Cluster
 from tests.cli.conftest import LIMIT_S, on_terminal, status_when
 from tests.support import inside
 from tests.support.acls import AUTHORIZER, PASSWORD
+from tests.support.console import Visitor, console
 from tests.support.long import long_except
 from tests.support.waiting import eventually
 
@@ -219,3 +220,28 @@ def test_no_broker_may_stop_for_a_user_who_cannot_check_its_topics(cli):
             return verdicts == [(False, reason)] * 3 and f"warning: {reason}" in shown.err
 
         eventually(is_named)
+
+
+def test_status_and_the_console_warn_that_a_stopped_broker_may_hold_hidden_topics(cli):
+    with Cluster(3, config=AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}) as guarded:
+        there = ("-b", guarded[0].bootstrap_servers)
+        gap = "broker 2 may hold topics that cannot be checked without DESCRIBE on all topics"
+
+        def warnings():
+            return cli("cluster", "status", *there).err
+
+        cli("acl", "allow", "ANONYMOUS", "all", "--topic", "*", *there)
+        guarded.stop(2)
+        assert "cannot be checked" not in warnings()
+
+        cli("acl", "deny", "ANONYMOUS", "describe", "--topic", "pay.", "--prefixed", *there)
+        eventually(lambda: gap in warnings(), "the warning for a DENY")
+        with console(guarded[0].bootstrap_servers) as running:
+            assert gap in Visitor.with_link(running.link).get("/").text
+
+        cli("acl", "remove", "ANONYMOUS", "--deny", *there)
+        cli("acl", "remove", "ANONYMOUS", *there)
+        eventually(lambda: gap not in warnings(), "no warning without ACLs")
+
+        cli("acl", "allow", "bob", "describe", "--topic", "*", *there)
+        eventually(lambda: gap in warnings(), "the warning for a missing wildcard")

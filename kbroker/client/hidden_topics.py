@@ -1,0 +1,38 @@
+"""The topics that ACLs hide from the user.
+
+Metadata for all topics leaves them out. Asked for a name, it refuses one that the user may not describe, whether the
+topic exists or not. That tells a hidden topic from a deleted one, and shows whether any name is hidden at all.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from kbroker.client import acls
+from kbroker.client.cluster import Cluster
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.security.acls import AclFilter, Resource
+
+NAMES_PER_REQUEST = 200
+UNLISTED_NAME = "kbroker-any-other-topic"  # stands for the names that only a wildcard covers
+
+
+async def undescribable(cluster: Cluster, names: Sequence[str]) -> list[str]:
+    """Return the names of topics that this login may not describe, whether they exist or not."""
+    return [
+        topic.name or ""
+        for at in range(0, len(names), NAMES_PER_REQUEST)
+        for topic in (await cluster.metadata(list(names[at : at + NAMES_PER_REQUEST]))).topics
+        if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    ]
+
+
+async def can_hide_topics(cluster: Cluster) -> bool:
+    """Tell whether the ACLs hide any name from a user who has DESCRIBE on the cluster."""
+    try:
+        found = await acls.describe(cluster, [AclFilter(resource=Resource.TOPIC)])
+    except KafkaError:  # as a rule, there is no authorizer
+        found = []
+    names = {each.name for each in found if re.fullmatch(r"[A-Za-z0-9._-]+", each.name)}
+    return bool(await undescribable(cluster, [UNLISTED_NAME, *sorted(names)]))
