@@ -21,6 +21,7 @@ from kbroker.cli.output import (
     prints,
 )
 from kbroker.cli.proposals import command_line, connection_words
+from kbroker.quota_options import quota_arguments
 
 # Brokers leave out the idle connections of the client that asks. Those of other subcommands must stay in the list.
 CLIENT_ID = "kbroker-client-list"
@@ -89,7 +90,7 @@ async def list_(session: Session, user: str | None, client_id: str | None, inter
     rows = [row for row in found if _matches(row, "user", user) and _matches(row, "client_id", client_id)]
     connection = connection_words()
     for row in rows:
-        words = row["quota_words"]
+        words = row["quota"] and quota_arguments(*row["quota"])
         row["quota_command"] = command_line("quota", "set", *words, *connection) if words else None
     session.show(CLIENTS, rows, beside={"gaps": gaps})
     if not session.json:

@@ -30,6 +30,13 @@ class Listing(NamedTuple):
     gaps: list[str]
 
 
+class Quota(NamedTuple):
+    """The proposed quota of one client."""
+
+    names: dict[str, str | None]  # by kind of entity, as `quota set` spells it; None: the default
+    limits: list[str]
+
+
 async def list_clients(cluster: Cluster, seconds: int) -> Listing:
     """Let all brokers measure for the same seconds."""
 
@@ -69,7 +76,7 @@ async def list_clients(cluster: Cluster, seconds: int) -> Listing:
 
 
 def rows_of(by_broker: Mapping[int, Iterable[ConnectedClient]]) -> list[dict[str, Any]]:
-    """Add up each client over the brokers. `quota_words` are the arguments of `quota set`, if any."""
+    """Add up each client over the brokers. `quota` is the proposed `Quota`, or None."""
     parts: dict[tuple[Any, ...], dict[int, ConnectedClient]] = defaultdict(dict)
     # A quota counts all addresses of a user and client id together, and each broker by itself.
     usage: dict[tuple[Any, ...], dict[int, Counter[str]]] = defaultdict(lambda: defaultdict(Counter))
@@ -85,7 +92,7 @@ def rows_of(by_broker: Mapping[int, Iterable[ConnectedClient]]) -> list[dict[str
     for some in parts.values():
         clients = list(some.values())
         first, throttled = clients[0], max(each.throttled_share for each in clients)
-        words, note = _proposal(first, usage[_entity(first)].values(), pauses[_entity(first)])
+        quota, note = _proposal(first, usage[_entity(first)].values(), pauses[_entity(first)])
         rows.append(
             {
                 "user": first.user and first.user + "…" * first.is_user_shortened,
@@ -100,7 +107,7 @@ def rows_of(by_broker: Mapping[int, Iterable[ConnectedClient]]) -> list[dict[str
                 "throttled_percent": round(100 * throttled),
                 "brokers": sorted(some),
                 "is_shortened": first.is_user_shortened or first.is_client_id_shortened,
-                "quota_words": words,
+                "quota": quota,
                 "quota_note": note,
             }
         )
@@ -136,16 +143,17 @@ def _is_light(usage: Mapping[str, float]) -> bool:
 
 def _proposal(
     client: ConnectedClient, usages: Collection[Mapping[str, float]], throttled_share: float
-) -> tuple[list[str], str | None]:
-    """Return the arguments of `quota set`, and a warning. A quota of both names outranks all others."""
+) -> tuple[Quota | None, str | None]:
+    """Return a quota, and a warning. A quota of both names outranks all others."""
     if client.user is None:
-        return [], "no quota applies to a client before its login"
+        return None, "no quota applies to a client before its login"
     limits = _half_of(usages)
     if throttled_share >= HELD_BACK_SHARE or (throttled_share and not limits):
-        return [], "a quota already holds this client back: find it with `kbroker quota list`, and lower it"
+        return None, "a quota already holds this client back: find it with `kbroker quota list`, and lower it"
     if client.has_byte_limit and not limits:
-        return [], "this client is idle and already has a quota, which `kbroker quota list` shows"
-    words, notes = [], []
+        return None, "this client is idle and already has a quota, which `kbroker quota list` shows"
+    names: dict[str, str | None] = {}
+    notes = []
     if limits and all(map(_is_light, usages)):
         notes.append("this client causes almost no load now, so raise the limit to what it needs when busy")
     for kind, name, is_unusable in (
@@ -154,10 +162,10 @@ def _proposal(
     ):
         if is_unusable or name in ("", "*", "<default>") or "\0" in name:
             noun = kind.replace("-", " ")
-            words.append(f"--default-{kind}")
+            names[kind] = None
             notes.append(
                 f"the command cannot name this {noun}, so it limits each {noun} without its own quota"
             )
         else:
-            words += [f"--{kind}", name]
-    return [*words, *(limits or IDLE_LIMITS)], "; ".join(notes) or None
+            names[kind] = name
+    return Quota(names, limits or IDLE_LIMITS), "; ".join(notes) or None

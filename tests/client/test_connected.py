@@ -4,6 +4,11 @@ import pytest
 
 from kbroker.client.connected import rows_of
 from kbroker.protocol.messages.own import ConnectedClient
+from kbroker.quota_options import quota_arguments
+
+
+def arguments(row):
+    return quota_arguments(*row["quota"]) if row["quota"] else []
 
 
 def client(**fields):
@@ -30,7 +35,7 @@ def test_the_proposal_halves_what_all_addresses_send_to_the_busiest_broker():
     rows = rows_of({0: [client(**rate)], 1: [client(**rate), client(address="b", **rate)]})
 
     words = ["--user", "ann", "--client-id", "app", "producer_byte_rate=1024KiB"]
-    assert [words, words] == [row["quota_words"] for row in rows]
+    assert [words, words] == [arguments(row) for row in rows]
 
 
 @pytest.mark.parametrize(
@@ -45,14 +50,14 @@ def test_the_proposal_halves_what_all_addresses_send_to_the_busiest_broker():
     ],
 )
 def test_the_proposal_limits_what_the_client_uses(usage, limits):
-    assert limits.split() == rows_of({0: [client(**usage)]})[0]["quota_words"][4:]
+    assert limits.split() == arguments(rows_of({0: [client(**usage)]})[0])[4:]
 
 
 def test_a_client_that_a_quota_mostly_pauses_gets_no_proposal_from_the_time_between_its_bursts():
     paused = client(producer_byte_rate=4000, throttled_share=0.9)
 
     for row in rows_of({0: [paused, client(address="b", producer_byte_rate=100)]}):
-        assert ([], True) == (row["quota_words"], "kbroker quota list" in row["quota_note"])
+        assert ([], True) == (arguments(row), "kbroker quota list" in row["quota_note"])
 
 
 @pytest.mark.parametrize(
@@ -75,5 +80,5 @@ def test_half_of_almost_no_load_is_proposed_with_a_warning(usage, is_warned):
 def test_a_user_that_no_command_can_name_gets_the_default_and_a_warning(user):
     [row] = rows_of({0: [client(**user)]})
 
-    assert ["--default-user", "--client-id", "app"] == row["quota_words"][:3]
+    assert ["--default-user", "--client-id", "app"] == arguments(row)[:3]
     assert "limits each user" in row["quota_note"]

@@ -9,6 +9,7 @@ from starlette.responses import Response
 from kbroker.client.connected import list_clients
 from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order
+from kbroker.quota_options import quota_arguments
 
 INTERVAL_SECONDS = 2
 NAMES = ("user", "client_id", "software", "address")
@@ -29,4 +30,6 @@ async def list_all(page: Page) -> Response:
     found, gaps = await list_clients(page.cluster, INTERVAL_SECONDS)
     chosen = [row for row in found if any(wanted in (row[key] or "").lower() for key in NAMES)]
     rows = page.rows(order.sorted(chosen))
-    return page.render("clients.html", rows=rows, order=order, gaps=gaps, seconds=INTERVAL_SECONDS)
+    return page.render(
+        "clients.html", rows=rows, order=order, gaps=gaps, seconds=INTERVAL_SECONDS, arguments=quota_arguments
+    )

@@ -1,0 +1,11 @@
+"""The arguments of `kbroker quota set`, which both the command line and the console propose."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+
+def quota_arguments(names: Mapping[str, str | None], limits: Iterable[str]) -> list[str]:
+    """Return the options that name an entity, in which None is the default, and then the limits."""
+    options = ([f"--default-{kind}"] if name is None else [f"--{kind}", name] for kind, name in names.items())
+    return [*(word for option in options for word in option), *limits]
