@@ -38,6 +38,7 @@ from kbroker.protocol.messages.metadata import (
 )
 
 if TYPE_CHECKING:
+    from kbroker.client.memo import Memo
     from kbroker.client.sasl import Credentials
     from kbroker.protocol.wire import Message
 
@@ -385,14 +386,19 @@ class Cluster:
     # -- metadata
 
     async def metadata(
-        self, topics: list[str] | None, *, create: bool = False, operations: bool = False
+        self,
+        topics: list[str] | None,
+        *,
+        create: bool = False,
+        operations: bool = False,
+        memo: Memo | None = None,
     ) -> MetadataResponse:
         """The brokers, and topics by name (None: all of them). `operations`: with the user's rights on each."""
         asked = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
         request = MetadataRequest(topics=asked, allow_auto_topic_creation=create)
         connection = await (self.any() if create else self.contact())
         request.include_topic_authorized_operations = operations and connection.version(MetadataRequest) >= 8
-        answer: MetadataResponse = await connection.ask(request, oldest=4, newest=TOPIC_IDS_FROM)
+        answer: MetadataResponse = await connection.ask(request, oldest=4, newest=TOPIC_IDS_FROM, memo=memo)
         await self._judge(connection, answer)
         self.brokers = {broker.node_id: Address(broker.host, broker.port) for broker in answer.brokers}
         self.controller_id = answer.controller_id

@@ -33,6 +33,7 @@ from kbroker.protocol.messages.security import SaslAuthenticateRequest, SaslHand
 from kbroker.protocol.wire import Message
 
 if TYPE_CHECKING:
+    from kbroker.client.memo import Memo
     from kbroker.client.sasl import Credentials
 
 M = TypeVar("M", bound=Message)
@@ -66,6 +67,7 @@ class _Waiting(NamedTuple):
     response: type[Message]
     version: int
     future: asyncio.Future[Any]
+    memo: Memo | None
 
 
 class Connection:
@@ -116,14 +118,20 @@ class Connection:
         return version
 
     async def ask(
-        self, request: Message, *, newest: int = 99, oldest: int = 0, within: float = ANSWER_SECONDS_MAX
+        self,
+        request: Message,
+        *,
+        newest: int = 99,
+        oldest: int = 0,
+        within: float = ANSWER_SECONDS_MAX,
+        memo: Memo | None = None,
     ) -> Any:
         """The answer to a request. Disconnected when the connection ends first."""
         version = self.version(type(request), newest=newest, oldest=oldest)
         await self._prepare(request)
         is_first, self._asked = not self._asked, True
         try:
-            return await self._ask(request, version, within)
+            return await self._ask(request, version, within, memo)
         except Disconnected as error:
             if is_first and self._sasl is None and not isinstance(error, Silent) and not self._closed:
                 await _check_needs_no_login(self.address, self._tls)
@@ -138,12 +146,13 @@ class Connection:
         self._send(encode_request(request, version, self._number, self._client_id))
         await self._drain()
 
-    async def _ask(self, request: Message, version: int, within: float) -> Any:
+    async def _ask(self, request: Message, version: int, within: float, memo: Memo | None = None) -> Any:
         self._check()
         self._number += 1
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self._waiting.append(_Waiting(self._number, RESPONSES[request.API_KEY], version, answer))
-        self._send(encode_request(request, version, self._number, self._client_id))
+        self._waiting.append(_Waiting(self._number, RESPONSES[request.API_KEY], version, answer, memo))
+        encode = encode_request if memo is None else memo.encode_request
+        self._send(encode(request, version, self._number, self._client_id))
         try:
             await self._drain()
         except BaseException:
@@ -204,8 +213,9 @@ class Connection:
         version = waiting.version
         if waiting.response is ApiVersionsResponse and frame[4:6] == _UNSUPPORTED:
             version = 0  # a broker that does not know the version of ApiVersions answers in v0 (KIP-511)
+        decode = decode_response if waiting.memo is None else waiting.memo.decode_response
         try:
-            number, message = decode_response(waiting.response, version, frame)
+            number, message = decode(waiting.response, version, frame)
         except ProtocolError:
             self._waiting.appendleft(waiting)
             raise

@@ -11,8 +11,9 @@ from kbroker.client.connection import Connection
 from kbroker.client.errors import NotArrived
 from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request, results_of
 from kbroker.client.isolation import READ_UNCOMMITTED
+from kbroker.client.memo import Memo
 from kbroker.client.tiers import may_be_remote
-from kbroker.protocol.messages.fetch import FetchRequest
+from kbroker.protocol.messages.fetch import FetchRequest, FetchResponse
 from kbroker.protocol.wire import ZERO_UUID
 
 # The broker's wait for records in one request.
@@ -22,8 +23,27 @@ _BY_NAME, _BY_ID = 12, 13  # versions of Fetch
 
 async def fetch(connection: Connection, request: FetchRequest) -> dict[Place, FetchResult]:
     """Send one request. Topics are named by their ids if all have one."""
-    version = _BY_NAME if any(each.topic_id == ZERO_UUID for each in request.topics) else _BY_ID
-    return results_of(request, await connection.ask(request, newest=version))
+    return results_of(request, await connection.ask(request, newest=_newest_version(request)))
+
+
+class RepeatedFetch:
+    """One request for one connection, to be sent for as long as its response stays the same."""
+
+    def __init__(self, connection: Connection, request: FetchRequest) -> None:
+        self.connection = connection
+        self._request = request
+        self._newest = _newest_version(request)
+        self._memo = Memo()
+        self._response: FetchResponse | None = None  # of the last results
+
+    async def send(self) -> dict[Place, FetchResult] | None:
+        """Return the results as `fetch` does. None: the response has the same bytes as that of the last results."""
+        response = await self.connection.ask(self._request, newest=self._newest, memo=self._memo)
+        if response is self._response:
+            return None
+        results = results_of(self._request, response)
+        self._response = response
+        return results
 
 
 async def read_partition(
@@ -59,3 +79,7 @@ async def read_partition(
                 f"offset {offset} of {place[0]}-{place[1]} is tiered, and has not arrived from the bucket "
                 f"within {remote_seconds_max:g} s: try again, or see the leader's log"
             )
+
+
+def _newest_version(request: FetchRequest) -> int:
+    return _BY_NAME if any(each.topic_id == ZERO_UUID for each in request.topics) else _BY_ID

@@ -13,6 +13,7 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address, Connection
 from kbroker.client.errors import ClientError
 from kbroker.client.groups import list_all_groups
+from kbroker.client.memo import Memo
 from kbroker.client.schemas.registry import Registry
 from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
@@ -156,7 +157,7 @@ class _InsideConnection(Connection):
         self.admit = self.cluster_id = self._failed = self._sasl = None
         self._asked = True
 
-    async def _ask(self, request: Message, version: int, within: float) -> Any:
+    async def _ask(self, request: Message, version: int, within: float, memo: Memo | None = None) -> Any:
         return self._inside(request, version)
 
     async def close(self) -> None:

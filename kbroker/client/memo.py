@@ -1,0 +1,42 @@
+"""`Memo`: saves the encoding and decoding of a request that is sent again and again, and mostly gets the same response.
+
+Every request still goes to the broker, and every response is compared byte by byte, so a caller learns nothing later
+than without a memo. A response that equals the last one is the same object, which tells the caller that it has no news.
+Neither the request nor a response may be changed afterwards.
+"""
+
+from __future__ import annotations
+
+from kbroker.protocol.frames import decode_response, encode_request
+from kbroker.protocol.wire import Message, Part
+
+# The correlation id follows the size, the API key and the version in a request, and begins a response.
+_ID_AT, _ID_BYTES = 8, 4
+
+
+class Memo:
+    """The last request of one caller and the last response, each with its bytes."""
+
+    def __init__(self) -> None:
+        self._request: Message | None = None
+        self._request_header: tuple[int, str] | None = None  # version and client id
+        self._request_frame = b""
+        self._response: Message | None = None
+        self._response_key: tuple[type[Message], int, bytes] | None = None
+
+    def encode_request(self, request: Message, version: int, number: int, client_id: str) -> list[Part]:
+        """Return the frame of a request without records, with `number` as its correlation id."""
+        if request is not self._request or (version, client_id) != self._request_header:
+            [frame] = encode_request(request, version, number, client_id)
+            assert isinstance(frame, bytes)
+            self._request, self._request_header, self._request_frame = request, (version, client_id), frame
+        frame = self._request_frame
+        return [frame[:_ID_AT] + number.to_bytes(_ID_BYTES) + frame[_ID_AT + _ID_BYTES :]]
+
+    def decode_response(self, kind: type[Message], version: int, frame: memoryview) -> tuple[int, Message]:
+        """Return the correlation id and the message of a response."""
+        key = kind, version, bytes(frame[_ID_BYTES:])
+        if self._response is None or key != self._response_key:
+            _, self._response = decode_response(kind, version, frame)
+            self._response_key = key
+        return int.from_bytes(frame[:_ID_BYTES], signed=True), self._response
