@@ -14,14 +14,11 @@ from collections.abc import Mapping
 from typing import NamedTuple
 from uuid import UUID
 
-from msgspec.structs import replace
-
 from kbroker.client import admin
 from kbroker.client.admin import Place
 from kbroker.config.topic_state import TopicState
 from kbroker.mirror import batches, notes, promotion_record, reports
 from kbroker.mirror.batches import Diverged
-from kbroker.mirror.notes import Note
 from kbroker.mirror.offsets import Scope
 from kbroker.mirror.reports import Extent, Freshness, TopicFacts, TopicReport
 from kbroker.mirror.side import Side, SideError, in_portions
@@ -36,7 +33,7 @@ _Tail = tuple[UUID, int, int]  # a copy's id, a partition, and the end of the of
 class Progress(NamedTuple):
     """A copier's knowledge of the topics that it follows."""
 
-    notes: Mapping[Place, Note]
+    caught_up_ms: Mapping[str, int]  # of each topic's oldest partition; 0: unknown
     problems: Mapping[str, str]
 
 
@@ -71,32 +68,32 @@ class Comparison:
         self, survey: Survey, extents: Mapping[Place, Extent], progress: Progress | None
     ) -> list[TopicReport]:
         """Judge all topics. `progress` is that of a copier in this process."""
-        own = {} if progress is None else progress.notes
-        unchecked = [name for name in _copies_in(survey) if (name, 0) not in own]
+        own = {} if progress is None else progress.caught_up_ms
+        unchecked = [name for name in _copies_in(survey) if name not in own]
         differences, errors = await self._compare_tails(survey, extents, unchecked)
         if progress is None:
-            times = await self._stored_notes(survey)
+            times = await self._stored_times(survey)
         else:  # its topics are not abandoned, however long ago they have reached their goals
-            times = {place: replace(note, fetched_ms=0) for place, note in own.items()}
+            times = {name: Freshness(each) for name, each in own.items()}
             errors |= progress.problems
         found = []
         for name, verdict in survey.verdicts.items():
-            copy = survey.copies.get(name)
             facts = TopicFacts(
                 verdict,
                 survey.originals.get(name),
-                copy,
+                survey.copies.get(name),
                 extents,
-                Freshness() if copy is None else notes.freshness(copy, times),
+                times.get(name, Freshness()),
                 differences.get(name, ""),
                 errors.get(name, ""),
             )
             found.append(reports.topic_report(name, facts, self._clock.wall_ms()))
         return found
 
-    async def _stored_notes(self, survey: Survey) -> dict[Place, Note]:
-        copies = (survey.copies.get(name) for name in survey.verdicts)
-        return await notes.load_if_allowed(self._target, [each for each in copies if each and each.is_copy])
+    async def _stored_times(self, survey: Survey) -> dict[str, Freshness]:
+        copies = [each for name in survey.verdicts if (each := survey.copies.get(name)) and each.is_copy]
+        stored = await notes.load_if_allowed(self._target, copies)
+        return {each.name: notes.freshness(each, stored) for each in copies}
 
     async def _compare_tails(
         self, survey: Survey, extents: Mapping[Place, Extent], names: list[str]

@@ -2,6 +2,18 @@
 
 Each partition takes one step at a time and has its own pause, so one that fails holds up no other. Fetches wait at the
 source only for tiered records: a wait for idle partitions would delay those whose write has ended meanwhile.
+
+Most partitions are idle most of the time. Those that one fetch has found idle leave the schedule as an `_IdleSet`, which
+is fetched just as often, always with the same request. While the response keeps its bytes too, it is not decoded, and
+only renews the times of the partitions. Any other response, also a throttled one, is judged partition by partition.
+A fetch session (KIP-227) would save the bytes as well, but there a response says "nothing new" by leaving a partition
+out, as a throttled one does, and the source may refuse or evict the session.
+
+Invariants
+----------
+- A partition in an idle set has no error, no doubt and no step under way, so the set's request stays right for it.
+- That request is repeated only on the same connection, and while the leaders and the assigned partitions are the same.
+- A copy that is to end, as for `promote`, has no idle sets.
 """
 
 from __future__ import annotations
@@ -16,7 +28,9 @@ from functools import partial
 
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.fetch_results import FetchResult, Outcome
+from kbroker.client.connection import Connection
+from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request
+from kbroker.client.fetching import RepeatedFetch
 from kbroker.errors import ErrorCode
 from kbroker.mirror import marks, notes
 from kbroker.mirror.batches import Diverged
@@ -24,7 +38,7 @@ from kbroker.mirror.comparison import Progress
 from kbroker.mirror.partition import PartitionCopy
 from kbroker.mirror.reports import Extent
 from kbroker.mirror.rereading import READ_BYTES
-from kbroker.mirror.side import REMOTE_WAIT_MS, Side, SideError
+from kbroker.mirror.side import ISOLATION, REMOTE_WAIT_MS, Side, SideError
 from kbroker.mirror.topics import Topic
 from kbroker.seams import Clock
 
@@ -52,7 +66,7 @@ class _Job:
 
     partition: PartitionCopy
     goal: int | None = None
-    due: float = 0.0
+    due: float = 0.0  # infinite in an idle set
     is_busy: bool = False
     is_located: bool = False
     error: SideError | None = None
@@ -68,6 +82,21 @@ class _Job:
         return partition.was_checked and (
             partition.lag == 0 if self.goal is None else partition.end >= self.goal
         )
+
+
+@dataclass(slots=True, eq=False)
+class _IdleSet:
+    """Partitions of one leader that were idle in the same response."""
+
+    jobs: list[_Job]
+    changes: int  # `Copier._changes` before that fetch
+    due: float
+    fetch: RepeatedFetch | None = None  # only while its last results were idle for all partitions
+
+    def dissolve(self) -> None:
+        """Give the partitions back to the schedule."""
+        for job in self.jobs:
+            job.due = self.due
 
 
 class Copier:
@@ -90,6 +119,10 @@ class Copier:
         self._since_ms = since_ms
         self._rate = bytes_per_second
         self._jobs: dict[Place, _Job] = {}
+        self._job_changes = 0
+        self._idle_sets: dict[int, list[_IdleSet]] = defaultdict(
+            list
+        )  # by leader, unless they are being fetched
         self._has_goals = False
         self._fetching: set[int] = set()  # brokers of the source
         self._writing: Counter[int] = Counter()  # bytes, by broker of the target
@@ -118,7 +151,9 @@ class Copier:
                     )
                 job.partition.configure(original)
                 jobs[place] = job
+        self._job_changes += jobs != self._jobs
         self._jobs, self.stopped = jobs, {}
+        self._changed.set()
 
     def extents(self) -> dict[Place, Extent]:
         """Return the offsets of the partitions whose last fetch was recent, and has passed the checks."""
@@ -138,12 +173,14 @@ class Copier:
         return None if None in lags else sum(filter(None, lags))
 
     def progress(self) -> Progress:
-        """Return the present notes, and an error of each topic that has a lasting one."""
-        jobs = self._jobs.items()
-        return Progress(
-            {place: job.partition.note for place, job in jobs},
-            {name: str(job.error) for (name, _), job in jobs if self._has_failed(job, REPORT_SECONDS)},
-        )
+        """Return the time at which each topic was last caught up, and an error of each that has a lasting one."""
+        times: dict[str, list[int]] = defaultdict(list)
+        problems = {}
+        for (name, _), job in self._jobs.items():
+            times[name].append(job.partition.caught_up_ms)
+            if job.error is not None and self._has_failed(job, REPORT_SECONDS):
+                problems[name] = str(job.error)
+        return Progress({name: min(each) for name, each in times.items()}, problems)
 
     def confirm(self, source_ends: Mapping[Place, int], asked_ms: int) -> None:
         """Take ends of the source that were read without a fetch."""
@@ -171,16 +208,28 @@ class Copier:
         for place, job in self._jobs.items():
             job.goal = (goals or {}).get(place)
         async with self._tasks:
-            while (jobs := self._unfinished()) or not self._has_goals:
+            while True:
                 self._changed.clear()
+                self._dissolve_idle_sets()
+                jobs = self._scheduled()
+                if self._has_goals and not jobs:
+                    break
+                is_idle = not jobs and self._clock.monotonic() >= self._paused_until
+                wake_at = self._next(IDLE_SECONDS if is_idle else BUSY_SECONDS)
                 self._start_due(jobs)
-                timer = self._clock.call_at(self._next(BUSY_SECONDS), self._changed.set)
+                timer = self._clock.call_at(wake_at, self._changed.set)
                 await self._changed.wait()
                 timer.cancel()
 
-    def _unfinished(self) -> list[_Job]:
+    @property
+    def _changes(self) -> int:
+        """A number that grows whenever the idle sets become outdated."""
+        return self._job_changes + self._source.leader_changes
+
+    def _scheduled(self) -> list[_Job]:
+        """Return the partitions that are neither in an idle set nor finished."""
         if not self._has_goals:
-            return list(self._jobs.values())
+            return [job for job in self._jobs.values() if job.due != math.inf]
         return [
             job for job in self._jobs.values() if job.is_busy or not (job.is_done or self._is_given_up(job))
         ]
@@ -221,26 +270,41 @@ class Copier:
                 self._fail(job, self._source.error_at(place, ErrorCode.LEADER_NOT_AVAILABLE))
             elif leader not in self._fetching and now >= self._paused_until:
                 by_leader[leader].append(job)
-        for leader, due in by_leader.items():
-            chosen = sorted(due, key=lambda job: job.due)[:FETCH_PARTITIONS_MAX]
-            for job in chosen:
-                job.is_busy = True
-            self._fetching.add(leader)
-            self._tasks.create_task(self._fetch(leader, chosen))
+        if now >= self._paused_until:
+            for leader in {*by_leader, *self._idle_sets} - self._fetching:
+                self._start_fetch(leader, by_leader[leader], now)
 
-    async def _fetch(self, leader: int, jobs: list[_Job]) -> None:
-        source, began, asked_ms = self._source, self._clock.monotonic(), self._clock.wall_ms()
-        share = min(FETCHING_BYTES_MAX, self._rate) / max(len(source.cluster.brokers), 1)
+    def _dissolve_idle_sets(self) -> None:
+        """Dissolve the outdated sets, and those that can share a fetch. Only the schedule spares a congested target."""
+        now = self._clock.monotonic()
+        is_congested = max(self._writing.values(), default=0) >= WRITING_BYTES_MAX
+        for sets in self._idle_sets.values():
+            small = [each for each in sets if each.due <= now and len(each.jobs) < FETCH_PARTITIONS_MAX]
+            outdated = [each for each in sets if is_congested or each.changes != self._changes]
+            for each in {*outdated, *(small if len(small) > 1 else ())}:
+                sets.remove(each)
+                each.dissolve()
+
+    def _start_fetch(self, leader: int, due: list[_Job], now: float) -> None:
+        """Fetch the partitions or the idle set that have been due for the longest time."""
+        jobs = sorted(due, key=lambda job: job.due)[:FETCH_PARTITIONS_MAX]
+        idle = min(self._idle_sets[leader], key=lambda each: each.due, default=None)
+        if idle is not None and idle.due <= (jobs[0].due if jobs else now):
+            self._idle_sets[leader].remove(idle)
+            jobs = idle.jobs
+        elif jobs:
+            idle = None
+            for job in jobs:
+                job.is_busy = True
+        else:
+            return
+        self._fetching.add(leader)
+        self._tasks.create_task(self._fetch(leader, jobs, idle, self._changes))
+
+    async def _fetch(self, leader: int, jobs: list[_Job], idle: _IdleSet | None, changes: int) -> None:
+        began, asked_ms = self._clock.monotonic(), self._clock.wall_ms()
         try:
-            connection = await source.call(Cluster.broker, leader, patient=True)
-            partitions = (job.partition for job in jobs)
-            positions = {
-                each.place: each.position(connection, source.leader_of(each.place).epoch)
-                for each in partitions
-            }
-            wait_ms = REMOTE_WAIT_MS if any(job.partition.may_be_remote for job in jobs) else 0
-            max_bytes = math.ceil(min(FETCH_BYTES_MAX, share))
-            answers = await source.fetch(connection, positions, max_bytes, wait_ms=wait_ms)
+            results = await self._send(leader, jobs, idle)
         except SideError as error:
             for job in jobs:
                 self._fail(job, error)
@@ -250,10 +314,53 @@ class Copier:
                 job.is_busy = False
             self._fetching.remove(leader)
             self._changed.set()
-        size = sum(len(each.records) for each in answers.values())
+        if results is None:
+            for job in jobs:
+                job.partition.confirm(job.partition.end, asked_ms)
+            idle_jobs = jobs
+        else:
+            if idle is not None:
+                idle.dissolve()
+            idle_jobs = self._take_results(jobs, results, began, asked_ms)
+            for job in idle_jobs:
+                job.due = math.inf
+        if idle_jobs:
+            fetch = idle.fetch if idle is not None and len(idle_jobs) == len(jobs) else None
+            self._idle_sets[leader].append(_IdleSet(idle_jobs, changes, self._next(IDLE_SECONDS), fetch))
+
+    async def _send(
+        self, leader: int, jobs: list[_Job], idle: _IdleSet | None
+    ) -> dict[Place, FetchResult] | None:
+        """Fetch these partitions. None: the response of their idle set has not changed."""
+        source = self._source
+        share = min(FETCHING_BYTES_MAX, self._rate) / max(len(source.cluster.brokers), 1)
+        max_bytes = math.ceil(min(FETCH_BYTES_MAX, share))
+        connection = await source.call(Cluster.broker, leader, patient=True)
+        if idle is None:
+            wait_ms = REMOTE_WAIT_MS if any(job.partition.may_be_remote for job in jobs) else 0
+            return await source.fetch(
+                connection, self._positions(jobs, connection), max_bytes, wait_ms=wait_ms
+            )
+        if idle.fetch is None or idle.fetch.connection is not connection:
+            request = fetch_request(self._positions(jobs, connection), max_bytes, isolation=ISOLATION)
+            idle.fetch = RepeatedFetch(connection, request)
+        return await source.fetch_again(idle.fetch)
+
+    def _positions(self, jobs: list[_Job], connection: Connection) -> dict[Place, FetchPosition]:
+        partitions = (job.partition for job in jobs)
+        return {
+            each.place: each.position(connection, self._source.leader_of(each.place).epoch)
+            for each in partitions
+        }
+
+    def _take_results(
+        self, jobs: list[_Job], results: Mapping[Place, FetchResult], began: float, asked_ms: int
+    ) -> list[_Job]:
+        """Start or schedule each partition's next step. Return the partitions that may join an idle set."""
+        size, idle_jobs = sum(len(each.records) for each in results.values()), []
         self._charge(size, began)
         for job in jobs:
-            fetched = answers[job.partition.place]
+            fetched = results[job.partition.place]
             if fetched.outcome is Outcome.THROTTLED:
                 job.due = self._next(BUSY_SECONDS)
                 continue
@@ -263,8 +370,11 @@ class Copier:
                 job.goal = fetched.high_watermark
             if not job.partition.take_if_idle(fetched, asked_ms):
                 self._start_step(job, len(fetched.records), partial(self._take, job, fetched, asked_ms))
-            else:
-                job.error, job.due = None, self._next(IDLE_SECONDS)
+                continue
+            job.error, job.due = None, self._next(IDLE_SECONDS)
+            if not (self._has_goals or job.partition.is_in_doubt):
+                idle_jobs.append(job)
+        return idle_jobs
 
     def _charge(self, size: int, began: float) -> None:
         self._paused_until = max(self._paused_until, began - BUSY_SECONDS) + size / self._rate
@@ -313,6 +423,7 @@ class Copier:
     async def _stop(self, copy: Topic, reason: str) -> None:
         await marks.stop(self._target, copy, reason)
         self.stopped[copy.name] = reason
+        self._job_changes += 1
         self._jobs = {place: job for place, job in self._jobs.items() if job.partition.copy.id != copy.id}
 
     def _fail(self, job: _Job, error: SideError) -> None:

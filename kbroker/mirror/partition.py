@@ -48,8 +48,9 @@ class PartitionCopy:
         self.end = 0
         self.was_checked = False  # a response has passed the checks
         self.may_be_remote = False  # the source has given no records below its end, as from tiered storage
+        self.caught_up_ms = 0
         self.fetched_ms = 0
-        self._seen: tuple[int, int] | None = None  # the source's start and end then
+        self.extent: Extent | None = None  # the offsets in both clusters after that fetch
         self._source = source
         self._target = target
         self._original = original
@@ -61,7 +62,6 @@ class PartitionCopy:
         self._last: Fingerprint | None = None  # of the copy's last batch
         self._leader: tuple[Connection, int] | None = None  # and its epoch, of the last fetch
         self._is_verified = False  # that leader has the copy's last batch
-        self._caught_up_ms = 0
         self._pursued = 0, 0  # an end of the source, and when it was seen
         self._epoch = -1
         self._doubt_end = 0  # the records from `_reread_to` up to here await a second reading
@@ -71,12 +71,7 @@ class PartitionCopy:
     @property
     def lag(self) -> int | None:
         """The offsets that the copy lacked at the last fetch."""
-        return None if self._seen is None else max(0, self._seen[1] - self.end)
-
-    @property
-    def extent(self) -> Extent | None:
-        """The offsets in both clusters after the last fetch."""
-        return None if self._seen is None else Extent(*self._seen, self._start, self.end)
+        return None if self.extent is None else max(0, self.extent.source_end - self.end)
 
     @property
     def is_in_doubt(self) -> bool:
@@ -89,7 +84,7 @@ class PartitionCopy:
         return Note(
             self.copy.id,
             self.end,
-            self._caught_up_ms,
+            self.caught_up_ms,
             self._epoch,
             self.fetched_ms,
             self._doubt_end,
@@ -102,25 +97,25 @@ class PartitionCopy:
 
     async def locate(self) -> bool:
         """Read the copy's end, its last batch and its note from the target. Tell whether any of that is news."""
-        target, place, before = self._target, self.place, (self.end, self._caught_up_ms, self._epoch)
+        target, place, before = self._target, self.place, (self.end, self.caught_up_ms, self._epoch)
         end = (await target.call(self._writer.send_once, place[1])).end_offset
         start, last = await self._last_batch(end) if end else (0, None)
         note = (await notes.load(target, [self.copy], place[1])).get(place) if start < end else None
         if end < self.end:  # the target has lost records
-            self._caught_up_ms = 0
+            self.caught_up_ms = 0
         self._saved = note
         if note is not None:
             self._epoch = max(self._epoch, note.epoch)
             if note.end <= end:
-                self._caught_up_ms = max(self._caught_up_ms, note.caught_up_ms)
+                self.caught_up_ms = max(self.caught_up_ms, note.caught_up_ms)
             if note.doubt_end > self._doubt_end:
                 self._doubt_end, self._reread_to = note.doubt_end, 0
-        self._start, self.end, self._last, self._leader, self._seen = start, end, last, None, None
+        self._start, self.end, self._last, self._leader, self.extent = start, end, last, None, None
         if not end and self._since_ms is not None and not self._is_compacted:
             latest = await self._source_offset(admin.LATEST)
             first = await self._source_offset(self._since_ms)
             self._skip_to = latest if first < 0 else first
-        return before != (self.end, self._caught_up_ms, self._epoch)
+        return before != (self.end, self.caught_up_ms, self._epoch)
 
     def position(self, connection: Connection, epoch: int) -> FetchPosition:
         """Return where to fetch. After a new connection or epoch that is the last batch, which may be lost."""
@@ -167,7 +162,7 @@ class PartitionCopy:
         if not found:
             end = fetched.high_watermark
         start = min(max(fetched.start, self._skip_to, self._start), end)
-        behind_ms = self._wall_ms() - self._caught_up_ms
+        behind_ms = self._wall_ms() - self.caught_up_ms
         if start < self.end and batches.may_have_missed(
             taken, end - self.end, behind_ms=behind_ms, retention_ms=self._retention_ms
         ):
@@ -188,14 +183,14 @@ class PartitionCopy:
         return size
 
     def confirm(self, source_end: int, asked_ms: int) -> None:
-        """Take an end of the source that was read without a fetch."""
+        """Take an end of the source that was read without a fetch, or that an unchanged response has repeated."""
         if self.was_checked and source_end == self.end:
-            self._caught_up_ms = self.fetched_ms = asked_ms
+            self.caught_up_ms = self.fetched_ms = asked_ms
 
     def unsaved_note(self, *, is_last: bool) -> Note | None:
         """Return the note, if the stored one is outdated. `is_last`: no fetch may follow, so its times are to be exact."""
         saved, age_ms_max = self._saved, 0 if is_last else min(NOTE_AGE_MS_MAX, self._retention_ms // 10)
-        if self._seen is None or (
+        if self.extent is None or (
             saved is not None
             and (saved.end, saved.doubt_end, saved.problem) == (self.end, self._doubt_end, "")
             and self.fetched_ms - saved.fetched_ms <= age_ms_max
@@ -222,7 +217,8 @@ class PartitionCopy:
         return int(self._original.config("delete.retention.ms"))
 
     def _note_fetch(self, fetched: FetchResult, asked_ms: int) -> None:
-        self._seen = self._start if fetched.start < 0 else fetched.start, fetched.high_watermark
+        source_start = self._start if fetched.start < 0 else fetched.start
+        self.extent = Extent(source_start, fetched.high_watermark, self._start, self.end)
         self.fetched_ms = asked_ms
 
     def _note_progress(self, fetched: FetchResult, asked_ms: int) -> None:
@@ -231,7 +227,7 @@ class PartitionCopy:
         self.may_be_remote &= self.end < fetched.high_watermark
         if self.end >= self._pursued[0]:  # a copy that always lags is only as old as its lag
             reached_ms = asked_ms if self.end >= fetched.high_watermark else self._pursued[1]
-            self._caught_up_ms = max(self._caught_up_ms, reached_ms)
+            self.caught_up_ms = max(self.caught_up_ms, reached_ms)
         if self.end >= min(self._pursued[0], fetched.high_watermark):
             self._pursued = fetched.high_watermark, asked_ms
 
@@ -307,7 +303,7 @@ class PartitionCopy:
 
     async def _write(self, taken: Sequence[RecordBatch], start: int, end: int, asked_ms: int) -> None:
         begins_anew = start >= self.end  # no earlier record stays
-        caught_up_ms = asked_ms if begins_anew else self._caught_up_ms
+        caught_up_ms = asked_ms if begins_anew else self.caught_up_ms
         if taken:
             self._epoch = max(self._epoch, taken[-1].epoch)
             saved = self._saved
@@ -324,4 +320,4 @@ class PartitionCopy:
         )
         if end > self.end:
             self._last = batches.fingerprint_at(end - 1, taken[-1:])
-        self._start, self.end, self._caught_up_ms = start, end, caught_up_ms
+        self._start, self.end, self.caught_up_ms = start, end, caught_up_ms

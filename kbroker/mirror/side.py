@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import cached_property, partial
 from typing import Concatenate, NamedTuple, ParamSpec, TypeVar
 from urllib.parse import quote
 from uuid import UUID
@@ -25,8 +26,9 @@ from kbroker.client.errors import (
     error_about,
 )
 from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request
-from kbroker.client.fetching import fetch
+from kbroker.client.fetching import RepeatedFetch, fetch
 from kbroker.client.isolation import READ_UNCOMMITTED
+from kbroker.client.memo import Memo
 from kbroker.client.tasks import all_of
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.errors import ErrorCode, KafkaError
@@ -125,14 +127,17 @@ class Side:
         self.name = name
         self.cluster = cluster
         self.topic_ids: dict[str, UUID] = {}  # of all topics at the last `refresh`
+        self.leader_changes = 0  # calls of `refresh` that have found other leaders or epochs
         self._leaders: dict[Place, Leader] = {}
+        self._listed: list[MetadataResponseTopic] = []
+        self._metadata_memo = Memo()
 
     @property
     def cluster_id(self) -> str:
         """The cluster's id as a mark has it."""
         return quote(self.cluster.cluster_id or "-", safe="")
 
-    @property
+    @cached_property
     def address(self) -> str:
         """The first address that the command was given for the cluster."""
         return str(min(self.cluster.bootstrap))
@@ -159,14 +164,11 @@ class Side:
 
     async def refresh(self) -> list[MetadataResponseTopic]:
         """Learn the leaders anew, and return all topics."""
-        listed = (await self.call(Cluster.retry, lambda: self.cluster.metadata(None, operations=True))).topics
+        ask = partial(self.cluster.metadata, None, operations=True, memo=self._metadata_memo)
+        listed = (await self.call(Cluster.retry, ask)).topics
         self.cluster.forget_silence()
-        self.topic_ids = {each.name or "": UUID(bytes=each.topic_id) for each in listed}
-        self._leaders = {
-            (topic.name or "", each.partition_index): Leader(each.leader_id, each.leader_epoch)
-            for topic in listed
-            for each in topic.partitions
-        }
+        if listed is not self._listed:
+            self._take_metadata(listed)
         return listed
 
     async def topics(self, selection: Selection) -> dict[str, Topic]:
@@ -213,12 +215,13 @@ class Side:
         """Fetch, and wait at most `wait_ms` for any record."""
         request = fetch_request(positions, max_bytes, wait_ms=wait_ms, isolation=ISOLATION)
         with errors_of(self.name):
-            results = await fetch(connection, request)
-        # A view would keep the whole response in memory while one partition waits.
-        return {
-            at: each._replace(records=bytes(each.records)) if each.records else each
-            for at, each in results.items()
-        }
+            return _with_copied_records(await fetch(connection, request))
+
+    async def fetch_again(self, repeated: RepeatedFetch) -> dict[Place, FetchResult] | None:
+        """Send a repeated fetch. None: its response has not changed."""
+        with errors_of(self.name):
+            results = await repeated.send()
+        return None if results is None else _with_copied_records(results)
 
     async def end_of_epoch(
         self, connection: Connection, place: Place, epoch: int, *, current_epoch: int
@@ -235,6 +238,16 @@ class Side:
         if found.error_code:
             raise self.error_at(place, found.error_code)
         return int(found.end_offset)
+
+    def _take_metadata(self, listed: list[MetadataResponseTopic]) -> None:
+        leaders = {
+            (topic.name or "", each.partition_index): Leader(each.leader_id, each.leader_epoch)
+            for topic in listed
+            for each in topic.partitions
+        }
+        self.leader_changes += leaders != self._leaders
+        self.topic_ids = {each.name or "": UUID(bytes=each.topic_id) for each in listed}
+        self._listed, self._leaders = listed, leaders
 
     async def _configs(self, names: Sequence[str]) -> list[DescribeConfigsResult]:
         keys = (
@@ -271,3 +284,11 @@ class Side:
             inherited,
             problem,
         )
+
+
+def _with_copied_records(results: Mapping[Place, FetchResult]) -> dict[Place, FetchResult]:
+    """Copy the records, since a view would keep the whole response in memory while one partition waits."""
+    return {
+        at: each._replace(records=bytes(each.records)) if each.records else each
+        for at, each in results.items()
+    }

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from functools import cached_property
 from typing import NamedTuple
 from uuid import UUID
 
@@ -34,7 +35,7 @@ _LOCAL = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Topic:
     """A topic of either cluster."""
 
@@ -45,8 +46,8 @@ class Topic:
     inherited: Mapping[str, str] = field(default_factory=dict)  # only those for which `is_pinned` holds
     problem: str = ""  # why the mirror cannot use it now
 
-    @property
-    def places(self) -> list[tuple[str, int]]:
+    @cached_property
+    def places(self) -> Sequence[tuple[str, int]]:
         """The name with each partition's index."""
         return [(self.name, index) for index in range(self.partitions)]
 
@@ -64,7 +65,8 @@ class Topic:
 
     def config(self, name: str) -> str:
         """Return a pinned config. A source that hides it is taken to have Kafka's default."""
-        return self.configs.get(name, self.inherited.get(name, TOPIC_OPTIONS[name].default_text or ""))
+        value = self.configs.get(name, self.inherited.get(name))
+        return (TOPIC_OPTIONS[name].default_text or "") if value is None else value
 
 
 class Action(Enum):
