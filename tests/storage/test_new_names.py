@@ -9,7 +9,15 @@ from uuid import UUID
 import pytest
 
 from kbroker.model import TopicPartition
-from kbroker.storage.flushing.flusher import HOLDS_UP_SECONDS_MAX, TOGETHER_MAX, TOGETHER_MIN
+from kbroker.storage.flushing.flusher import (
+    BURST_PAUSE_SECONDS,
+    FLUSH_THREADS_MAX,
+    GATHERING_SECONDS_MAX,
+    HOLDS_UP_SECONDS_MAX,
+    NEW_LOGS_PAUSE_SECONDS,
+    TOGETHER_MAX,
+    TOGETHER_MIN,
+)
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, Broker, batch, config
@@ -27,6 +35,24 @@ def written(disk, count=TOGETHER_MIN):
     broker.turn.run()
     disk.log.clear()
     return broker, logs
+
+
+def add_logs(broker, count):
+    """Write a first record to further logs, in one turn."""
+    first = len(broker.directory.logs)
+    logs = [
+        broker.directory.log(TopicPartition("orders", first + index), TOPIC_ID, config())
+        for index in range(count)
+    ]
+    for log in logs:
+        log.append(batch(b"first"), 0)
+    broker.turn.run()
+    return logs
+
+
+def pause(broker, seconds):
+    broker.clock.advance(seconds * 1000 + 1)
+    broker.settle()
 
 
 def test_many_new_logs_share_the_syncs_of_the_directory_and_of_the_markers():
@@ -185,3 +211,82 @@ def test_a_new_log_that_grows_large_while_it_waits_is_synced_by_itself():
     broker.turn.run()
 
     assert TOGETHER_MIN + 1 == broker.directory.flusher.own_syncs
+
+
+def test_new_logs_that_come_one_by_one_are_synced_together_once_all_threads_are_taken():
+    disk = MemoryDisk()
+    broker, _ = written(disk, 0)
+    logs = [log for _ in range(40) for log in add_logs(broker, 1)]
+
+    broker.settle()
+
+    assert {1} == {log.flushed for log in logs}
+    assert FLUSH_THREADS_MAX + 2 == disk.log.count(("sync_dir", "/data/replicas"))
+
+
+def test_a_few_new_logs_that_find_all_threads_taken_are_synced_when_one_is_free():
+    broker, logs = written(MemoryDisk(), TOGETHER_MIN - 1)
+
+    broker.settle()
+
+    assert {1} == {log.flushed for log in logs}
+
+
+def test_new_logs_of_a_burst_are_synced_together_when_no_more_come():
+    disk = MemoryDisk()
+    broker, _ = written(disk)
+    broker.settle()
+    disk.log.clear()
+    logs = []
+    for _ in range(10):
+        logs += add_logs(broker, 3)
+        pause(broker, 0)
+
+    pause(broker, NEW_LOGS_PAUSE_SECONDS)
+
+    assert {1} == {log.flushed for log in logs}
+    assert 1 == disk.log.count(("sync_dir", "/data/replicas"))
+
+
+def test_a_new_log_does_not_wait_for_the_end_of_a_long_burst():
+    broker, _ = written(MemoryDisk())
+    broker.settle()
+    (log,) = add_logs(broker, 1)
+
+    for _ in range(round(GATHERING_SECONDS_MAX * 1000) + 1):
+        add_logs(broker, 1)
+        pause(broker, 0)
+
+    assert 1 == log.flushed
+
+
+def test_a_new_log_after_a_burst_is_synced_at_once():
+    broker, _ = written(MemoryDisk())
+    broker.settle()
+    pause(broker, BURST_PAUSE_SECONDS)
+    (log,) = add_logs(broker, 1)
+
+    broker.settle()
+
+    assert 1 == log.flushed
+
+
+@pytest.mark.parametrize(
+    "others_mib, pause_s, syncfs_calls",
+    [(6, NEW_LOGS_PAUSE_SECONDS, 32), (6, BURST_PAUSE_SECONDS, 0), (48, NEW_LOGS_PAUSE_SECONDS, 0)],
+    ids=["a burst", "no burst", "too much other data"],
+)
+def test_a_burst_syncs_the_data_of_other_programs_once_its_own_syncs_have_cost_as_much(
+    others_mib, pause_s, syncfs_calls
+):
+    disk = MemoryDisk()
+    broker, _ = written(disk, 0)
+    disk.has_syncfs, disk.others_dirty_bytes = True, others_mib << 20
+    disk.sync_file_system = lambda folder, dirty_bytes_max: False
+
+    for _ in range(35):  # the syncs of each flush cost as much as 1.5 MiB
+        add_logs(broker, 8)
+        broker.settle()
+        pause(broker, pause_s)
+
+    assert syncfs_calls == disk.log.count(("syncfs", "/"))

@@ -309,8 +309,9 @@ class MemoryFileSystem:
 
     def sync(self, dirty_bytes_max: int) -> bool:
         disk = self._disk
-        if not (disk.has_syncfs and disk.syncfs_reports_errors):
+        if not (disk.has_syncfs and disk.syncfs_reports_errors) or disk.others_dirty_bytes > dirty_bytes_max:
             return False
+        disk.others_dirty_bytes = 0
         try:
             disk.operation("syncfs", "/")
         except OSError:
@@ -349,6 +350,7 @@ class MemoryDisk:
         self.async_refusals: Iterator[int | None] = iter(())  # the errno of each such write to come
         self.ignores_case = False
         self.has_syncfs = False
+        self.others_dirty_bytes = 0  # of other programs, until a `MemoryFileSystem` is synced
         self.syncfs_reports_errors = True
         self.failed_writes = 0
         self.synced_bytes = 0  # that syncs have given the device, each with a page of metadata

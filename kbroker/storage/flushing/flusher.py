@@ -43,6 +43,10 @@ TOGETHER_MIN = 8
 TOGETHER_MAX = 250
 # Threads that do so at the same time. The others are left to the logs that sync their own files.
 SHARED_FLUSHES_MAX = 2
+# Shared flushes with shorter pauses between them form a burst, which is likely to go on.
+BURST_PAUSE_SECONDS = 1.0
+# In a burst, logs gather until no new one has come for this time, or the first has waited for GATHERING_SECONDS_MAX.
+NEW_LOGS_PAUSE_SECONDS = 0.005
 
 # Logs in their thousands sync their own files while the journal is full.
 # Small flushes that wait in the threads' queue, as a part of those that wait here. A thread that finds its next flush there
@@ -61,6 +65,8 @@ class Flusher(Syncer):
     __slots__ = (
         "_admission",
         "_asked",
+        "_burst_syncs",
+        "_burst_until",
         "_clock",
         "_considerate_until",
         "_gathering",
@@ -76,6 +82,9 @@ class Flusher(Syncer):
         "_later",
         "_meter",
         "_named",
+        "_named_alone",
+        "_named_since",
+        "_new_logs_until",
         "_on_error",
         "_on_journalled",
         "_put_off",
@@ -122,7 +131,12 @@ class Flusher(Syncer):
         self._small: deque[Unsynced] = deque()
         self._large: deque[Unsynced] = deque()
         self._named: deque[Unsynced] = deque()  # small ones with new names
+        self._named_since = 0.0  # when the first of them came
+        self._new_logs_until = 0.0  # they wait for further new logs of a burst
+        self._named_alone: set[Unsynced] = set()  # such logs that have gone on to a flush of their own
         self._shared_in_flight: dict[SharedFlush, list[Unsynced]] = {}  # of such logs
+        self._burst_syncs = 0  # of single files and folders, since the last sync of the file system
+        self._burst_until = 0.0
         self._small_in_flight: dict[object, float] = {}  # when each began; the journal stands for its group
         self._large_in_flight: dict[Unsynced, tuple[float, int]] = {}  # when each began, and its bytes
         self._considerate_until = 0.0
@@ -193,8 +207,16 @@ class Flusher(Syncer):
 
     def _add_own(self, unsynced: Unsynced) -> None:
         unsynced.leave_group()
-        is_named = unsynced.names_new and unsynced.size < LARGE_BYTES_MIN
-        (self._named if is_named else self._small).append(unsynced)
+        if not unsynced.names_new or unsynced.size >= LARGE_BYTES_MIN:
+            self._small.append(unsynced)
+            return
+        now = self._clock.monotonic()
+        if not self._named:
+            self._named_since = now
+        if now < self._burst_until and not unsynced.log.flushed:
+            latest = self._named_since + GATHERING_SECONDS_MAX
+            self._new_logs_until = min(now + NEW_LOGS_PAUSE_SECONDS, latest)
+        self._named.append(unsynced)
 
     def _ask_turn(self) -> None:
         if not self._asked:
@@ -257,7 +279,11 @@ class Flusher(Syncer):
         self._go_on_after_flush()
 
     def _begin_named(self, now: float) -> None:
-        """Have a thread sync the logs with new names together. While such a flush advances, the next logs gather."""
+        """Have a thread sync the logs with new names together. While such a flush advances, the next logs gather.
+
+        A turn brings only a few of thousands. So they also gather while such logs have all threads, and while new logs
+        keep coming in a burst.
+        """
         named, shared = self._named, self._shared_in_flight
         for grown in [each for each in islice(named, TOGETHER_MAX) if each.size >= LARGE_BYTES_MIN]:
             named.remove(grown)
@@ -267,15 +293,21 @@ class Flusher(Syncer):
         )
         if gathers or (len(named) >= TOGETHER_MIN and len(shared) >= SHARED_FLUSHES_MAX):
             self._look_again(now)
+        elif len(named) < TOGETHER_MAX and now < self._new_logs_until:
+            self._clock.call_at(now + NEW_LOGS_PAUSE_SECONDS, self._ask_turn)
         elif len(named) >= TOGETHER_MIN:
-            self._begin_shared()
+            self._begin_shared(now)
         else:
-            self._small.extend(named)
-            named.clear()
+            while named and len(self._named_alone) < FLUSH_THREADS_MAX:
+                self._named_alone.add(named[0])
+                self._small.append(named.popleft())
 
-    def _begin_shared(self) -> None:
+    def _begin_shared(self, now: float) -> None:
+        if now >= self._burst_until:
+            self._burst_syncs = 0
         members = list(islice(self._named, TOGETHER_MAX))
-        flush = SharedFlush(members[0].context, [unsynced.begin_with_others() for unsynced in members])
+        flushes = [unsynced.begin_with_others() for unsynced in members]
+        flush = SharedFlush(members[0].context, flushes, earlier_syncs=self._burst_syncs)
         self._small_threads.run(partial(_sync, [flush.run], self._meter), partial(self._shared_done, flush))
         self._shared_in_flight[flush] = members
         self.own_syncs += len(members)
@@ -287,6 +319,8 @@ class Flusher(Syncer):
     def _shared_done(
         self, flush: SharedFlush, times: tuple[float, float] | None, error: BaseException | None
     ) -> None:
+        self._burst_syncs = 0 if flush.has_synced_file_system else self._burst_syncs + flush.syncs
+        self._burst_until = self._clock.monotonic() + BURST_PAUSE_SECONDS
         for number, unsynced in enumerate(self._shared_in_flight.pop(flush)):
             own = flush.errors[number] if error is None else error
             self._tell(unsynced, times if own is None else None, own)
@@ -349,6 +383,7 @@ class Flusher(Syncer):
     def _done(
         self, unsynced: Unsynced, times: tuple[float, float] | None, error: BaseException | None
     ) -> None:
+        self._named_alone.discard(unsynced)
         if self._small_in_flight.pop(unsynced, None) is None:
             del self._large_in_flight[unsynced]
             self._small_ended = 0

@@ -3,6 +3,10 @@
 Thousands of logs are new at once when a producer begins on a large topic. Synced together, they share the writes of the
 file system's metadata, the sync of the log directory, and that of the replica markers. Where a sync of the whole
 file system reports every error, it stands for the syncs of their files and folders too.
+
+That sync also writes all other unsynced data of the machine, so it is chosen only where it is quicker than the syncs that
+it replaces. These include the ones that earlier flushes of the burst have made: the other data is written once, and
+would otherwise keep each of hundreds of small flushes from sharing a sync.
 """
 
 from __future__ import annotations
@@ -19,6 +23,9 @@ if TYPE_CHECKING:
 
     from kbroker.seams import File, FileSystem
     from kbroker.storage.flushing.context import FlushContext
+
+# Earlier syncs count up to this sum, which 250 new logs reach by themselves. It bounds the wait for other data.
+COUNTED_SYNCS_MAX = 750
 
 
 class NamesFlush(NamedTuple):
@@ -46,9 +53,12 @@ def enter_folders(context: FlushContext, flushes: list[NamesFlush]) -> None:
 class SharedFlush:
     """The flushes of several logs, which one thread runs together."""
 
-    def __init__(self, context: FlushContext, flushes: list[NamesFlush]) -> None:
+    def __init__(self, context: FlushContext, flushes: list[NamesFlush], *, earlier_syncs: int) -> None:
         self._context = context
         self._flushes = flushes
+        self.syncs = sum(len(flush.files) + 1 for flush in flushes)  # if each file and folder needs its own
+        self._counted_syncs = max(self.syncs, min(self.syncs + earlier_syncs, COUNTED_SYNCS_MAX))
+        self.has_synced_file_system = False  # in place of these
         self.errors: list[OSError | None] = []  # of each log, once `run` has returned
         self.step_began = context.clock.monotonic()  # the loop reads it: a long flush is not one that hangs
 
@@ -68,10 +78,11 @@ class SharedFlush:
             self._context.file_system,
             [file for flush in self._flushes for file in flush.files],
         )
-        dirty_bytes_max = DIRTY_BYTES_PER_SYNC * (len(files) + len(self._flushes))
+        dirty_bytes_max = DIRTY_BYTES_PER_SYNC * self._counted_syncs
         if file_system is not None and _write_tails(files) and file_system.sync(dirty_bytes_max):
+            self.has_synced_file_system = True
             return self._confirm(file_system)
-        self._write_back(files, dirty_bytes_max)
+        self._write_back(files, DIRTY_BYTES_PER_SYNC * self.syncs)
         return [self._sync_folder(flush) for flush in self._flushes]
 
     def _confirm(self, file_system: FileSystem) -> list[OSError | None]:
