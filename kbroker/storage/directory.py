@@ -290,7 +290,7 @@ class LogDirectory:
                 f"{error}: restore it, or remove it (records deleted before may then be seen again)"
             ) from error
         names = disk.list(path)
-        partitions = yield from self.folders.find(names, past_cache=self._last_run.is_careful and not clean)
+        partitions = yield from self.folders.find(names)
         if self.identity.journal_id or any(name in names for name in JOURNAL_FILES):
             deleted = self.folders.deleted(names)
             yield from self._last_run.replay(
@@ -300,6 +300,8 @@ class LogDirectory:
                 tail_reserve=self.tails.reserve,
                 alone=self._alone,
             )
+        if self._last_run.is_careful and not clean:
+            partitions = yield from self.folders.drop_unwritten_ids(self.journalled)
         if TAIL_RESERVE_FILE in names:
             self.tails.reserve.remove()
         if mark is None:

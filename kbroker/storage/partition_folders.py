@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -67,8 +67,8 @@ class PartitionFolders:
 
     # -- a start
 
-    def find(self, names: list[str], *, past_cache: bool) -> Work[dict[TopicPartition, UUID]]:
-        """Return the topic id of each live folder among the directory's names. `past_cache`: rule S2 applies."""
+    def find(self, names: list[str]) -> Work[dict[TopicPartition, UUID]]:
+        """Return the topic id of each live folder among the directory's names."""
         disk = self._disk
         self.ignores_case = META_FILE.upper() not in names and disk.exists(
             f"{self._path}/{META_FILE.upper()}"
@@ -76,18 +76,33 @@ class PartitionFolders:
         for name in names:
             yield 0
             match = _LIVE.fullmatch(name)
-            if match is None or match[1] in _NOT_OURS:
-                continue
-            tp, folder = TopicPartition(match[1], int(match[2])), f"{self._path}/{name}"
-            # The epochs are first written after a flush, which has synced the topic id.
-            if past_cache and not disk.exists(f"{folder}/{EPOCHS_FILE}"):
-                yield from drop_unwritten(disk, f"{folder}/{METADATA_FILE}")
-            if (topic_id := read_partition_metadata(disk, folder)) is None:
-                self._nameless.append(tp)
-            else:
-                self._found[tp] = topic_id
-                self._holder(tp)
+            if match is not None and match[1] not in _NOT_OURS:
+                self._read_id(TopicPartition(match[1], int(match[2])), f"{self._path}/{name}")
         return dict(self._found)
+
+    def drop_unwritten_ids(self, journalled: Collection[Key]) -> Work[dict[TopicPartition, UUID]]:
+        """Apply rule S2 to the topic ids that `find` has read, and return those that the disk has.
+
+        A log gets journal entries and its file of epochs only after a flush, which has synced the topic id.
+        """
+        disk = self._disk
+        for tp, topic_id in list(self._found.items()):
+            yield 0
+            folder = f"{self._path}/{tp}"
+            if (topic_id, tp.partition) in journalled or disk.exists(f"{folder}/{EPOCHS_FILE}"):
+                continue
+            if (yield from drop_unwritten(disk, f"{folder}/{METADATA_FILE}")):
+                del self._found[tp]
+                self._holders.pop(str(tp).lower(), None)
+                self._read_id(tp, folder)
+        return dict(self._found)
+
+    def _read_id(self, tp: TopicPartition, folder: str) -> None:
+        if (topic_id := read_partition_metadata(self._disk, folder)) is None:
+            self._nameless.append(tp)
+        else:
+            self._found[tp] = topic_id
+            self._holder(tp)
 
     def deleted(self, names: list[str]) -> set[Key]:
         """Return the partitions whose folders wait for their removal."""

@@ -69,16 +69,19 @@ def _changed(disk: Disk, paths: Iterable[str], since_ns: int) -> list[str]:
     return found
 
 
-def drop_unwritten(disk: Disk, path: str, at: int = 0) -> Work[None]:
+def drop_unwritten(disk: Disk, path: str, at: int = 0) -> Work[bool]:
     """Have reads of a file, if it exists, show what the disk has from position `at` on (rule S2). OSError.
 
     After a failed fsync Linux keeps the bytes in the page cache and counts them as written, also for the next process.
+    Return whether reads may show other bytes than before.
     """
     with suppress(FileNotFoundError, NotADirectoryError), closing(disk.open(path)) as file:
         for position in range(at, file.size, _COMPARED_BYTES):
             if not _disk_has_cached(disk, file, position, min(_COMPARED_BYTES, file.size - position)):
-                return disk.drop_cached(path)
+                disk.drop_cached(path)
+                return True
             yield 0
+    return False
 
 
 def cache_shows(file: File, at: int, on_disk: bytes) -> bool:

@@ -193,6 +193,32 @@ def test_a_start_after_a_kill_reads_a_journalled_tail_from_the_disk_only_once():
     logs.check()
 
 
+def test_a_start_after_a_kill_compares_a_topic_id_with_the_disk_unless_its_log_has_journal_entries():
+    logs = new_logs(segment_bytes=1 << 20).start()
+    logs.write(0)
+    logs.disk.kill()
+    read, paths = logs.disk.read_uncached, []
+    logs.disk.read_uncached = lambda path, at, size: paths.append(path) or read(path, at, size)
+
+    logs.open()
+
+    assert ["/data/orders-1/partition.metadata"] == [path for path in paths if path.endswith(".metadata")]
+    logs.check()
+
+
+def test_a_topic_id_whose_fsync_has_failed_is_not_trusted_beside_a_log_with_journal_entries():
+    logs = new_logs(segment_bytes=1 << 20).open()
+    logs.write(0)
+    logs.broker.make_journal()
+    logs.write(0)
+    failing = ("sync", "/data/orders-1/partition.metadata")
+    logs.disk.fail = lambda *operation: errno.EIO if operation == failing else None
+    logs.write(1)
+    logs.disk.kill()
+
+    goes_on_and_survives_a_power_cut(logs)
+
+
 def test_bytes_of_a_failed_fsync_behind_a_journalled_tail_are_still_compared_with_the_disk():
     logs = new_logs(segment_bytes=1 << 20).start()
     logs.write(0)
