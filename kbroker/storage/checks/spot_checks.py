@@ -6,13 +6,13 @@ Each check reports the damage that it finds to its log, and raises that log's Ka
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import islice
 
 from kbroker.storage.checks.log_check import segment_number
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments import scan
-from kbroker.storage.segments.lookup import last_batches
+from kbroker.storage.segments.lookup import last_batches_in
 from kbroker.storage.segments.region import Region, base_offset_at
 from kbroker.storage.segments.segment import Segment
 
@@ -58,8 +58,8 @@ def check_last_batch(log: PartitionLog, leader_epoch: int) -> int | None:
     segment = next((each for each in reversed(log.segments) if each.size), None)
     if segment is None or log.start == log.end:
         return None
-    with _reporting(log):
-        *before, last = last_batches(log.context.disk, *segment.paths[:2])
+    with _reporting(log), closing(segment.file) as file:
+        *before, last = last_batches_in(file, log.context.disk, segment.paths[1])
         if last.last >= log.start:
             _check_epoch(log, last)
         if last.epoch > leader_epoch:

@@ -287,6 +287,12 @@ def _first_record(
 def last_batches(disk: Disk, log_path: str, index_path: str) -> list[scan.BatchHeader]:
     """Return the headers of a segment's last two batches, without loading its index. Raises Damaged."""
     with closing(disk.open(log_path)) as file:
+        return last_batches_in(file, disk, index_path)
+
+
+def last_batches_in(file: File, disk: Disk, index_path: str) -> list[scan.BatchHeader]:
+    """Return the headers as `last_batches` does, by a handle of the `.log` that the caller has."""
+    if disk.exists(index_path):  # a small segment has none
         with suppress(FileNotFoundError, scan.Damaged), closing(disk.open(index_path)) as index:
             entry, at = bytearray(OFFSET_ENTRY_SIZE), index.size - 2 * OFFSET_ENTRY_SIZE
             if at >= 0:
@@ -295,7 +301,7 @@ def last_batches(disk: Disk, log_path: str, index_path: str) -> list[scan.BatchH
             last = deque(scan.walk(file, position, file.size), 2)
             if len(last) == 2 or not position:
                 return list(last)
-        return list(deque(scan.walk(file, 0, file.size), 2))  # the index alone may be wrong
+    return list(deque(scan.walk(file, 0, file.size), 2))  # the index alone may be wrong
 
 
 def check_last_crc(disk: Disk, segment: Segment) -> None:
