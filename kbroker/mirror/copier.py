@@ -120,9 +120,8 @@ class Copier:
         self._rate = bytes_per_second
         self._jobs: dict[Place, _Job] = {}
         self._job_changes = 0
-        self._idle_sets: dict[int, list[_IdleSet]] = defaultdict(
-            list
-        )  # by leader, unless they are being fetched
+        # by leader, unless they are being fetched
+        self._idle_sets: dict[int, list[_IdleSet]] = defaultdict(list)
         self._has_goals = False
         self._fetching: set[int] = set()  # brokers of the source
         self._writing: Counter[int] = Counter()  # bytes, by broker of the target

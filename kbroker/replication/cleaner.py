@@ -289,9 +289,8 @@ class Cleaner:
             logger.error("log cannot be compacted", partition=str(partition.tp), why=str(error))
             if self._partitions.replicator is not None:
                 self._partitions.replicator.check(partition)
-        elif (
-            isinstance(error, OSError) and error.errno == errno.EBADMSG
-        ):  # as of a page of aborted transactions
+        elif isinstance(error, OSError) and error.errno == errno.EBADMSG:
+            # as of a page of aborted transactions
             if cleaning.is_outdated:
                 logger.info("log not compacted: it has changed meanwhile", partition=str(partition.tp))
             else:

@@ -1048,9 +1048,8 @@ class PartitionLog(WrittenLog):
         except OSError as error:
             if self.deleted:  # a report would blame a new topic of this name
                 raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{self.tp} was deleted") from error
-            if (
-                self.broken is not None
-            ):  # a change that failed half-way may have moved the file, which is no damage
+            if self.broken is not None:
+                # a change that failed half-way may have moved the file, which is no damage
                 raise self._stopped() from error
             raise self.unreadable(error) from error
 
