@@ -195,6 +195,8 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
             shown.append(cli("backup", "list", backup.url, "--topic", "t").out)
             copy = ["--topic", "t", "--as", f"copy-{screen.is_terminal}", "--allow-partial"]
             shown.append(cli("backup", "restore", backup.url, *copy).out)
+        # The command below this table is there to be pasted, so it is not folded.
+        shown.append(cli("client", "list", "--interval", "1").out.partition("to limit the first client")[0])
         consumer.close()
 
     assert {name_of(table) for _, each in commands() for table in tables_of(each)} == screen.tables
