@@ -290,7 +290,7 @@ class Cleaner:
             if self._partitions.replicator is not None:
                 self._partitions.replicator.check(partition)
         elif isinstance(error, OSError) and error.errno == errno.EBADMSG:
-            # as of a page of aborted transactions
+            # A `.txnindex` file is missing, or differs from its checksum.
             if cleaning.is_outdated:
                 logger.info("log not compacted: it has changed meanwhile", partition=str(partition.tp))
             else:

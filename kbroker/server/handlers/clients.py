@@ -27,6 +27,7 @@ MEASUREMENTS_MAX = 16
 CLIENTS_MAX = 10_000
 # A longer user or client id, which may have 32 KiB, is shortened and marked.
 NAME_CHARS_MAX = 256
+# Adding up a connection takes as long as so many usual items of a step.
 CONNECTION_ITEMS = 3
 
 # The fields of `ConnectedClient` that are sums over its connections, in the order of `_counters`.
@@ -108,7 +109,7 @@ def _clients(
 
 def _names(services: Services, connection: Connection) -> dict[str, Any]:
     peer: Caller = connection.context
-    user, client_id, logins = peer.principal.partition(":")[2], peer.client_id or "", services.authenticator
+    (user, client_id), logins = _user_and_client_id(peer), services.authenticator
     is_stranger = logins is not None and connection in logins.pending and user == "ANONYMOUS"
     return {
         "user": None if is_stranger else user[:NAME_CHARS_MAX],
@@ -121,8 +122,13 @@ def _names(services: Services, connection: Connection) -> dict[str, Any]:
     }
 
 
+def _user_and_client_id(peer: Caller) -> tuple[str, str]:
+    """Return the names by which quotas know a client."""
+    return peer.principal.partition(":")[2], peer.client_id or ""
+
+
 def _has_byte_limit(services: Services, peer: Caller) -> bool:
-    names = peer.principal.partition(":")[2], peer.client_id or ""
+    names = _user_and_client_id(peer)
     return any(services.quotas.limit_of(key, *names) is not None for key in (PRODUCE, FETCH))
 
 
@@ -131,7 +137,7 @@ def _add_rates(services: Services, client: ConnectedClient, peer: Caller, rates:
     for field, rate in zip(_RATES, rates, strict=True):
         total = getattr(client, field) + rate
         if rate and field in (PRODUCE, FETCH, REQUEST):
-            limit = services.quotas.limit_of(field, peer.principal.partition(":")[2], peer.client_id or "")
+            limit = services.quotas.limit_of(field, *_user_and_client_id(peer))
             total = total if limit is None else min(total, limit.value)
         setattr(client, field, total)
 

@@ -156,8 +156,7 @@ class Admission(Settler):
         if not self.backlog_bytes:
             self._busy_since = self._monotonic()
         self.backlog_bytes += size
-        if not self._has_room():
-            self.is_full = self.is_contended = True
+        self._note_if_full()
 
     def remove(self, size: int, is_synced: bool) -> None:
         """Take out bytes that were synced or dropped."""
@@ -188,8 +187,7 @@ class Admission(Settler):
             self._ask_turn()
         if self.is_contended:
             self._renew_shares(now)
-        if not self._has_room():
-            self.is_full = self.is_contended = True
+        self._note_if_full()
 
     def _renew_shares(self, now: float) -> None:
         """End the contention, or its period if that is over. Keep the reserve within its bounds."""
@@ -232,8 +230,7 @@ class Admission(Settler):
         ticket = Ticket(sender, size, self._ticket_closed)
         if not is_leader and (not self.is_contended or self.try_admit(sender, size)):
             self._grant(ticket)
-            if not self._has_room():
-                self.is_full = self.is_contended = True
+            self._note_if_full()
             return ticket
         (self.leaders if is_leader else self.producers).push(ticket)
         self.is_full = self.is_contended = True
@@ -303,6 +300,10 @@ class Admission(Settler):
         """Go on with the other tickets after a sender's error, and let the turn report it."""
         self._ask_turn()
         raise error
+
+    def _note_if_full(self) -> None:
+        if not self._has_room():
+            self.is_full = self.is_contended = True
 
     def _has_room(self) -> bool:
         return self.backlog_bytes + self._granted_bytes + self._reserve_bytes < self.limit_bytes
