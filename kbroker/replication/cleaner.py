@@ -205,6 +205,8 @@ class Cleaner:
             and partition not in self._skipped_until_next_check
             and partition not in self._uncleanable
             and not (partition.is_replicated and self._directory.health.is_damaged(partition.tp))
+            # an aborted record that counts as committed would replace the key's true value
+            and not (partition.log.transactions is not None and partition.log.transactions.skipped)
         )
         return self._part_to_clean(partition, now_ms) if is_candidate else None
 

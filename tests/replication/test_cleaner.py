@@ -584,6 +584,29 @@ def test_a_damaged_page_of_aborted_transactions_that_a_round_meets_is_reported(h
     assert (True, None) == (log.health.is_damaged(log.tp), compacted_to(hosted))
 
 
+def test_a_log_whose_index_was_rebuilt_across_damage_is_compacted_only_after_a_whole_rebuild(
+    hosted, with_aborts
+):
+    first = with_aborts.log.segments[0]
+    magic_at = first.boundary_of(1)[1] + 16  # of the abort marker
+    hosted.broker.directory.close()
+    hosted.disk.find(first.paths[0]).data[magic_at] = 9
+    hosted.disk.remove(first.paths[3])
+    again = new_hosted(hosted)
+    again.get("orders")
+    again.disk.find(first.paths[0]).data[magic_at] = 2
+    cleaner(again)
+
+    look(again, 2)
+
+    assert compacted_to(again) is None
+    again.broker.directory.close()
+    again = new_hosted(again)
+    cleaner(again)
+    look(again, 2)
+    assert again.get("orders").log.segments[-1].base == compacted_to(again)
+
+
 def test_a_page_that_a_truncation_takes_from_a_round_is_no_damage(hosted, with_aborts, monkeypatch, caplog):
     caplog.set_level(logging.INFO)
     log, new_round = with_aborts.log, Cleaner._new_round

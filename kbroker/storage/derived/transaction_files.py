@@ -6,11 +6,16 @@ what lies beyond is read from the batches again, and so is whatever a damaged fi
 Kafka's `.txnindex` has no checksum, and a lost entry would show aborted records. So the file `aborted-checksums` has one
 for each segment with entries: its base offset and `Checksum.value`. Where the two differ, the segment is read.
 
+A damaged batch header hides the markers up to the next entry of the offset index, where reading goes on. The transactions
+that were open there have an unknown outcome, so a lookup of their offsets fails. Such a segment gets a wrong checksum on
+purpose: each start reads it again, and reports the damage until the segment is restored or deleted.
+
 A start reads the files a page at a time. It holds a segment's entries only to write its file anew.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 from itertools import chain
@@ -31,9 +36,10 @@ from kbroker.storage.derived.aborted_pages import (
     pages_below,
     split,
 )
-from kbroker.storage.derived.transactions import Transactions
+from kbroker.storage.derived.transactions import Skipped, Transactions, unknown_outcome
 from kbroker.storage.files.text_files import replace_file
 from kbroker.storage.segments import scan
+from kbroker.storage.segments.index import OffsetIndex
 from kbroker.storage.segments.scan import SLICE_BYTES
 from kbroker.storage.segments.segment import ABORTED_CHECKSUMS, OFFSET_MAX, Segment
 
@@ -55,7 +61,7 @@ _CHECKSUM = Struct(">qI")
 class TransactionFiles:
     """The `.txnindex` files of one log that ends at offset `end`."""
 
-    __slots__ = ("_disk", "_end", "_folder", "_segments", "_snapshots")
+    __slots__ = ("_disk", "_end", "_folder", "_segments", "_skipped", "_snapshots")
 
     def __init__(self, folder: LogFolder, segments: Segments, snapshots: Snapshots, end: int) -> None:
         self._folder = folder
@@ -63,6 +69,7 @@ class TransactionFiles:
         self._segments = segments
         self._snapshots = snapshots
         self._end = end
+        self._skipped: list[Skipped] = []  # by `load`
 
     def load(
         self, bases: Sequence[int], begun: dict[int, int], *, start: int, trusted: int, compacted: bool
@@ -94,12 +101,12 @@ class TransactionFiles:
         else:
             transactions = Transactions(begun)
         recent = transactions.recent
-        unsaved = stale or bool(recent) or (bool(pages) if checksums is None else corrected)
+        unsaved = stale or bool(recent or self._skipped) or (bool(pages) if checksums is None else corrected)
         while pages and len(recent) + pages[-1].entries <= 2 * aborted_pages.RECENT_ENTRIES:
             older = self._entries(pages.pop())
             older.merge(recent)
             recent = older
-        transactions.take_index(tuple(pages), recent, saved_to=trusted, unsaved=unsaved)
+        transactions.take_index(tuple(pages), recent, tuple(self._skipped), saved_to=trusted, unsaved=unsaved)
         return transactions
 
     def _read_checksums(self) -> dict[int, int] | None:
@@ -116,16 +123,21 @@ class TransactionFiles:
             each.base for each in self._segments.all if found.get(each.base, 0) != checksums.get(each.base, 0)
         ]
 
-    def _save_checksums(self, paged: dict[int, Checksum], recent: AbortedIndex) -> File:
+    def _save_checksums(self, paged: dict[int, Checksum], transactions: Transactions) -> File:
         """Write the checksums over the old ones, which stay for the segments that have not changed.
 
         A mix of old and new bytes, or an old end, only makes the next start read the segments whose checksums differ.
         """
-        checksums = dict(paged)
-        for at, each in enumerate(self._segments.all):
-            if more := recent.between(each.base, self._end_of(at)):
-                checksums[each.base] = paged.get(each.base, Checksum()).plus(more)
-        content = b"".join(_CHECKSUM.pack(base, each.value) for base, each in checksums.items())
+        content = b""
+        for at, segment in enumerate(self._segments.all):
+            base, end = segment.base, self._end_of(at)
+            checksum = paged.get(base, Checksum())
+            if more := transactions.recent.between(base, end):
+                checksum = checksum.plus(more)
+            if any(each.end <= end and base < each.read_to for each in transactions.skipped):
+                content += _CHECKSUM.pack(base, checksum.value ^ 1)
+            elif checksum.entries:
+                content += _CHECKSUM.pack(base, checksum.value)
         file = self._disk.open(f"{self._folder.path}/{ABORTED_CHECKSUMS}", create=True)
         try:
             if content:
@@ -232,10 +244,10 @@ class TransactionFiles:
                     file.close()
                 written.append(file)
         had_checksums = disk.exists(f"{self._folder.path}/{ABORTED_CHECKSUMS}")
-        if paged or index or had_checksums:
+        if paged or index or had_checksums or transactions.skipped:
             if not had_checksums:
                 transactions.name_made()
-            written.append(self._save_checksums(paged, index))
+            written.append(self._save_checksums(paged, transactions))
         transactions.index_saved(self._end)
         return written
 
@@ -259,22 +271,45 @@ class TransactionFiles:
         return pages
 
     def _walk(self, start: int, end: int) -> Work[Transactions]:
-        """Read the batches between two offsets: return the transactions aborted there, and those open at `end`.
-
-        Damage hides the markers in the rest of its segment, so it is reported.
-        """
+        """Read the batches between two offsets: return the transactions aborted there, and those open at `end`."""
         begun, at = self._snapshots.begun_at(start)
         transactions = Transactions(begun)
         for number, segment in enumerate(self._segments.all):
             if self._end_of(number) <= at or segment.base >= end:
                 continue
-            try:
-                yield from _note_batches(transactions, segment, at, end)
-            except scan.Damaged as error:
-                why = f"{segment.file.path}: {error.why}; aborted transactions behind it are not known"
-                self._folder.context.health.damage_found(self._folder.tp, error.position, why)
+            position: int | None = 0
+            while position is not None:
+                try:
+                    yield from _note_batches(transactions, segment, position, at, end)
+                    break
+                except scan.Damaged as error:
+                    position, offset = self._indexed_behind(number, error.position)
+                    if offset > at:
+                        first = next(iter(transactions.open.values()), OFFSET_MAX)
+                        self._note_skipped(Skipped(first, offset, end), segment, error)
         transactions.recent.delete_before(start)
         return transactions
+
+    def _indexed_behind(self, number: int, position: int) -> tuple[int | None, int]:
+        """Return the file position and the last offset of a segment's first indexed batch behind `position`.
+
+        Without such a batch, return None and the segment's end.
+        """
+        segment = self._segments.all[number]
+        path = segment.paths[1]
+        index = OffsetIndex.parse(self._disk.read(path) if self._disk.exists(path) else b"")
+        index.truncate_position(segment.size)
+        at = bisect_right(index.positions, position)
+        if at == len(index):
+            return None, self._end_of(number)
+        return index.positions[at], min(segment.base + index.offsets[at], self._end_of(number))
+
+    def _note_skipped(self, skipped: Skipped, segment: Segment, error: scan.Damaged) -> None:
+        self._skipped.append(skipped)
+        why = f"{segment.file.path}: {error.why}"
+        if skipped.first < OFFSET_MAX:
+            why += f"; {unknown_outcome(skipped)}"
+        self._folder.context.health.damage_found(self._folder.tp, error.position, why)
 
     def _lost_markers(self, segment: Segment, pages: Pages, more: AbortedIndex) -> Work[set[int]]:
         """Return the offsets of those entries' markers that are gone from a segment.
@@ -293,9 +328,14 @@ class TransactionFiles:
         return lost
 
 
-def _note_batches(transactions: Transactions, segment: Segment, start: int, end: int) -> Work[None]:
-    """Tell `transactions` of a segment's transactional batches from offset `start` to below `end`. Raises Damaged."""
-    for batch in scan.walk_produced_in_slices(segment.file, 0, segment.file.size, strict=True):
+def _note_batches(
+    transactions: Transactions, segment: Segment, position: int, start: int, end: int
+) -> Work[None]:
+    """Tell `transactions` of the transactional batches from offset `start` to below `end`. Raises Damaged.
+
+    Reading begins at file position `position`.
+    """
+    for batch in scan.walk_produced_in_slices(segment.file, position, segment.file.size, strict=True):
         if batch is None:
             yield SLICE_BYTES // ITEM_BYTES
         elif batch.attributes & TRANSACTIONAL and start <= batch.base < end:

@@ -7,6 +7,7 @@ The aborted ones are `pages` followed by `recent`, and only `aborted_within` tel
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -34,6 +35,14 @@ class EndedTransaction(NamedTuple):
     marker: int
 
 
+class Skipped(NamedTuple):
+    """Batches that a start could not read for their markers, because a damaged header comes before them."""
+
+    first: int  # of the oldest transaction that was open there, and may have ended there; OFFSET_MAX: none
+    end: int  # reading went on at this offset
+    read_to: int  # and ended at this one. Entries with a marker in between may have too low a first offset.
+
+
 class Transactions:
     """The transactions of one log.
 
@@ -50,6 +59,7 @@ class Transactions:
         "pages",
         "recent",
         "saved_to",
+        "skipped",
         "unsaved",
     )
 
@@ -61,6 +71,7 @@ class Transactions:
         ] = []  # in the order of their markers, none of them below the watermark
         self.pages: Pages = ()  # saved, and of flushed markers: only a truncation takes one back
         self.recent = AbortedIndex()
+        self.skipped: tuple[Skipped, ...] = ()  # while there are any, the entries may be incomplete
         # The index files say the same of all markers below this offset. Beyond it they may lack some or, where `unsaved`,
         # have some that are gone.
         self.saved_to = saved_to
@@ -72,12 +83,13 @@ class Transactions:
 
     def __bool__(self) -> bool:
         """Whether there are transactions to remember, or files to write."""
-        return bool(self.open or self._ended or self.pages or self.recent or self.unsaved)
+        return bool(self.open or self._ended or self.pages or self.recent or self.unsaved or self.skipped)
 
     @property
     def last_aborted_marker(self) -> int:
-        """Offset of the newest aborted transaction's marker, or -1. Reads from beyond it meet no aborted record."""
-        return self.pages[-1].last_marker if self.pages and not self.recent else self.recent.last_marker
+        """Highest offset that may have an abort marker, or -1. Reads from beyond it meet no aborted record."""
+        last = self.pages[-1].last_marker if self.pages and not self.recent else self.recent.last_marker
+        return max(last, max(each.end for each in self.skipped) - 1) if self.skipped else last
 
     def aborted_within(
         self, folder: LogFolder, start: int, end: int, begun_from: int, *, wait: bool
@@ -86,6 +98,9 @@ class Transactions:
 
         Those that began below `begun_from` are left out. Raises OSError; without `wait`, NotCached.
         """
+        for each in self.skipped:
+            if each.first < end and start < each.end:
+                raise OSError(errno.EBADMSG, unknown_outcome(each))
         if not self.pages or self.pages[-1].last_marker < start:
             return self.recent.within(start, end, begun_from)
         return aborted_pages.look_up(folder, self.pages, self.recent, start, end, begun_from, wait=wait)
@@ -118,9 +133,17 @@ class Transactions:
 
     # -- the index files
 
-    def take_index(self, pages: Pages, recent: AbortedIndex, *, saved_to: int, unsaved: bool) -> None:
+    def take_index(
+        self,
+        pages: Pages,
+        recent: AbortedIndex,
+        skipped: tuple[Skipped, ...],
+        *,
+        saved_to: int,
+        unsaved: bool,
+    ) -> None:
         """Take over the aborted transactions that the files and the batches say."""
-        self.pages, self.recent = pages, recent
+        self.pages, self.recent, self.skipped = pages, recent, skipped
         self.saved_to, self.unsaved = saved_to, unsaved
 
     @property
@@ -190,6 +213,7 @@ class Transactions:
         """Forget the aborted transactions of the segments before the one at `base`."""
         self.pages = self.pages[pages_below(self.pages, base) :]
         self.recent.delete_before(base)
+        self.skipped = tuple(each for each in self.skipped if each.end > base)
 
     def prepare_cut(self, folder: LogFolder, end: int) -> None:
         """Read what `cut` needs to take back flushed records. No entry changes. OSError, Damaged."""
@@ -213,6 +237,12 @@ class Transactions:
         assert count == len(self.pages) or self.pages[count].first_marker >= end, f"a page spans offset {end}"
         self.unsaved |= self.recent.truncate(end) or count < len(self.pages)
         self.pages = self.pages[:count]
+        self.skipped = tuple(
+            Skipped(
+                each.first if each.first < end else OFFSET_MAX, min(each.end, end), min(each.read_to, end)
+            )
+            for each in self.skipped
+        )
         self.saved_to = min(self.saved_to, end)
         self._save_failed_at = min(self._save_failed_at, end)
 
@@ -220,6 +250,14 @@ class Transactions:
         """Replace the open transactions (producer id -> first offset)."""
         self.open = _in_order(begun)
         self._look()
+
+
+def unknown_outcome(skipped: Skipped) -> str:
+    """Return the message for records whose transactions may have ended in skipped batches."""
+    return (
+        f"damage hides whether the records from offset {skipped.first} on were committed: "
+        f"restore the segment file, or reset read_committed groups to offset {skipped.end}"
+    )
 
 
 def _in_order(begun: Mapping[int, int]) -> dict[int, int]:

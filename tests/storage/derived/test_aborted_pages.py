@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import random
+import re
 import struct
 from array import array
 from contextlib import nullcontext
@@ -23,6 +24,7 @@ from tests.support.transactions import Writer, all_aborted, shown, stable_end, t
 
 FOLDER = "/data/orders-0"
 FIRST = f"{FOLDER}/00000000000000000000.txnindex"
+RECORD_BYTES, MARKER_BYTES = 76, 78
 
 
 class Life:
@@ -277,6 +279,19 @@ def test_an_index_that_is_damaged_after_the_start_is_an_error_until_a_restart_re
     assert markers + later == life.markers()
 
 
+def test_indexes_of_one_byte_are_rebuilt_without_the_checksums_too():
+    life = Life(segment_bytes=1000)
+    markers = life.abort(15)
+    life.restart()
+    life.disk.remove(f"{FOLDER}/aborted-checksums")
+    for segment in life.log.segments:
+        replace_file(life.disk, segment.paths[3], b"x", fsync=True)
+
+    life.restart()
+
+    assert markers == life.markers()
+
+
 def test_a_damaged_index_is_reported_for_a_repair_by_other_replicas(tiny):
     life, _ = damaged("changed")
     life.log.health.repair_with(lambda tp: True)
@@ -287,21 +302,90 @@ def test_a_damaged_index_is_reported_for_a_repair_by_other_replicas(tiny):
     assert life.log.health.is_damaged(TP)
 
 
-def test_a_rebuild_that_meets_a_damaged_batch_reports_the_log_as_damaged():
-    life = Life(segment_bytes=1000)
-    life.abort(15)
-    life.restart()
-    path, first_size = life.log.segments[0].paths[0], batches(life.log)[0].size
-    life.disk.find(path).data[first_size + 16] = 9  # the magic of the first marker
+def set_magic(life: Life, offset: int, magic: int) -> None:
+    """Change the header of a batch in the first segment, where records and markers alternate."""
+    pair, is_marker = divmod(offset, 2)
+    path = life.log.segments[0].paths[0]
+    life.disk.find(path).data[pair * (RECORD_BYTES + MARKER_BYTES) + is_marker * RECORD_BYTES + 16] = magic
     life.disk.sync_path(path)
+
+
+def rebuilt_across_damage(offset: int, **topic) -> tuple[Life, list[int]]:
+    """Return a log whose first index was rebuilt while the batch at `offset` had a damaged header, and its markers."""
+    life = Life(segment_bytes=2000, **topic)
+    markers = life.abort(30)
+    life.restart()
+    assert [RECORD_BYTES, MARKER_BYTES] == [each.size for each in batches(life.log)[:2]]
+    set_magic(life, offset, 9)
     life.restart()
     assert not life.log.health.damaged
     life.disk.remove(FIRST)
     life.disk.sync_dir(FOLDER)
-
     life.restart()
+    return life, markers
+
+
+def markers_within(life: Life, start: int, end: int) -> list[int]:
+    return [each.marker for each in life.log.aborted_within(start, end)]
+
+
+@pytest.mark.parametrize(("index_interval_bytes", "readable_from"), [(4096, 25), (500, 7)])
+def test_each_start_refuses_the_records_whose_marker_a_damaged_header_may_hide(
+    tiny, caplog, index_interval_bytes, readable_from
+):
+    life, markers = rebuilt_across_damage(3, index_interval_bytes=index_interval_bytes)
+    advice = f"from offset 2 on were committed: restore the segment file, or .* to offset {readable_from}"
+
+    for clean in (True, False, True):
+        assert life.log.health.is_damaged(TP)
+        assert re.search(advice, caplog.text)
+        assert [1] == markers_within(life, 0, 2)
+        for offset in (2, readable_from - 1):
+            with pytest.raises(KafkaError, match=advice):
+                life.log.aborted_within(offset, offset + 1)
+        later = [each for each in markers if each >= readable_from]
+        assert later == markers_within(life, readable_from, life.log.end)
+        life.checkpoint()
+        caplog.clear()
+        life.restart(clean=clean)
+
+
+def test_a_damaged_header_between_transactions_fails_no_lookup():
+    life, markers = rebuilt_across_damage(2, index_interval_bytes=500)
 
     assert life.log.health.is_damaged(TP)
+    assert [1, *markers[4:]] == life.markers()
+
+
+@pytest.mark.parametrize("clean", [True, False])
+@pytest.mark.parametrize("offset", [0, 1, 3])
+def test_a_restored_segment_gets_its_whole_index_back(tiny, offset, clean):
+    life, markers = rebuilt_across_damage(offset)
+    life.restart(clean=clean)
+
+    set_magic(life, offset, 2)
+    life.restart(clean=clean)
+
+    assert (markers, set()) == (life.markers(), life.log.health.damaged)
+
+
+def test_deleting_the_damaged_segment_ends_the_refusals_and_the_reports():
+    life, markers = rebuilt_across_damage(3)
+
+    life.delete_segments_below(start := life.log.segments[1].base)
+
+    assert () == life.log.transactions.skipped
+    life.restart()
+    assert ([each for each in markers if each >= start], set()) == (life.markers(), life.log.health.damaged)
+
+
+def test_a_truncation_of_the_damaged_batch_ends_the_refusals():
+    life, _ = rebuilt_across_damage(5, index_interval_bytes=500)
+
+    life.log.truncate_to(2)
+    later = life.abort(3)
+
+    assert [1, *later] == life.markers()
 
 
 def test_a_truncation_into_a_damaged_page_fails_and_leaves_the_directory_working(tiny):
