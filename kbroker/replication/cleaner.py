@@ -288,7 +288,9 @@ class Cleaner:
             return
         if isinstance(error, Uncleanable):
             self._uncleanable.add(partition)
-            logger.error("log cannot be compacted", partition=str(partition.tp), why=str(error))
+            logger.error(
+                "log cannot be compacted", partition=str(partition.tp), why=str(error), see="docs/bad-disk.md"
+            )
             if self._partitions.replicator is not None:
                 self._partitions.replicator.check(partition)
         elif isinstance(error, OSError) and error.errno == errno.EBADMSG:

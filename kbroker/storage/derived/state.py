@@ -112,7 +112,12 @@ class DerivedState:
         begun, have_ended = noted
         if begun or have_ended or found.aborted or found.had_aborted or found.markers:
             loading = self._transaction_files(end).load(
-                found.aborted, begun, start=start, trusted=found.trusted, compacted=gaps
+                found.aborted,
+                begun,
+                start=start,
+                trusted=found.trusted,
+                compacted=gaps,
+                damaged=found.damaged_at is not None,
             )
             self.transactions = (yield from loading) or None
 

@@ -6,18 +6,17 @@ what lies beyond is read from the batches again, and so is whatever a damaged fi
 Kafka's `.txnindex` has no checksum, and a lost entry would show aborted records. So the file `aborted-checksums` has one
 for each segment with entries: its base offset and `Checksum.value`. Where the two differ, the segment is read.
 
-A damaged batch header hides the markers up to the next entry of the offset index, where reading goes on. The transactions
-that were open there have an unknown outcome, so a lookup of their offsets fails. Such a segment gets a wrong checksum on
-purpose: each start reads it again, and reports the damage until the segment is restored or deleted.
+A rebuild checks the batches, and skips damaged ones up to the next entry of the offset index. The transactions that were
+open there have an unknown outcome, so a lookup of their offsets fails. Such a segment gets a wrong checksum on purpose:
+each start reads it again, and reports the damage until the segment is restored or deleted.
 
 A start reads the files a page at a time. It holds a segment's entries only to write its file anew.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import chain
 from struct import Struct, error
 from typing import TYPE_CHECKING
@@ -38,8 +37,8 @@ from kbroker.storage.derived.aborted_pages import (
 )
 from kbroker.storage.derived.transactions import Skipped, Transactions, unknown_outcome
 from kbroker.storage.files.text_files import replace_file
-from kbroker.storage.segments import scan
-from kbroker.storage.segments.index import OffsetIndex
+from kbroker.storage.segments import damaged_ranges, scan
+from kbroker.storage.segments.damaged_ranges import DamagedRange
 from kbroker.storage.segments.scan import SLICE_BYTES
 from kbroker.storage.segments.segment import ABORTED_CHECKSUMS, OFFSET_MAX, Segment
 
@@ -72,12 +71,20 @@ class TransactionFiles:
         self._skipped: list[Skipped] = []  # by `load`
 
     def load(
-        self, bases: Sequence[int], begun: dict[int, int], *, start: int, trusted: int, compacted: bool
+        self,
+        bases: Sequence[int],
+        begun: dict[int, int],
+        *,
+        start: int,
+        trusted: int,
+        compacted: bool,
+        damaged: bool,
     ) -> Work[Transactions]:
         """Load what the log knows of transactions. Its files are right afterwards, up to offset `trusted`.
 
         `bases`: the offsets in the names of its `.txnindex` files. `begun`: its open transactions, as the producers' state
         has them. `start`: the log's. What lies below `trusted` was synced with its files. `compacted`: it is, or once was.
+        `damaged`: recovery has kept a damaged batch.
         """
         files: dict[int, Pages | None] = {}
         for base in bases:
@@ -96,7 +103,7 @@ class TransactionFiles:
         if trusted < self._end:
             # Segments below the log's start may be there again, or not: markers in them concern no reader.
             since = trusted if start > self._end else max(trusted, start)
-            transactions = yield from self._walk(since, self._end)
+            transactions = yield from self._walk_tail(since, gaps=compacted, damaged=damaged)
             transactions.reopen(begun)
         else:
             transactions = Transactions(begun)
@@ -196,7 +203,9 @@ class TransactionFiles:
                     right.merge(self._entries(page).between(0, end))
                 right.remove(lost)
                 if own is None:
-                    right.merge((yield from self._walk(segment.base, end)).recent)
+                    right.merge(
+                        (yield from self._walk(segment.base, end, gaps=compacted, checked=True)).recent
+                    )
                 # an empty one that a power cut takes is made again
                 fsync = self._folder.context.fsync and bool(right)
                 replace_file(self._disk, segment.paths[3], right.encode(), fsync=fsync)
@@ -270,46 +279,41 @@ class TransactionFiles:
                 yield len(entries) // 4
         return pages
 
-    def _walk(self, start: int, end: int) -> Work[Transactions]:
-        """Read the batches between two offsets: return the transactions aborted there, and those open at `end`."""
+    def _walk_tail(self, start: int, *, gaps: bool, damaged: bool) -> Work[Transactions]:
+        """Read the batches from offset `start` on. Recovery has checked them: only a `damaged` log needs their CRCs again."""
+        if not damaged:
+            with suppress(scan.Damaged):
+                return (yield from self._walk(start, self._end, gaps=gaps, checked=False))
+        return (yield from self._walk(start, self._end, gaps=gaps, checked=True))
+
+    def _walk(self, start: int, end: int, *, gaps: bool, checked: bool) -> Work[Transactions]:
+        """Read the batches between two offsets: return the transactions aborted there, and those open at `end`.
+
+        If they are `checked`, damaged ones are skipped and reported. Otherwise a broken header raises Damaged.
+        """
         begun, at = self._snapshots.begun_at(start)
         transactions = Transactions(begun)
         for number, segment in enumerate(self._segments.all):
             if self._end_of(number) <= at or segment.base >= end:
                 continue
-            position: int | None = 0
-            while position is not None:
-                try:
-                    yield from _note_batches(transactions, segment, position, at, end)
-                    break
-                except scan.Damaged as error:
-                    position, offset = self._indexed_behind(number, error.position)
-                    if offset > at:
-                        first = next(iter(transactions.open.values()), OFFSET_MAX)
-                        self._note_skipped(Skipped(first, offset, end), segment, error)
+            position = 0
+            if checked:
+                for damage in (
+                    yield from damaged_ranges.find(self._disk, segment, self._end_of(number), gaps=gaps)
+                ):
+                    yield from _note_batches(transactions, segment.file, position, damage.position, at, end)
+                    position = damage.end_position
+                    if damage.end > at and damage.offset < end:
+                        first = min([damage.offset, *transactions.open.values()])
+                        self._note_skipped(Skipped(first, damage.end, end), segment, damage)
+            yield from _note_batches(transactions, segment.file, position, segment.file.size, at, end)
         transactions.recent.delete_before(start)
         return transactions
 
-    def _indexed_behind(self, number: int, position: int) -> tuple[int | None, int]:
-        """Return the file position and the last offset of a segment's first indexed batch behind `position`.
-
-        Without such a batch, return None and the segment's end.
-        """
-        segment = self._segments.all[number]
-        path = segment.paths[1]
-        index = OffsetIndex.parse(self._disk.read(path) if self._disk.exists(path) else b"")
-        index.truncate_position(segment.size)
-        at = bisect_right(index.positions, position)
-        if at == len(index):
-            return None, self._end_of(number)
-        return index.positions[at], min(segment.base + index.offsets[at], self._end_of(number))
-
-    def _note_skipped(self, skipped: Skipped, segment: Segment, error: scan.Damaged) -> None:
+    def _note_skipped(self, skipped: Skipped, segment: Segment, damage: DamagedRange) -> None:
         self._skipped.append(skipped)
-        why = f"{segment.file.path}: {error.why}"
-        if skipped.first < OFFSET_MAX:
-            why += f"; {unknown_outcome(skipped)}"
-        self._folder.context.health.damage_found(self._folder.tp, error.position, why)
+        why = f"{segment.file.path}: {damage.why}; {unknown_outcome(skipped)}"
+        self._folder.context.health.damage_found(self._folder.tp, damage.position, why)
 
     def _lost_markers(self, segment: Segment, pages: Pages, more: AbortedIndex) -> Work[set[int]]:
         """Return the offsets of those entries' markers that are gone from a segment.
@@ -329,18 +333,18 @@ class TransactionFiles:
 
 
 def _note_batches(
-    transactions: Transactions, segment: Segment, position: int, start: int, end: int
+    transactions: Transactions, file: File, position: int, end_position: int, start: int, end: int
 ) -> Work[None]:
-    """Tell `transactions` of the transactional batches from offset `start` to below `end`. Raises Damaged.
+    """Tell `transactions` of the transactional batches between two file positions. Raises Damaged.
 
-    Reading begins at file position `position`.
+    Batches below offset `start`, or from `end` on, are left out.
     """
-    for batch in scan.walk_produced_in_slices(segment.file, position, segment.file.size, strict=True):
+    for batch in scan.walk_produced_in_slices(file, position, end_position, strict=True):
         if batch is None:
             yield SLICE_BYTES // ITEM_BYTES
         elif batch.attributes & TRANSACTIONAL and start <= batch.base < end:
             if batch.attributes & CONTROL:
-                aborted = is_abort(scan.read_batch(segment.file, batch))
+                aborted = is_abort(scan.read_batch(file, batch))
                 transactions.ended(batch.producer_id, batch.base, aborted=aborted)
             else:
                 transactions.began(batch.producer_id, batch.base)

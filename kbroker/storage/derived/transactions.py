@@ -36,9 +36,9 @@ class EndedTransaction(NamedTuple):
 
 
 class Skipped(NamedTuple):
-    """Batches that a start could not read for their markers, because a damaged header comes before them."""
+    """Damaged batches that a start has skipped while it read the log for its markers."""
 
-    first: int  # of the oldest transaction that was open there, and may have ended there; OFFSET_MAX: none
+    first: int  # their first offset, or that of an earlier transaction that may have ended among them
     end: int  # reading went on at this offset
     read_to: int  # and ended at this one. Entries with a marker in between may have too low a first offset.
 
@@ -238,10 +238,9 @@ class Transactions:
         self.unsaved |= self.recent.truncate(end) or count < len(self.pages)
         self.pages = self.pages[:count]
         self.skipped = tuple(
-            Skipped(
-                each.first if each.first < end else OFFSET_MAX, min(each.end, end), min(each.read_to, end)
-            )
+            Skipped(each.first, min(each.end, end), min(each.read_to, end))
             for each in self.skipped
+            if each.first < end
         )
         self.saved_to = min(self.saved_to, end)
         self._save_failed_at = min(self._save_failed_at, end)

@@ -302,21 +302,33 @@ def test_a_damaged_index_is_reported_for_a_repair_by_other_replicas(tiny):
     assert life.log.health.is_damaged(TP)
 
 
-def set_magic(life: Life, offset: int, magic: int) -> None:
-    """Change the header of a batch in the first segment, where records and markers alternate."""
-    pair, is_marker = divmod(offset, 2)
+# A byte of a batch, and the bit to flip there.
+FIELDS = {
+    "offset": (6, 1),
+    "low offset": (7, 1),
+    "length": (10, 1),
+    "magic": (16, 8),
+    "control flag": (22, 32),
+    "producer id": (50, 4),
+    "record": (69, 1),
+}
+
+
+def flip(life: Life, offset: int, field: str) -> None:
+    """Damage or restore a batch in the first segment, where records and markers alternate."""
+    (pair, is_marker), (at, bit) = divmod(offset, 2), FIELDS[field]
     path = life.log.segments[0].paths[0]
-    life.disk.find(path).data[pair * (RECORD_BYTES + MARKER_BYTES) + is_marker * RECORD_BYTES + 16] = magic
+    life.disk.find(path).data[pair * (RECORD_BYTES + MARKER_BYTES) + is_marker * RECORD_BYTES + at] ^= bit
     life.disk.sync_path(path)
 
 
-def rebuilt_across_damage(offset: int, **topic) -> tuple[Life, list[int]]:
-    """Return a log whose first index was rebuilt while the batch at `offset` had a damaged header, and its markers."""
+def rebuilt_across_damage(offset: int, field: str = "magic", **topic) -> tuple[Life, list[int]]:
+    """Return a log whose first index was rebuilt while the batch at `offset` was damaged, and its markers."""
     life = Life(segment_bytes=2000, **topic)
     markers = life.abort(30)
     life.restart()
     assert [RECORD_BYTES, MARKER_BYTES] == [each.size for each in batches(life.log)[:2]]
-    set_magic(life, offset, 9)
+    flip(life, offset, field)
     life.restart()
     assert not life.log.health.damaged
     life.disk.remove(FIRST)
@@ -330,7 +342,7 @@ def markers_within(life: Life, start: int, end: int) -> list[int]:
 
 
 @pytest.mark.parametrize(("index_interval_bytes", "readable_from"), [(4096, 25), (500, 7)])
-def test_each_start_refuses_the_records_whose_marker_a_damaged_header_may_hide(
+def test_each_start_refuses_the_records_whose_marker_a_damaged_batch_may_hide(
     tiny, caplog, index_interval_bytes, readable_from
 ):
     life, markers = rebuilt_across_damage(3, index_interval_bytes=index_interval_bytes)
@@ -350,23 +362,41 @@ def test_each_start_refuses_the_records_whose_marker_a_damaged_header_may_hide(
         life.restart(clean=clean)
 
 
-def test_a_damaged_header_between_transactions_fails_no_lookup():
-    life, markers = rebuilt_across_damage(2, index_interval_bytes=500)
-
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+@pytest.mark.parametrize("field", FIELDS)
+@pytest.mark.parametrize("offset", [0, 3, 7, 24])
+def test_a_rebuild_across_damage_gives_no_wrong_entries_and_all_once_the_segment_is_restored(
+    tiny, offset, field, policy
+):
+    life, markers = rebuilt_across_damage(offset, field, index_interval_bytes=500, cleanup_policy=(policy,))
     assert life.log.health.is_damaged(TP)
-    assert [1, *markers[4:]] == life.markers()
+    refused = []
+    for marker in markers:
+        try:
+            assert [marker] == markers_within(life, marker - 1, marker)
+        except KafkaError:
+            refused.append(marker)
+    assert offset | 1 in refused
+    assert len(refused) <= 5
+    life.restart(clean=offset % 2 == 0)
 
-
-@pytest.mark.parametrize("clean", [True, False])
-@pytest.mark.parametrize("offset", [0, 1, 3])
-def test_a_restored_segment_gets_its_whole_index_back(tiny, offset, clean):
-    life, markers = rebuilt_across_damage(offset)
-    life.restart(clean=clean)
-
-    set_magic(life, offset, 2)
-    life.restart(clean=clean)
+    flip(life, offset, field)
+    life.restart()
 
     assert (markers, set()) == (life.markers(), life.log.health.damaged)
+    assert [each - 1 for each in markers] == [each.first for each in all_aborted(life.log)]
+
+
+def test_a_broken_header_before_the_recovery_point_hides_no_later_marker_after_a_crash():
+    life = Life(index_interval_bytes=500)
+    markers = life.abort(10)
+    life.checkpoint()
+    markers += life.abort(2)
+    flip(life, 3, "magic")
+
+    life.restart(clean=False)
+
+    assert markers[3:] == markers_within(life, 7, life.log.end)
 
 
 def test_deleting_the_damaged_segment_ends_the_refusals_and_the_reports():

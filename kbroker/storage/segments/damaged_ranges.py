@@ -1,0 +1,72 @@
+"""Finds the parts of a segment whose batches cannot be trusted, by their CRCs and offsets. Reads, changes nothing.
+
+A damaged batch may have a wrong length, so the search goes on at the next entry of the offset index. A reader can get
+behind the damage only in the same way.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from typing import TYPE_CHECKING, NamedTuple
+
+from kbroker.cooperative import ITEM_BYTES, Work
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.index import OffsetIndex
+
+if TYPE_CHECKING:
+    from kbroker.seams import Disk
+    from kbroker.storage.segments.segment import Segment
+
+
+class DamagedRange(NamedTuple):
+    """Consecutive batches, of which at least one is damaged."""
+
+    position: int
+    end_position: int  # of the next intact batch, or the file's size
+    offset: int  # behind the intact batches before the range
+    end: int  # the last offset of the next intact batch, or the offset behind the segment
+    why: str
+
+
+def find(disk: Disk, segment: Segment, end: int, *, gaps: bool) -> Work[list[DamagedRange]]:
+    """Return the damaged ranges of a segment that ends at offset `end`. With `gaps`, it may lack offsets."""
+    found: list[DamagedRange] = []
+    size, path = segment.file.size, segment.paths[1]
+    index = OffsetIndex.parse(disk.read(path) if disk.exists(path) else b"")
+    index.truncate_position(size)
+    position, offset, indexed_last = 0, segment.base, None
+    while damage := (yield from _next_damage(segment, position, offset, indexed_last, end, gaps=gaps)):
+        at = bisect_right(index.positions, damage.position)
+        if at == len(index):
+            return [*found, damage]
+        position, offset, indexed_last = index.positions[at], damage.offset, segment.base + index.offsets[at]
+        found.append(damage._replace(end_position=position, end=min(indexed_last, end)))
+    return found
+
+
+def _next_damage(
+    segment: Segment, position: int, offset: int, indexed_last: int | None, end: int, *, gaps: bool
+) -> Work[DamagedRange | None]:
+    """Return the rest of the segment from its next damaged batch on.
+
+    The batch at `position` begins at `offset`. If the index has led there, it ends at `indexed_last` instead.
+    """
+    size = segment.file.size
+    before = position, offset
+    try:
+        for at, length, base, last, epoch, _, _ in scan.check(segment.file, position, size):
+            if indexed_last is not None and last != indexed_last:
+                raise scan.Damaged(at, f"a batch ends at offset {last}, and the index has {indexed_last}")
+            if (
+                gaps and base < offset
+            ):  # the batch before may be the wrong one: too high an offset looks like a gap
+                position, offset = before
+                raise scan.Damaged(position, f"a batch with offset {base} follows one with a higher offset")
+            may_skip = gaps or indexed_last is not None
+            scan.check_place(at, base, last, epoch, expected=offset, end=end, gaps=may_skip)
+            before, indexed_last = (position, offset), None
+            position, offset = at + length, last + 1
+            yield length // ITEM_BYTES
+    except scan.Damaged as error:
+        return DamagedRange(position, size, offset, end, error.why)
+    return None
