@@ -269,7 +269,8 @@ class Run:
         for topic in self.topics.values():  # no marker may be under way, or it would be written twice
             [last] = self.old.produce(topic.name, "last", key="last", partition=0)
             eventually(lambda name=topic.name, last=last: last in committed(self.old, name))
-        eventually(lambda: "Prepare" not in run(self.old, "transaction", "list").stdout)
+        # A completed state is listed before it is written. The answer to a new producer waits for the disk.
+        self.producers = [transactional(self.old, f"producer-{each}") for each in range(2)]
         self.old.kill()
         for broker in self.old.brokers:
             shutil.copytree(broker.data_dir, self.folder / f"disk-{broker.id}")
