@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from bench.page import lines, sizing
 from bench.page.lines import Line
-from bench.page.plan import ALL, KAFKA, KAFKA_SYNCED, KBROKER, LIGHT_S, UNCOMPILED, UNSYNCED
+from bench.page.plan import KAFKA, KAFKA_SYNCED, KBROKER, LIGHT_S, UNCOMPILED, UNSYNCED, VARIANTS
 from bench.page.result import Result
 from bench.racks import CLUSTER_SIZES
 
@@ -165,8 +165,8 @@ def _method(result: Result) -> str:
         + " The bench touched all free memory beforehand, since a VM's first access is slow."
         * m.memory_touched
         + (
-            f" Other processes and the kernel took {100 * m.others_share:.0f} % of the CPU during the rows of large "
-            "batches and small requests."
+            f" Other processes and the kernel took {max(0, 100 * m.others_share):.0f} % of the CPU during the "
+            "rows of large batches and small requests."
             if m.others_share is not None
             else ""
         ),
@@ -180,13 +180,15 @@ def _method(result: Result) -> str:
         facts["Spread"] = (
             f"The highest round of a figure is typically {spreads[len(spreads) // 2]:.2f} times the lowest, "
             f"and at most {spreads[-1]:.1f} times."
+            + f' That leaves out "{SYNCED_HEADING}", which some loads overload.'
+            * (KAFKA_SYNCED in result.gaps)
         )
     return "\n".join(f"- **{name}.** {text}" for name, text in facts.items())
 
 
 def _spreads(result: Result) -> Iterable[float]:
     keys = {line.key for _, rows in lines.COMPARED.values() for line in rows}
-    found = (result.rounds(broker, key) for key in keys for broker in ALL)
+    found = (result.rounds(broker, key) for key in keys for broker in VARIANTS)
     return [lines.spread(rounds) for rounds in found if len(rounds) > 1 and min(rounds) > 0]
 
 
