@@ -27,12 +27,14 @@ from kbroker.bucket.store import LOSSES, BucketError
 from kbroker.cluster.archive import Archive
 from kbroker.config.topics import SKIP_DAMAGED, skipped_offsets
 from kbroker.cooperative import Steps, in_thread
-from kbroker.errors import KafkaError
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.protocol.crc import crc32c
 from kbroker.protocol.markers import ABORT, COMMIT, substitute_marker
 from kbroker.protocol.records import NO_TIMESTAMP, RecordBatch, build_batch, split_batches
+from kbroker.replication.partition import Partition
 from kbroker.seams import Buffer, Threads
+from kbroker.storage.derived.aborted import AbortedTxn
 from kbroker.storage.derived.epochs import EpochCache
 
 logger = logs.get_logger("backup")
@@ -90,17 +92,16 @@ class DamageBypass:
                     yield partial(store.read_block, block)
 
     def _given_up(self, reader: LogReader, offset: int, damage: LogDamaged) -> Steps[Piece]:
-        partition, index = reader.partition, reader.offsets.partition
+        partition = reader.partition
         if (replica := self._intact_replica(reader)) is not None:
             raise Unreadable(f"{damage}; it waits for the repair from broker {replica}")
         end = yield from reader.next_sound(offset)
-        given, offsets = partition.config.kbroker_backup_skip_damaged, f"{offset}-{end - 1}"
-        if not any(first <= offset and end - 1 <= last for first, last in skipped_offsets(given, index)):
-            setting = ",".join((*given, f"{index}:{offsets}"))
+        offsets = f"{offset}-{end - 1}"
+        if command := _command_to_skip(partition, offset, end):
             risk = "" if partition.log.transactions is None else _COMMIT_RISK
             raise Unreadable(
                 f"{damage}. Neither the bucket nor an in-sync replica has the offsets {offsets} intact. To give them "
-                f"up, run `kbroker config set topic {partition.tp.topic} {SKIP_DAMAGED}={setting}`{risk}"
+                f"up, run `{command}`{risk}"
             )
         logger.error("damaged records left out of the backup", partition=str(partition.tp), offsets=offsets)
         markers = yield from _lost_markers(reader, offset, end)
@@ -116,12 +117,37 @@ class DamageBypass:
         return next((each for each in intact if each != self._context.settings.node_id), None)
 
 
+def aborted_to_store(partition: Partition, start: int, end: int, *, wait: bool = True) -> list[AbortedTxn]:
+    """Return the aborted transactions of offsets that go to the bucket, as `PartitionLog.aborted_within` does.
+
+    If damage may hide some of them, raise KafkaError unless the topic's config names all offsets that this concerns.
+    """
+    transactions = partition.log.transactions
+    for each in [] if transactions is None else transactions.skipped_within(start, end):
+        if command := _command_to_skip(partition, each.first, each.end):
+            why = (
+                f"damage hides whether the records at the offsets {each.first}-{each.end - 1} were committed. Restore "
+                f"the segment file and restart, or accept that their transactions may end wrongly: run `{command}`"
+            )
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, why)
+    return partition.log.aborted_within(start, end, wait=wait, complete=False)
+
+
+def _command_to_skip(partition: Partition, start: int, end: int) -> str | None:
+    """Return the command that adds these offsets to the topic's `SKIP_DAMAGED`, or None if it has them."""
+    given, (topic, index) = partition.config.kbroker_backup_skip_damaged, partition.tp
+    if any(first <= start and end - 1 <= last for first, last in skipped_offsets(given, index)):
+        return None
+    setting = ",".join((*given, f"{index}:{start}-{end - 1}"))
+    return f"kbroker config set topic {topic} {SKIP_DAMAGED}={setting}"
+
+
 def _lost_markers(reader: LogReader, offset: int, end: int) -> Steps[dict[int, tuple[int, int]]]:
     """Return the kind and the producer of the markers at damaged offsets, as far as they are known."""
     header = yield from reader.unchecked_header(offset)
     transactions = reader.partition.log.transactions
     try:
-        aborted = reader.partition.log.aborted_within(offset, end)
+        aborted = aborted_to_store(reader.partition, offset, end)
     except KafkaError as error:
         raise Unreadable(str(error)) from error
     markers = {each.marker: (ABORT, each.producer_id) for each in aborted if each.marker < end}

@@ -196,6 +196,8 @@ class Cleaner:
                 self._start_round(found, now_ms)
 
     def _due_part(self, partition: Partition, now_ms: int) -> DirtyLog | None:
+        log = partition.log
+        transactions = log.transactions
         is_candidate = (
             partition.config.compacted
             and partition.gone is None
@@ -206,7 +208,7 @@ class Cleaner:
             and partition not in self._uncleanable
             and not (partition.is_replicated and self._directory.health.is_damaged(partition.tp))
             # an aborted record that counts as committed would replace the key's true value
-            and not (partition.log.transactions is not None and partition.log.transactions.skipped)
+            and not (transactions is not None and transactions.skipped_within(log.start, log.end))
         )
         return self._part_to_clean(partition, now_ms) if is_candidate else None
 

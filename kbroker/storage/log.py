@@ -1034,17 +1034,20 @@ class PartitionLog(WrittenLog):
             raise self.unreadable(error) from error
 
     def aborted_within(
-        self, start: int, end: int, begun_from: int = 0, *, wait: bool = True
+        self, start: int, end: int, begun_from: int = 0, *, wait: bool = True, complete: bool = True
     ) -> list[AbortedTxn]:
         """Return all aborted transactions that may have records from offset `start` to below `end`, or raise KafkaError.
 
         Those that began below `begun_from` are left out. Without `wait`, raises NotCached in place of reading the disk.
+        Unless the list must be `complete`, it may lack those whose markers are damaged.
         """
         transactions = self.derived.transactions
         if transactions is None:
             return []
         try:
-            return transactions.aborted_within(self._folder, start, end, begun_from, wait=wait)
+            return transactions.aborted_within(
+                self._folder, start, end, begun_from, wait=wait, complete=complete
+            )
         except OSError as error:
             if self.deleted:  # a report would blame a new topic of this name
                 raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{self.tp} was deleted") from error

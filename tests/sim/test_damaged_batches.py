@@ -114,6 +114,28 @@ def test_a_restored_transaction_keeps_its_outcome_after_its_marker_was_given_up(
         assert restored == Scene(sim).committed()
 
 
+def test_a_backup_passes_transactions_of_unknown_outcome_only_after_the_named_command():
+    with backed_up(options=RARELY) as sim:
+        scene = Scene(sim)
+        sim.wait(sim.client.set_config("t", "index.interval.bytes", "1"))
+        scene.restart(clean=True)
+        ask(sim)
+        producer = scene.producer()
+        for values, commit in (numbered(2), False), (numbered(5, 3), False), (numbered(8, 6), True):
+            for value in values:
+                sim.wait(producer.send("t", 0, value))
+            sim.wait(producer.end(commit=commit))
+        sim.run(1)
+        sim[0].flip_bit(segment(0), 2 * BATCH_BYTES + 70, 6)
+        scene.restart(clean=True)
+        sim[0].remove(segment(0, "txnindex"))
+        scene.restart(clean=True)
+
+        assert ["0:2-2", "0:2-2,0:0-2"] == [follow_advice(sim), follow_advice(sim)]
+
+        assert 0 == ask(sim).error_code
+
+
 def test_intact_batches_are_sealed_although_the_config_names_them():
     with tiered(options=RARELY, configs={SKIP_DAMAGED: "0:0-100"}) as sim:
         write(sim, *numbered(10))

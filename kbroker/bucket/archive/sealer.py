@@ -27,6 +27,7 @@ from kbroker.bucket.archive import manifest
 from kbroker.bucket.archive.manifest import Block, BlockIndex, Manifest
 from kbroker.bucket.archive.store import ArchiveStore, read_checked
 from kbroker.bucket.archive.transactions import Run, after_seal, runs_in
+from kbroker.bucket.damage import aborted_to_store
 from kbroker.bucket.layout import Extent, Key, PartitionEntry
 from kbroker.bucket.methods import OffsetRange
 from kbroker.bucket.store import LOSSES, Bucket, BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
@@ -228,10 +229,10 @@ class Sealer:
     def _aborted_in(self, block: Block, partition: Partition) -> Steps[tuple[manifest.Span, ...]]:
         try:
             try:
-                found = partition.log.aborted_within(block.base, block.end, wait=False)
+                found = aborted_to_store(partition, block.base, block.end, wait=False)
             except NotCached as missing:
                 yield in_thread(self._threads, missing.load)
-                found = partition.log.aborted_within(block.base, block.end)
+                found = aborted_to_store(partition, block.base, block.end)
         except KafkaError as error:
             raise BucketUnavailable(str(error)) from error
         return tuple(each[:3] for each in found)

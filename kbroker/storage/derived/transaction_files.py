@@ -60,7 +60,7 @@ _CHECKSUM = Struct(">qI")
 class TransactionFiles:
     """The `.txnindex` files of one log that ends at offset `end`."""
 
-    __slots__ = ("_disk", "_end", "_folder", "_segments", "_skipped", "_snapshots")
+    __slots__ = ("_disk", "_end", "_folder", "_segments", "_skipped", "_snapshots", "_start")
 
     def __init__(self, folder: LogFolder, segments: Segments, snapshots: Snapshots, end: int) -> None:
         self._folder = folder
@@ -68,6 +68,7 @@ class TransactionFiles:
         self._segments = segments
         self._snapshots = snapshots
         self._end = end
+        self._start = 0  # of the log, from `load` on: damage below it concerns no reader
         self._skipped: list[Skipped] = []  # by `load`
 
     def load(
@@ -86,6 +87,7 @@ class TransactionFiles:
         has them. `start`: the log's. What lies below `trusted` was synced with its files. `compacted`: it is, or once was.
         `damaged`: recovery has kept a damaged batch.
         """
+        self._start = start
         files: dict[int, Pages | None] = {}
         for base in bases:
             if self._disk.exists(self._path(base)):  # recovery may have taken its segment out
@@ -280,7 +282,7 @@ class TransactionFiles:
         return pages
 
     def _walk_tail(self, start: int, *, gaps: bool, damaged: bool) -> Work[Transactions]:
-        """Read the batches from offset `start` on. Recovery has checked them: only a `damaged` log needs their CRCs again."""
+        """Read the batches from offset `start` on. Recovery has checked them, so headers do unless the log is `damaged`."""
         if not damaged:
             with suppress(scan.Damaged):
                 return (yield from self._walk(start, self._end, gaps=gaps, checked=False))
@@ -303,7 +305,7 @@ class TransactionFiles:
                 ):
                     yield from _note_batches(transactions, segment.file, position, damage.position, at, end)
                     position = damage.end_position
-                    if damage.end > at and damage.offset < end:
+                    if damage.end > max(at, self._start) and damage.offset < end:
                         first = min([damage.offset, *transactions.open.values()])
                         self._note_skipped(Skipped(first, damage.end, end), segment, damage)
             yield from _note_batches(transactions, segment.file, position, segment.file.size, at, end)

@@ -91,16 +91,20 @@ class Transactions:
         last = self.pages[-1].last_marker if self.pages and not self.recent else self.recent.last_marker
         return max(last, max(each.end for each in self.skipped) - 1) if self.skipped else last
 
+    def skipped_within(self, start: int, end: int) -> list[Skipped]:
+        """Return the damage that may hide the outcome of records from offset `start` to below `end`."""
+        return [each for each in self.skipped if each.first < end and start < each.end]
+
     def aborted_within(
-        self, folder: LogFolder, start: int, end: int, begun_from: int, *, wait: bool
+        self, folder: LogFolder, start: int, end: int, begun_from: int, *, wait: bool, complete: bool = True
     ) -> list[AbortedTxn]:
         """Return the aborted transactions that may have records from offset `start` to below `end`.
 
-        Those that began below `begun_from` are left out. Raises OSError; without `wait`, NotCached.
+        Those that began below `begun_from` are left out. Raises OSError, also if the list must be `complete` and damage
+        may hide some. Without `wait`, raises NotCached.
         """
-        for each in self.skipped:
-            if each.first < end and start < each.end:
-                raise OSError(errno.EBADMSG, unknown_outcome(each))
+        if self.skipped and complete and (skipped := self.skipped_within(start, end)):
+            raise OSError(errno.EBADMSG, unknown_outcome(skipped[0]))
         if not self.pages or self.pages[-1].last_marker < start:
             return self.recent.within(start, end, begun_from)
         return aborted_pages.look_up(folder, self.pages, self.recent, start, end, begun_from, wait=wait)
@@ -255,7 +259,7 @@ def unknown_outcome(skipped: Skipped) -> str:
     """Return the message for records whose transactions may have ended in skipped batches."""
     return (
         f"damage hides whether the records from offset {skipped.first} on were committed: "
-        f"restore the segment file, or reset read_committed groups to offset {skipped.end}"
+        f"restore the segment file and restart, or run `kbroker topic delete-records` up to offset {skipped.end}"
     )
 
 

@@ -37,7 +37,8 @@ def find(disk: Disk, segment: Segment, end: int, *, gaps: bool) -> Work[list[Dam
     position, offset, indexed_last = 0, segment.base, None
     while damage := (yield from _next_damage(segment, position, offset, indexed_last, end, gaps=gaps)):
         at = bisect_right(index.positions, damage.position)
-        if at == len(index):
+        # A segment whose first header is broken cannot be loaded, so no reader gets behind it.
+        if at == len(index) or not any(scan.walk_readable(segment.file, 0, size)):
             return [*found, damage]
         position, offset, indexed_last = index.positions[at], damage.offset, segment.base + index.offsets[at]
         found.append(damage._replace(end_position=position, end=min(indexed_last, end)))

@@ -346,7 +346,7 @@ def test_each_start_refuses_the_records_whose_marker_a_damaged_batch_may_hide(
     tiny, caplog, index_interval_bytes, readable_from
 ):
     life, markers = rebuilt_across_damage(3, index_interval_bytes=index_interval_bytes)
-    advice = f"from offset 2 on were committed: restore the segment file, or .* to offset {readable_from}"
+    advice = f"from offset 2 on were committed: restore the segment file .* to offset {readable_from}"
 
     for clean in (True, False, True):
         assert life.log.health.is_damaged(TP)
@@ -377,7 +377,7 @@ def test_a_rebuild_across_damage_gives_no_wrong_entries_and_all_once_the_segment
         except KafkaError:
             refused.append(marker)
     assert offset | 1 in refused
-    assert len(refused) <= 5
+    assert len(refused) <= (5 if offset else 13)  # no reader gets behind a segment's first header
     life.restart(clean=offset % 2 == 0)
 
     flip(life, offset, field)
@@ -407,6 +407,16 @@ def test_deleting_the_damaged_segment_ends_the_refusals_and_the_reports():
     assert () == life.log.transactions.skipped
     life.restart()
     assert ([each for each in markers if each >= start], set()) == (life.markers(), life.log.health.damaged)
+
+
+def test_damage_below_the_log_start_is_not_reported_although_its_segment_stays():
+    life, markers = rebuilt_across_damage(3, index_interval_bytes=500)
+
+    life.delete_segments_below(7)
+
+    assert [] == life.log.transactions.skipped_within(life.log.start, life.log.end)
+    life.restart()
+    assert (markers[3:], set()) == (markers_within(life, 7, life.log.end), life.log.health.damaged)
 
 
 def test_a_truncation_of_the_damaged_batch_ends_the_refusals():
