@@ -16,6 +16,7 @@ from kbroker.errors import StartError
 from kbroker.model import TopicPartition, new_uuid
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Lock, OpenAsyncWriter, Random, Threads
+from kbroker.storage import log_saving
 from kbroker.storage.checkpoints.checkpointer import Checkpointer
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
@@ -466,7 +467,7 @@ class LogDirectory:
     def _save_all(self, watermarks: Mapping[TopicPartition, int] | None) -> None:
         self.journal.close()
         for each in self.logs.values():
-            each.close()
+            log_saving.close(each)
         self.tails.reserve.remove()
         if self._unchecked:
             return

@@ -20,9 +20,8 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
-from kbroker.storage import retention
+from kbroker.storage import log_saving, retention
 from kbroker.storage.derived.state import DerivedState
-from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.log_folder import LogFolder
 from kbroker.storage.log_start import LogStart
@@ -39,7 +38,7 @@ from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segm
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
     from kbroker.protocol.records import RecordBatch
-    from kbroker.seams import File, Threads
+    from kbroker.seams import Threads
     from kbroker.storage.compaction.cleaner import Cleaned
     from kbroker.storage.compaction.install import Installation
     from kbroker.storage.context import LogContext
@@ -89,11 +88,11 @@ class PartitionLog(WrittenLog):
     """
 
     __slots__ = (
-        "_active",
         "_ending_base",
         "_folder",
         "_segments",
         "_start",
+        "active",
         "broken",
         "config",
         "context",
@@ -143,7 +142,7 @@ class PartitionLog(WrittenLog):
         # its recovery point on the disk, at least: what lies below needs no batch to be known
         self.saved_to = 0
         self.installation: Installation | None = None  # of a compacted segment
-        self._active: Segment | None = None  # the last segment, when it is loaded and takes batches
+        self.active: Segment | None = None  # the last segment, when it is loaded and takes batches
         self.unsynced = Unsynced(context, self)
         self._segments = Segments(context, self.unsynced)
         self._start = LogStart(self._folder, self.unsynced)
@@ -193,7 +192,7 @@ class PartitionLog(WrittenLog):
     @property
     def active_path(self) -> str | None:
         """Path of the last segment, if that was written lately."""
-        return None if self._active is None else self._active.log_path
+        return None if self.active is None else self.active.log_path
 
     @property
     def size(self) -> int:
@@ -260,7 +259,9 @@ class PartitionLog(WrittenLog):
         self.lost = bool(verdict.losses)
         self.saved_to = found.trusted
         if found.checked:
-            snapshots = yield from self.derived.recover(found, min(found.trusted, self._lasting_end()))
+            snapshots = yield from self.derived.recover(
+                found, min(found.trusted, log_saving.lasting_end(self))
+            )
             self.unsynced.add_files([*found.written, *snapshots])
             self.unsynced.add_names()
         yield from self.derived.load_transactions(found, start=self.start, gaps=self.may_have_gaps)
@@ -316,7 +317,7 @@ class PartitionLog(WrittenLog):
         size = batch.size
         last = base + batch.last_offset_delta
         timestamp = batch.max_timestamp
-        segment = self._active
+        segment = self.active
         config = self.config
         if (
             segment is None
@@ -335,7 +336,7 @@ class PartitionLog(WrittenLog):
                 self.derived.note_batch(batch, base)
                 transactions = self.derived.transactions
                 if transactions is not None and batch.is_control and transactions.is_save_due:
-                    self._save_transactions_early(transactions)
+                    log_saving.transactions_early(self, transactions)
             self.writer.append(batch, segment, self.end)
         except OSError as error:
             raise self.take_back(error) from error
@@ -379,7 +380,7 @@ class PartitionLog(WrittenLog):
     def _segment_for(self, size: int, last: int, timestamp: int, base: int) -> Segment:
         """Return the segment that takes a batch; roll when the last one is full or too old."""
         try:
-            segment = self._active or self.activate()
+            segment = self.active or self.activate()
             if (
                 segment is not None
                 and has_room(segment, bytes_max=self.roll_bytes, size=size, last=last)
@@ -414,7 +415,7 @@ class PartitionLog(WrittenLog):
         if self.unsynced.has_cut:
             self._sync_cut(segment)
         segment.load()
-        self._active = segment
+        self.active = segment
         self._set_roll_bytes()
         return segment
 
@@ -432,7 +433,7 @@ class PartitionLog(WrittenLog):
     def roll(self, *, to_delete: bool = False) -> None:
         """Go on in a new segment, unless the last one is empty. A roll `to_delete` that one works on a full disk too."""
         try:
-            segment = self._active or self.activate()
+            segment = self.active or self.activate()
             if segment is None or not segment.size:
                 return
             if to_delete:
@@ -446,38 +447,21 @@ class PartitionLog(WrittenLog):
 
     def _roll_at(self, base: int, *, to_delete: bool = False) -> Segment:
         """Close the last segment and make one that begins at `base`."""
-        old, is_first = self._active, self._folder.absent
+        old, is_first = self.active, self._folder.absent
         if old is not None:
             self.writer.write_now()
             if old.size:
-                self._save_closed(old, base, to_delete=to_delete)
+                log_saving.for_roll(self, old, base, to_delete=to_delete)
         elif not self.segments:
             self.unsynced.add_files([self._folder.make()])
             self.unsynced.add_names(folder=True)
         # last of what may fail: the old segment may go on after a failure, and must not go beyond a file that follows it
         segment = self._segments.create(self.folder, base, self.config, is_first=is_first)
         self._segments.append(segment)
-        self._active = segment
+        self.active = segment
         self.roll_bytes = self.segment_bytes
         self.unsynced.add_names()
         return segment
-
-    def _save_closed(self, old: Segment, end: int, *, to_delete: bool) -> None:
-        """Save the indexes, transactions and producers when a segment is closed: recovery need not read it for them."""
-        self.unsynced.files_went()  # older snapshots, or indexes without room
-        self.unsynced.add_files(old.save_if_room(closing=True) if to_delete else old.save(closing=True))
-        self._save_transactions()
-        self.unsynced.add_files(self.derived.save_producers(end, flushed=self._lasting_end()))
-
-    def _lasting_end(self) -> int:
-        """Return the offset below which one snapshot of the producers must stay, with all later ones.
-
-        A truncation removes the snapshots beyond it, and a tiered log could not read the producers of offloaded
-        segments again. So a replica of one keeps the snapshot of each local segment, as Kafka does (rule T22).
-        """
-        if self.config.remote_storage_enable and not self.context.alone:
-            return min(self.flushed, self.start + 1)
-        return self.flushed
 
     # -- the outcome of writes and flushes
 
@@ -505,12 +489,12 @@ class PartitionLog(WrittenLog):
         """Take back the batches that are not readable, after a failed write. Returns the error for the client."""
         end = self.writer.drop_unwritten()
         self.unsynced.skip_journal()  # a part of the failed write may be on the disk until the segment is synced
-        segment = self._active
+        segment = self.active
         if segment is not None and segment.size != segment.file.size:
             try:
                 segment.drop_unwritten(end)
             except (OSError, scan.Damaged) as second:
-                self._active = None
+                self.active = None
                 segment.unload()
                 logger.error("log not cut back", partition=str(self.tp), end=end, error=repr(second))
                 error = second
@@ -539,7 +523,7 @@ class PartitionLog(WrittenLog):
         """Take out the records that are not flushed: after a failed fsync they may not be on the disk."""
         if self.flushed < self.end:
             self.writer.drop_unwritten()
-            self._active = None
+            self.active = None
             try:
                 self._segments.hide_from(self.flushed)
             except (OSError, scan.Damaged) as second:
@@ -571,7 +555,7 @@ class PartitionLog(WrittenLog):
             self.restart_at(offset)
             return self.end
         try:
-            if self._active is None:
+            if self.active is None:
                 self.activate()
             self.writer.write_now()
         except (OSError, scan.Damaged) as error:  # nothing is cut yet: it can be tried again
@@ -595,7 +579,7 @@ class PartitionLog(WrittenLog):
         """Have the next flush make a truncation or a restart durable. `is_syncing_truncation` holds until then."""
         if self.context.fsync and self.segments and self.readable == self.end:
             self.unsynced.add_cut(self.segments[-1])
-            self._active = None  # the next append passes `activate`
+            self.active = None  # the next append passes `activate`
             if self.unsynced.is_idle:
                 self.context.flusher.add(self.unsynced)
 
@@ -616,7 +600,7 @@ class PartitionLog(WrittenLog):
                 if is_one_step and last.size == size:
                     raise
                 raise self.stop(error) from error
-        self._active = last
+        self.active = last
         self._end_at(end)
         self.derived.truncate_to(end, producers)
 
@@ -654,7 +638,7 @@ class PartitionLog(WrittenLog):
         except OSError as error:
             raise self.write_failed(error) from error
         self.derived.reset()
-        self._active = None
+        self.active = None
         try:
             self._roll_at(offset)
         # a full disk: without a segment, nothing on it says that the log has reached `offset`
@@ -847,101 +831,14 @@ class PartitionLog(WrittenLog):
         if self.installation is not None:
             self.installation.finish_now()
 
-    # -- saving what recovery would otherwise have to find out
-
-    @property
-    def unsaved(self) -> bool:
-        """Whether `save` has work: the recovery point can rise, a file is out of date, or the active segment is loaded."""
-        return self._active is not None or self.derived.unsaved or self.flushed > self._point()
-
-    def _point(self) -> int:
-        return self.context.checkpoints.recovery.get(self.tp, 0)
-
-    def save(self) -> tuple[int, list[File]]:
-        """Write indexes and epochs. Returns the recovery point that holds once the returned files are synced.
-
-        `saved` or `not_saved` of `derived` follows then. A log that did not move since the last time frees its memory.
-        """
-        files: list[File] = []
-        point = self.flushed
-        self._save_transactions()
-        segment = self._active
-        # nothing is synced but here: closed segments, as Kafka does it when it rolls
-        if not self.context.fsync:
-            if self.segments:
-                files += self.unsynced.take_closed(self.segments[-1])
-            files += self.unsynced.take_others()
-            point = max(self.start, self.segments[-1].base) if self.segments else self.start
-        else:  # indexes of a segment that was closed since the last flush: below the point they are trusted
-            files += self.unsynced.others()
-            journalled = self.context.journal.first_offset(self.topic_id, self.tp.partition)
-            if journalled is not None:  # rule J2: the point vouches for synced segments only
-                point = min(point, journalled)
-        if segment is not None:
-            files += segment.save()
-            if point == self.end == self._point():
-                segment.unload()
-                self._active = None
-        return point, files + self.derived.save_epochs()
+    # -- checkpoints and the clean stop
 
     def point_saved(self, point: int) -> None:
         """Take note that the recovery point `point` is on the disk."""
         self.saved_to = max(self.saved_to, point)
 
-    def _save_transactions(self) -> None:
-        """Write the files of aborted transactions; they wait to be synced with what else does."""
-        files = self.derived.save_transactions(self.end, flushed=self.flushed)
-        if files:
-            self.unsynced.add_files(files)
-
-    def _save_transactions_early(self, transactions: Transactions) -> None:
-        """Save the aborted transactions only to free their memory. An error is left to the next checkpoint or roll."""
-        try:
-            self._save_transactions()
-        except OSError as error:
-            transactions.put_off_save(self.end)
-            logger.warning("aborted transactions not saved yet", partition=str(self.tp), error=str(error))
-
-    # -- a clean stop
-
-    def close(self) -> None:
-        """Write, sync and save everything. What fails fails the directory."""
-        for step in self.closing():
-            step()
-        self.closed()
-
-    def closing(self) -> list[Callable[[], object]]:
-        """Write everything. Returns the calls that make it durable, in this order: a thread may do them.
-
-        `closed` follows then. What was saved before and did not move needs nothing.
-        """
-        context, unsynced = self.context, self.unsynced
-        if self.broken is not None or not self.segments:
-            return []
-        self.end_installation()
-        if self._active is not None:
-            self.writer.write_now()
-        self._save_transactions()
-        files = unsynced.take()
-        if self._active is not None:
-            files += self._active.save()
-        files += self.derived.save_producers(self.end, flushed=self._lasting_end(), closing=True)
-        # older snapshots may be gone again
-        files = [file for file in files if context.disk.exists(file.path)]
-        epochs = self.derived.save_epochs()
-        files += epochs
-        steps: list[Callable[[], object]] = [self.derived.saved] if epochs else []
-        if not context.fsync:
-            for step in steps:
-                step()
-            return []
-        if files:
-            unsynced.add_names()
-        syncs = [partial(sync_and_close, file) for file in files]
-        return [*syncs, *steps, *unsynced.take_names(files)]
-
     def closed(self) -> None:
-        """Take note that all that `closing` returned was done."""
+        """Take note that the fsyncs of `log_saving.for_stop` are done."""
         if self.broken is None and self.segments:
             self.flushed = self.readable
 

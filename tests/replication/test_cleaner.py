@@ -13,6 +13,7 @@ from kbroker.cooperative import SLICE
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.replication.cleaner import CHECKPOINT_S, Cleaner
 from kbroker.replication.partition import COMMITTED, Partition
+from kbroker.storage import log_saving
 from kbroker.storage.checkpoints.compacted_offsets import CompactedOffsets
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import region_bytes
@@ -617,7 +618,7 @@ def test_a_page_that_a_truncation_takes_from_a_round_is_no_damage(hosted, with_a
 
         def truncate_first():
             log.truncate_to(1)
-            log.save()
+            log_saving.for_checkpoint(log)
             return go_on()
 
         made.next = truncate_first

@@ -9,15 +9,19 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from functools import partial
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from kbroker.cooperative import Job, Queue, Steps, Wait, fan_out, in_thread, wait
 from kbroker.model import TopicPartition
-from kbroker.seams import Disk, File, NotOpened, Threads
+from kbroker.seams import Disk, NotOpened, Threads
+from kbroker.storage import log_saving
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.journal.journal import Journal
+
+if TYPE_CHECKING:
+    from kbroker.storage.log import PartitionLog
 
 # Logs saved on the loop before their files are handed to a thread. A busy log takes up to 0.5 ms, and producers wait.
 LOGS_PER_STEP = 8
@@ -30,40 +34,12 @@ _Syncs = list[Callable[[], object]]
 _Saving = Generator[_Syncs, None, None]
 
 
-class SavedState(Protocol):
-    """The part of a `DerivedState` that the checkpointer uses."""
-
-    def saved(self) -> bool: ...
-    def not_saved(self) -> None: ...
-
-
-class SavedLog(Protocol):
-    """The part of a `PartitionLog` that the checkpointer uses."""
-
-    tp: TopicPartition
-    truncations: int
-
-    @property
-    def folder(self) -> str: ...
-    @property
-    def deleted(self) -> bool: ...
-    @property
-    def unsaved(self) -> bool: ...
-    @property
-    def derived(self) -> SavedState: ...
-
-    def save(self) -> tuple[int, list[File]]: ...
-    def point_saved(self, point: int) -> None: ...
-    def closing(self) -> _Syncs: ...
-    def closed(self) -> None: ...
-
-
 class Checkpointer:
     """Saves the logs that changed and raises their recovery points, one round at a time."""
 
     def __init__(
         self,
-        logs: Mapping[TopicPartition, SavedLog],
+        logs: Mapping[TopicPartition, PartitionLog],
         checkpoints: OffsetCheckpoints,
         journal: Journal,
         *,
@@ -104,8 +80,8 @@ class Checkpointer:
 
     def _checkpoint(self) -> Steps[None]:
         yield wait(self._journal.checkpoint)
-        saved: list[tuple[SavedLog, int, int]] = []  # with their recovery points and truncations
-        savings = (self._save(log, saved) for log in self._logs.values() if log.unsaved)
+        saved: list[tuple[PartitionLog, int, int]] = []  # with their recovery points and truncations
+        savings = (self._save(log, saved) for log in self._logs.values() if log_saving.is_unsaved(log))
         # a file that was removed meanwhile, or no descriptor for it: the next round tries again
         yield self._in_groups(savings, LOGS_PER_STEP, 1, harmless=(FileNotFoundError, NotOpened))
         if self._folders and self._fsync:
@@ -120,11 +96,11 @@ class Checkpointer:
             if log.truncations == truncations:
                 log.point_saved(point)
 
-    def _save(self, log: SavedLog, saved: list[tuple[SavedLog, int, int]]) -> _Saving:
+    def _save(self, log: PartitionLog, saved: list[tuple[PartitionLog, int, int]]) -> _Saving:
         if log.deleted:
             return
         try:
-            (point, files), truncations = log.save(), log.truncations
+            (point, files), truncations = log_saving.for_checkpoint(log), log.truncations
             yield [partial(sync_and_close, file) for file in files]
             # after a truncation, what was synced says nothing of what is there now
             if not log.deleted and log.truncations == truncations:
@@ -142,11 +118,11 @@ class Checkpointer:
         yield wait(self._journal.retire)
         yield self._in_groups(map(self._close, self._logs.values()), STOP_LOGS_PER_STEP, STOP_THREADS_MAX)
 
-    def _close(self, log: SavedLog) -> _Saving:
+    def _close(self, log: PartitionLog) -> _Saving:
         if self._health.failed is not None:
             return
         try:
-            syncs = log.closing()
+            syncs = log_saving.for_stop(log)
         except OSError as error:
             self._health.stop_failed(error)
             raise

@@ -14,6 +14,7 @@ import pytest
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.crc import crc32c
 from kbroker.protocol.records import RecordBatch, build_batch, record
+from kbroker.storage import log_saving
 from kbroker.storage.derived import aborted_pages, transaction_files
 from kbroker.storage.files.text_files import replace_file
 from kbroker.storage.segments.scan import NotCached
@@ -203,7 +204,7 @@ def test_a_kill_before_the_checksums_are_written_leaves_the_old_ones(monkeypatch
     with monkeypatch.context() as patches:
         patches.setattr(life.disk, "open", open_to_kill)
         with pytest.raises(Crashed):
-            life.log.save()
+            log_saving.for_checkpoint(life.log)
     life.disk.kill()
 
     assert old == life.disk.read(f"{FOLDER}/aborted-checksums")

@@ -1,0 +1,134 @@
+"""Writes the files that spare recovery from reading a log's batches: indexes, epochs, producers and aborted transactions.
+
+A log saves at three times: when a segment rolls, at each checkpoint, and at a clean stop. The functions here write on the
+event loop, and leave the fsyncs to the log's next flush or to their caller. Recovery trusts these files only below the
+log's *recovery point*, which a checkpoint raises after it has synced them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from kbroker.observe import logs
+from kbroker.storage.flushing.file_sync import sync_and_close
+
+if TYPE_CHECKING:
+    from kbroker.seams import File
+    from kbroker.storage.derived.transactions import Transactions
+    from kbroker.storage.log import PartitionLog
+    from kbroker.storage.segments.segment import Segment
+
+logger = logs.get_logger("storage")
+
+
+def is_unsaved(log: PartitionLog) -> bool:
+    """Tell whether the recovery point can rise, a file is out of date, or the active segment is loaded."""
+    return log.active is not None or log.derived.unsaved or log.flushed > _recovery_point(log)
+
+
+def for_checkpoint(log: PartitionLog) -> tuple[int, list[File]]:
+    """Write indexes and epochs. Return the recovery point that holds once the returned files are synced.
+
+    The caller then calls `saved` or `not_saved` of `log.derived`. A log that has not changed since the last checkpoint
+    unloads its active segment.
+    """
+    files: list[File] = []
+    point = log.flushed
+    _save_transactions(log)
+    segment = log.active
+    # nothing is synced but here: closed segments, as Kafka does it when it rolls
+    if not log.context.fsync:
+        if log.segments:
+            files += log.unsynced.take_closed(log.segments[-1])
+        files += log.unsynced.take_others()
+        point = max(log.start, log.segments[-1].base) if log.segments else log.start
+    else:  # indexes of a segment that was closed since the last flush: below the point they are trusted
+        files += log.unsynced.others()
+        journalled = log.context.journal.first_offset(log.topic_id, log.tp.partition)
+        if journalled is not None:  # rule J2: the point vouches for synced segments only
+            point = min(point, journalled)
+    if segment is not None:
+        files += segment.save()
+        if point == log.end == _recovery_point(log):
+            segment.unload()
+            log.active = None
+    return point, files + log.derived.save_epochs()
+
+
+def for_stop(log: PartitionLog) -> list[Callable[[], object]]:
+    """Write all batches and files for a clean stop. Return the fsyncs, which a thread may run in this order.
+
+    The caller then calls `log.closed`. Files that have not changed since they were saved are left alone.
+    """
+    context, unsynced = log.context, log.unsynced
+    if log.broken is not None or not log.segments:
+        return []
+    log.end_installation()
+    if log.active is not None:
+        log.writer.write_now()
+    _save_transactions(log)
+    files = unsynced.take()
+    if log.active is not None:
+        files += log.active.save()
+    files += log.derived.save_producers(log.end, flushed=lasting_end(log), closing=True)
+    # older snapshots may be gone again
+    files = [file for file in files if context.disk.exists(file.path)]
+    epochs = log.derived.save_epochs()
+    files += epochs
+    steps: list[Callable[[], object]] = [log.derived.saved] if epochs else []
+    if not context.fsync:
+        for step in steps:
+            step()
+        return []
+    if files:
+        unsynced.add_names()
+    syncs = [partial(sync_and_close, file) for file in files]
+    return [*syncs, *steps, *unsynced.take_names(files)]
+
+
+def close(log: PartitionLog) -> None:
+    """Do all steps of a clean stop in this thread. OSError."""
+    for step in for_stop(log):
+        step()
+    log.closed()
+
+
+def for_roll(log: PartitionLog, old: Segment, end: int, *, to_delete: bool) -> None:
+    """Save the indexes, transactions and producers when a segment is closed: recovery need not read it for them."""
+    log.unsynced.files_went()  # older snapshots, or indexes without room
+    log.unsynced.add_files(old.save_if_room(closing=True) if to_delete else old.save(closing=True))
+    _save_transactions(log)
+    log.unsynced.add_files(log.derived.save_producers(end, flushed=lasting_end(log)))
+
+
+def transactions_early(log: PartitionLog, transactions: Transactions) -> None:
+    """Save the aborted transactions only to free their memory. An error is left to the next checkpoint or roll."""
+    try:
+        _save_transactions(log)
+    except OSError as error:
+        transactions.put_off_save(log.end)
+        logger.warning("aborted transactions not saved yet", partition=str(log.tp), error=str(error))
+
+
+def lasting_end(log: PartitionLog) -> int:
+    """Return the offset below which one snapshot of the producers must stay, with all later ones.
+
+    A truncation removes the snapshots beyond it, and a tiered log could not read the producers of offloaded
+    segments again. So a replica of one keeps the snapshot of each local segment, as Kafka does (rule T22).
+    """
+    if log.config.remote_storage_enable and not log.context.alone:
+        return min(log.flushed, log.start + 1)
+    return log.flushed
+
+
+def _save_transactions(log: PartitionLog) -> None:
+    """Write the files of aborted transactions. The next flush or checkpoint syncs them."""
+    files = log.derived.save_transactions(log.end, flushed=log.flushed)
+    if files:
+        log.unsynced.add_files(files)
+
+
+def _recovery_point(log: PartitionLog) -> int:
+    return log.context.checkpoints.recovery.get(log.tp, 0)
