@@ -567,7 +567,8 @@ class LogDirectory:
 
     def _written_files(self) -> list[str]:
         """Return the journal, and the `.log`s that were written lately. Other logs notice at the next read or write."""
-        return [path for each in self.logs.values() if (path := each.active_path)] + self.journal.paths
+        active = [each.active.segment for each in self.logs.values()]
+        return [each.log_path for each in active if each is not None] + self.journal.paths
 
     def _looked(self, missing: list[str] | None, _: BaseException | None) -> None:
         if not missing or self._lock is None:

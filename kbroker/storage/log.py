@@ -21,6 +21,7 @@ from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
 from kbroker.storage import log_saving, retention
+from kbroker.storage.active_segment import ActiveSegment
 from kbroker.storage.derived.state import DerivedState
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.log_folder import LogFolder
@@ -29,11 +30,11 @@ from kbroker.storage.log_writer import LogWriter, WrittenLog
 from kbroker.storage.pacing import loading
 from kbroker.storage.recovery.verdict import Action, Verdict
 from kbroker.storage.removed_log import RemovedLog
-from kbroker.storage.segment_list import Segments, has_room
-from kbroker.storage.segment_size import SEGMENT_BYTES_MIN, fitted_bytes
+from kbroker.storage.segment_list import Segments
+from kbroker.storage.segment_size import fitted_bytes
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.region import Region, base_offset_at, find_region, offset_after
-from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment, count_below
+from kbroker.storage.segments.segment import INT32_MAX, Segment, count_below
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -88,7 +89,6 @@ class PartitionLog(WrittenLog):
     """
 
     __slots__ = (
-        "_ending_base",
         "_folder",
         "_segments",
         "_start",
@@ -103,7 +103,6 @@ class PartitionLog(WrittenLog):
         "installation",
         "lost",
         "observer",
-        "roll_bytes",
         "saved_to",
         "tp",
         "truncations",
@@ -114,7 +113,6 @@ class PartitionLog(WrittenLog):
     tp: TopicPartition
     config: TopicConfig
     flushed: int
-    roll_bytes: int
     broken: BaseException | None
 
     def __init__(
@@ -134,17 +132,15 @@ class PartitionLog(WrittenLog):
         self.observer: Observer = NOBODY
         self.end = 0
         self.flushed = 0
-        self.roll_bytes = 0  # of the last segment; set when it is loaded or made
-        self._ending_base = -1  # of the segment that takes no further batch, whatever its size
         self.truncations = 0  # how often written bytes were taken out
         self.broken = None  # we broke a promise here: no more writes
         self.lost = False  # it ends, or has a hole, below what was once flushed: the disk lost something
         # its recovery point on the disk, at least: what lies below needs no batch to be known
         self.saved_to = 0
         self.installation: Installation | None = None  # of a compacted segment
-        self.active: Segment | None = None  # the last segment, when it is loaded and takes batches
         self.unsynced = Unsynced(context, self)
         self._segments = Segments(context, self.unsynced)
+        self.active = ActiveSegment(self._folder, self._segments)
         self._start = LogStart(self._folder, self.unsynced)
         self.derived = DerivedState(self._folder, self._segments)
         self.writer = LogWriter(context, self, self.derived, self.unsynced)
@@ -190,11 +186,6 @@ class PartitionLog(WrittenLog):
         return self._segments.all
 
     @property
-    def active_path(self) -> str | None:
-        """Path of the last segment, if that was written lately."""
-        return None if self.active is None else self.active.log_path
-
-    @property
     def size(self) -> int:
         """Bytes of all segments, batches that are not written yet included."""
         return self._segments.size
@@ -205,6 +196,11 @@ class PartitionLog(WrittenLog):
         return fitted_bytes(
             self.config, volume_bytes=self.health.volume_bytes, closed_bytes=self._segments.closed_bytes
         )
+
+    @property
+    def roll_bytes(self) -> int:
+        """Size at which the active segment rolls."""
+        return self.active.size_max
 
     @property
     def may_have_gaps(self) -> bool:
@@ -228,7 +224,7 @@ class PartitionLog(WrittenLog):
     def configure(self, config: TopicConfig) -> None:
         """Follow the topic's config, as it is now."""
         self.config = config
-        self._set_roll_bytes()
+        self.active.update_size_max(self)
 
     # -- derived state, for readers
 
@@ -317,16 +313,20 @@ class PartitionLog(WrittenLog):
         size = batch.size
         last = base + batch.last_offset_delta
         timestamp = batch.max_timestamp
-        segment = self.active
+        active = self.active
+        segment = active.segment
         config = self.config
         if (
             segment is None
-            or segment.size + size > self.roll_bytes
+            or segment.size + size > active.size_max
             or timestamp - segment.first_timestamp > config.segment_ms - segment.jitter_ms
             or last - segment.base > INT32_MAX
             or segment.full
         ):
-            segment = self._segment_for(size, last, timestamp, base)
+            try:
+                segment = active.for_batch(self, size, last, timestamp, base)
+            except (OSError, scan.Damaged) as error:
+                raise self.take_back(error) from error
         if epoch != self.derived.last_epoch:
             self.derived.begin_epoch(epoch, base)
         try:
@@ -377,91 +377,16 @@ class PartitionLog(WrittenLog):
 
     # -- rolling
 
-    def _segment_for(self, size: int, last: int, timestamp: int, base: int) -> Segment:
-        """Return the segment that takes a batch; roll when the last one is full or too old."""
-        try:
-            segment = self.active or self.activate()
-            if (
-                segment is not None
-                and has_room(segment, bytes_max=self.roll_bytes, size=size, last=last)
-                and not self._segments.ends_by_age(segment, self.config, timestamp)
-            ):
-                return segment
-            # a copy of a compacted log may have a gap before the batch
-            return self._roll_at(self.end if base - self.end <= GAP_IN_SEGMENT_MAX else base)
-        except (OSError, scan.Damaged) as error:
-            raise self.take_back(error) from error
-
-    def _set_roll_bytes(self) -> None:
-        """Set the last segment's limit. One whose records are mostly deleted ends soon, so that it can be removed."""
-        self.roll_bytes = self.segment_bytes
-        if self.segments and self.start - self.segments[-1].base > self.end - self.start:
-            self.roll_bytes = min(self.roll_bytes, SEGMENT_BYTES_MIN)
-        if self.segments and self.segments[-1].base == self._ending_base:
-            self.roll_bytes = 0
-
     def end_segment(self) -> None:
         """Have the next batch begin a new segment. An idle log gets no further file."""
-        if self.segments and self.segments[-1].size:
-            self._ending_base = self.segments[-1].base
-            self._set_roll_bytes()
-
-    def activate(self) -> Segment | None:
-        """Load the last segment and what else appending needs. None when there is no segment yet."""
-        _ = self.epochs, self.producers
-        if not self.segments:
-            return None
-        segment = self.segments[-1]
-        if self.unsynced.has_cut:
-            self._sync_cut(segment)
-        segment.load()
-        self.active = segment
-        self._set_roll_bytes()
-        return segment
-
-    def _sync_cut(self, segment: Segment) -> None:
-        """Sync a truncation before anything is written behind it (rule 15a). A follower waits for the flush instead."""
-        try:
-            segment.file.sync(scan.check_written)
-        except OSError as error:
-            if not isinstance(error, NotOpened):
-                self.health.fsync_failed(error)
-            raise
-        self.unsynced.cut_synced()
-        self.observer.log_moved()
+        self.active.roll_before_next_batch(self)
 
     def roll(self, *, to_delete: bool = False) -> None:
         """Go on in a new segment, unless the last one is empty. A roll `to_delete` that one works on a full disk too."""
         try:
-            segment = self.active or self.activate()
-            if segment is None or not segment.size:
-                return
-            if to_delete:
-                self.writer.write_now()
-                # the other half is for the checkpoint that follows, however many logs roll
-                self.health.reserve.spend(partial(self._roll_at, self.end, to_delete=True), keep=0.5)
-            else:
-                self._roll_at(self.end)
+            self.active.roll(self, to_delete=to_delete)
         except (OSError, scan.Damaged) as error:
             raise self.take_back(error) from error
-
-    def _roll_at(self, base: int, *, to_delete: bool = False) -> Segment:
-        """Close the last segment and make one that begins at `base`."""
-        old, is_first = self.active, self._folder.absent
-        if old is not None:
-            self.writer.write_now()
-            if old.size:
-                log_saving.for_roll(self, old, base, to_delete=to_delete)
-        elif not self.segments:
-            self.unsynced.add_files([self._folder.make()])
-            self.unsynced.add_names(folder=True)
-        # last of what may fail: the old segment may go on after a failure, and must not go beyond a file that follows it
-        segment = self._segments.create(self.folder, base, self.config, is_first=is_first)
-        self._segments.append(segment)
-        self.active = segment
-        self.roll_bytes = self.segment_bytes
-        self.unsynced.add_names()
-        return segment
 
     # -- the outcome of writes and flushes
 
@@ -489,15 +414,11 @@ class PartitionLog(WrittenLog):
         """Take back the batches that are not readable, after a failed write. Returns the error for the client."""
         end = self.writer.drop_unwritten()
         self.unsynced.skip_journal()  # a part of the failed write may be on the disk until the segment is synced
-        segment = self.active
-        if segment is not None and segment.size != segment.file.size:
-            try:
-                segment.drop_unwritten(end)
-            except (OSError, scan.Damaged) as second:
-                self.active = None
-                segment.unload()
-                logger.error("log not cut back", partition=str(self.tp), end=end, error=repr(second))
-                error = second
+        try:
+            self.active.drop_unwritten(end)
+        except (OSError, scan.Damaged) as second:
+            logger.error("log not cut back", partition=str(self.tp), end=end, error=repr(second))
+            error = second
         self.end = end
         self.derived.drop_unwritten(end)
         answer = self.write_failed(error)
@@ -523,7 +444,7 @@ class PartitionLog(WrittenLog):
         """Take out the records that are not flushed: after a failed fsync they may not be on the disk."""
         if self.flushed < self.end:
             self.writer.drop_unwritten()
-            self.active = None
+            self.active.deactivate()
             try:
                 self._segments.hide_from(self.flushed)
             except (OSError, scan.Damaged) as second:
@@ -555,8 +476,7 @@ class PartitionLog(WrittenLog):
             self.restart_at(offset)
             return self.end
         try:
-            if self.active is None:
-                self.activate()
+            self.active.load(self)
             self.writer.write_now()
         except (OSError, scan.Damaged) as error:  # nothing is cut yet: it can be tried again
             raise self.take_back(error) from error
@@ -579,7 +499,7 @@ class PartitionLog(WrittenLog):
         """Have the next flush make a truncation or a restart durable. `is_syncing_truncation` holds until then."""
         if self.context.fsync and self.segments and self.readable == self.end:
             self.unsynced.add_cut(self.segments[-1])
-            self.active = None  # the next append passes `activate`
+            self.active.deactivate()
             if self.unsynced.is_idle:
                 self.context.flusher.add(self.unsynced)
 
@@ -600,7 +520,7 @@ class PartitionLog(WrittenLog):
                 if is_one_step and last.size == size:
                     raise
                 raise self.stop(error) from error
-        self.active = last
+        self.active.continue_in(last)
         self._end_at(end)
         self.derived.truncate_to(end, producers)
 
@@ -638,9 +558,9 @@ class PartitionLog(WrittenLog):
         except OSError as error:
             raise self.write_failed(error) from error
         self.derived.reset()
-        self.active = None
+        self.active.deactivate()
         try:
-            self._roll_at(offset)
+            self.active.roll_at(self, offset)
         # a full disk: without a segment, nothing on it says that the log has reached `offset`
         except OSError as error:
             self._empty_at(0)
@@ -685,7 +605,7 @@ class PartitionLog(WrittenLog):
         """Move the log's start up to `offset`. Readers see it at once; `done` once it is on the disk."""
         assert offset <= self.flushed, f"{self.tp}: {offset} is beyond {self.flushed}"
         self._start.raise_to(offset)
-        self._set_roll_bytes()
+        self.active.update_size_max(self)
         self._save_start(done)
 
     def retain(

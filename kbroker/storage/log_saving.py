@@ -25,7 +25,7 @@ logger = logs.get_logger("storage")
 
 def is_unsaved(log: PartitionLog) -> bool:
     """Tell whether the recovery point can rise, a file is out of date, or the active segment is loaded."""
-    return log.active is not None or log.derived.unsaved or log.flushed > _recovery_point(log)
+    return log.active.segment is not None or log.derived.unsaved or log.flushed > _recovery_point(log)
 
 
 def for_checkpoint(log: PartitionLog) -> tuple[int, list[File]]:
@@ -37,7 +37,7 @@ def for_checkpoint(log: PartitionLog) -> tuple[int, list[File]]:
     files: list[File] = []
     point = log.flushed
     _save_transactions(log)
-    segment = log.active
+    segment = log.active.segment
     # nothing is synced but here: closed segments, as Kafka does it when it rolls
     if not log.context.fsync:
         if log.segments:
@@ -52,8 +52,7 @@ def for_checkpoint(log: PartitionLog) -> tuple[int, list[File]]:
     if segment is not None:
         files += segment.save()
         if point == log.end == _recovery_point(log):
-            segment.unload()
-            log.active = None
+            log.active.unload()
     return point, files + log.derived.save_epochs()
 
 
@@ -66,12 +65,12 @@ def for_stop(log: PartitionLog) -> list[Callable[[], object]]:
     if log.broken is not None or not log.segments:
         return []
     log.end_installation()
-    if log.active is not None:
+    if log.active.segment is not None:
         log.writer.write_now()
     _save_transactions(log)
     files = unsynced.take()
-    if log.active is not None:
-        files += log.active.save()
+    if log.active.segment is not None:
+        files += log.active.segment.save()
     files += log.derived.save_producers(log.end, flushed=lasting_end(log), closing=True)
     # older snapshots may be gone again
     files = [file for file in files if context.disk.exists(file.path)]

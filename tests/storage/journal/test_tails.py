@@ -15,6 +15,7 @@ import pytest
 from kbroker import is_compiled
 from kbroker.errors import KafkaError, StartError
 from kbroker.protocol.records import RecordBatch
+from kbroker.storage.active_segment import ActiveSegment
 from kbroker.storage.checks.log_check import LogCheck
 from kbroker.storage.checks.verification import verify
 from kbroker.storage.flushing import tail_reserve
@@ -347,9 +348,9 @@ def take_a_refused_tail_for_a_failed_fsync(health, flush, error):
     return False
 
 
-def close_without_the_tail(log, *arguments, roll_at=PartitionLog._roll_at, **named):
+def close_without_the_tail(active, log, *arguments, roll_at=ActiveSegment.roll_at, **named):
     log.writer.in_file = log.readable
-    return roll_at(log, *arguments, **named)
+    return roll_at(active, log, *arguments, **named)
 
 
 def nothing(*arguments):
@@ -365,7 +366,7 @@ RULES = {
         entries_become_void_after_the_tail_is_synced,
         [(SegmentFile, "sync", sync_without_the_tail), (SegmentFile, "write_tail", nothing)],
     ),
-    "J12 roll": (a_closed_segment_has_no_tail, [(PartitionLog, "_roll_at", close_without_the_tail)]),
+    "J12 roll": (a_closed_segment_has_no_tail, [(ActiveSegment, "roll_at", close_without_the_tail)]),
     "J13": (what_is_written_survives_a_kill, [(PartitionLog, "written", PartitionLog.readable)]),
     "J14": (
         a_failed_write_of_a_tail_takes_nothing_back,

@@ -1,0 +1,177 @@
+"""`ActiveSegment`: the last segment of a log, which takes the batches, and the decision to roll to a new one.
+
+States
+------
+- ABSENT: the log has no segment, and may have no folder. The first batch creates both.
+- UNLOADED: the segment's indexes need not be in memory. A log is opened so, and a checkpoint takes an idle one back here.
+- TRUNCATED: as UNLOADED, but the disk may still have the end from before a truncation. Loading syncs the truncation first.
+- LOADED: `segment` takes batches. In all other states it is None, so an append tests only that.
+
+Rolls
+-----
+The log rolls before a batch, if the active segment is not empty and
+- the batch would take it beyond `size_max`, or
+- the batch's timestamp is more than `segment.ms`, less a jitter, after that of its first batch, or
+- one of its indexes is full, or cannot hold the batch's offset.
+Retention, compaction and tiering may also ask for a roll, at once or before the next batch.
+
+A roll writes the queued batches and the old segment's derived files, and creates the new file last. It syncs nothing.
+
+The methods take the log as an argument, because a reference back to it would keep a deleted log in memory.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from kbroker.seams import NotOpened
+from kbroker.storage import log_saving
+from kbroker.storage.segment_list import Segments, has_room
+from kbroker.storage.segment_size import SEGMENT_BYTES_MIN
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, Segment
+
+if TYPE_CHECKING:
+    from kbroker.storage.log import PartitionLog
+    from kbroker.storage.log_folder import LogFolder
+
+ABSENT: Final = 0
+UNLOADED: Final = 1
+TRUNCATED: Final = 2
+LOADED: Final = 3
+
+
+class ActiveSegment:
+    """The segment that takes a log's batches. Methods that use files raise OSError or Damaged, which the log reports."""
+
+    __slots__ = ("_ending_base", "_folder", "_segments", "segment", "size_max")
+
+    def __init__(self, folder: LogFolder, segments: Segments) -> None:
+        self._folder = folder
+        self._segments = segments
+        self.segment: Segment | None = None  # the last of the log's segments, while LOADED
+        self.size_max = 0  # in bytes; set when the segment is loaded or created
+        self._ending_base = -1  # of the segment that takes no further batch, whatever its size
+
+    def state(self, log: PartitionLog) -> int:
+        """Return ABSENT, UNLOADED, TRUNCATED or LOADED."""
+        if self.segment is not None:
+            return LOADED
+        if not self._segments.all:
+            return ABSENT
+        return TRUNCATED if log.is_syncing_truncation else UNLOADED
+
+    # -- loading
+
+    def load(self, log: PartitionLog) -> Segment | None:
+        """Return the segment, after loading its indexes and the log's epochs and producers. None if it is ABSENT."""
+        state = self.state(log)
+        if state == LOADED:
+            return self.segment
+        _ = log.epochs, log.producers
+        if state == ABSENT:
+            return None
+        segment = self._segments.all[-1]
+        if state == TRUNCATED:
+            _sync_truncation(log, segment)
+        segment.load()
+        self.segment = segment
+        self.update_size_max(log)
+        return segment
+
+    def continue_in(self, segment: Segment) -> None:
+        """Let the next batches go to a loaded segment that a truncation has made the last one."""
+        self.segment = segment
+
+    def deactivate(self) -> None:
+        """Have the next append call `load`, since the last segment has changed or is gone."""
+        self.segment = None
+
+    def unload(self) -> None:
+        """Deactivate the segment, and free the memory of its indexes."""
+        if self.segment is not None:
+            self.segment.unload()
+            self.segment = None
+
+    def drop_unwritten(self, end: int) -> None:
+        """Remove what a failed write has left of the batches from offset `end` on. Unload the segment if that fails."""
+        segment = self.segment
+        if segment is not None and segment.size != segment.file.size:
+            try:
+                segment.drop_unwritten(end)
+            except (OSError, scan.Damaged):
+                self.unload()
+                raise
+
+    # -- rolling
+
+    def for_batch(self, log: PartitionLog, size: int, last: int, timestamp: int, base: int) -> Segment:
+        """Return the segment for a batch of `size` bytes with the offsets `base` to `last`, after a roll if one is due."""
+        segment = self.load(log)
+        if (
+            segment is not None
+            and has_room(segment, bytes_max=self.size_max, size=size, last=last)
+            and not self._segments.ends_by_age(segment, log.config, timestamp)
+        ):
+            return segment
+        # a copy of a compacted log may have a gap before the batch
+        return self.roll_at(log, log.end if base - log.end <= GAP_IN_SEGMENT_MAX else base)
+
+    def update_size_max(self, log: PartitionLog) -> None:
+        """Set `size_max` by the log's config. It is small if most records of the segment are deleted, to free it soon."""
+        segments = self._segments.all
+        self.size_max = log.segment_bytes
+        if segments and log.start - segments[-1].base > log.end - log.start:
+            self.size_max = min(self.size_max, SEGMENT_BYTES_MIN)
+        if segments and segments[-1].base == self._ending_base:
+            self.size_max = 0
+
+    def roll_before_next_batch(self, log: PartitionLog) -> None:
+        """Have the next batch begin a new segment, unless this one is empty."""
+        segments = self._segments.all
+        if segments and segments[-1].size:
+            self._ending_base = segments[-1].base
+            self.update_size_max(log)
+
+    def roll(self, log: PartitionLog, *, to_delete: bool) -> None:
+        """Roll now, unless the segment is empty. A roll `to_delete` it may use the disk's reserve."""
+        segment = self.load(log)
+        if segment is None or not segment.size:
+            return
+        if to_delete:
+            log.writer.write_now()
+            # the other half is for the checkpoint that follows, however many logs roll
+            log.health.reserve.spend(partial(self.roll_at, log, log.end, to_delete=True), keep=0.5)
+        else:
+            self.roll_at(log, log.end)
+
+    def roll_at(self, log: PartitionLog, base: int, *, to_delete: bool = False) -> Segment:
+        """Close the loaded segment, if there is one, and create a new one that begins at offset `base`."""
+        old, is_first = self.segment, self._folder.absent
+        if old is not None:
+            log.writer.write_now()
+            if old.size:
+                log_saving.for_roll(log, old, base, to_delete=to_delete)
+        elif not self._segments.all:
+            log.unsynced.add_files([self._folder.make()])
+            log.unsynced.add_names(folder=True)
+        # last of what may fail: the old segment may go on after a failure, and must not go beyond a file that follows it
+        segment = self._segments.create(self._folder.path, base, log.config, is_first=is_first)
+        self._segments.append(segment)
+        self.segment = segment
+        self.size_max = log.segment_bytes
+        log.unsynced.add_names()
+        return segment
+
+
+def _sync_truncation(log: PartitionLog, segment: Segment) -> None:
+    """Sync a truncation before anything is written behind it (rule 15a). A follower waits for the flush instead."""
+    try:
+        segment.file.sync(scan.check_written)
+    except OSError as error:
+        if not isinstance(error, NotOpened):
+            log.health.fsync_failed(error)
+        raise
+    log.unsynced.cut_synced()
+    log.observer.log_moved()
