@@ -11,7 +11,6 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from contextlib import closing
-from functools import partial
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
@@ -34,7 +33,7 @@ from kbroker.storage.segment_list import Segments
 from kbroker.storage.segment_size import fitted_bytes
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.region import Region, base_offset_at, find_region, offset_after
-from kbroker.storage.segments.segment import INT32_MAX, Segment, count_below
+from kbroker.storage.segments.segment import INT32_MAX, Segment
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -141,7 +140,7 @@ class PartitionLog(WrittenLog):
         self.unsynced = Unsynced(context, self)
         self._segments = Segments(context, self.unsynced)
         self.active = ActiveSegment(self._folder, self._segments)
-        self._start = LogStart(self._folder, self.unsynced)
+        self._start = LogStart(self._segments)
         self.derived = DerivedState(self._folder, self._segments)
         self.writer = LogWriter(context, self, self.derived, self.unsynced)
 
@@ -566,7 +565,7 @@ class PartitionLog(WrittenLog):
             self._empty_at(0)
             raise self.write_failed(error) from error
         self._empty_at(offset)
-        self._save_start()
+        self._start.save(self)
 
     def adopt_producers(self, states: ProducerStates) -> None:
         """Give an empty log the producers of earlier records. `is_syncing_truncation` holds until they are durable."""
@@ -606,7 +605,7 @@ class PartitionLog(WrittenLog):
         assert offset <= self.flushed, f"{self.tp}: {offset} is beyond {self.flushed}"
         self._start.raise_to(offset)
         self.active.update_size_max(self)
-        self._save_start(done)
+        self._start.save(self, done)
 
     def retain(
         self,
@@ -631,7 +630,7 @@ class PartitionLog(WrittenLog):
                     raise
         if count or start > self.start:
             self._start.raise_to(max(start, self.segments[count].base))
-            self._save_start()
+            self._start.save(self)
         return count
 
     def expired_to(
@@ -687,37 +686,11 @@ class PartitionLog(WrittenLog):
         A replica whose first segment begins above the saved log start counts as damaged when it is opened.
         """
         if self.start > self.context.checkpoints.starts.get(self.tp, 0):
-            self._save_start()
-
-    def _save_start(self, done: Callable[[BaseException | None], None] | None = None) -> None:
-        """Put the log's start on the disk, then remove the segments below it."""
-        self._start.save(partial(self._start_saved, done))
-
-    def _start_saved(
-        self, done: Callable[[BaseException | None], None] | None, error: BaseException | None
-    ) -> None:
-        if error is None and not self.deleted:
-            self.release_segments()
-        if done is not None:
-            done(error)
+            self._start.save(self)
 
     def release_segments(self) -> None:
-        """Remove the segments below the saved start as soon as they may go; after an installation in progress."""
-        if self.installation is None and count_below(self.segments, self.saved_start):
-            self._start.release(self._remove_below)
-
-    def _remove_below(self, start: int) -> None:
-        count = count_below(self.segments, start)
-        if not count or self.installation is not None:
-            return
-        try:
-            self.derived.epochs()  # read while a failure can still be left to the next look of retention
-            self._segments.remove_first(count, self.config.file_delete_delay_ms)
-        except OSError as error:
-            logger.warning("segments not deleted", partition=str(self.tp), error=str(error))
-            return
-        logger.info("segments deleted", partition=str(self.tp), segments=count, start=start)
-        self.derived.delete_before(start)
+        """Remove the segments below the saved start, which had to wait for an installation."""
+        self._start.release_segments(self)
 
     # -- compaction
 
