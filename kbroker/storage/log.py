@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
-from contextlib import closing
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
@@ -18,8 +17,7 @@ from kbroker.cooperative import Steps, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
-from kbroker.seams import NotOpened
-from kbroker.storage import log_saving, retention
+from kbroker.storage import log_saving, retention, truncation
 from kbroker.storage.active_segment import ActiveSegment
 from kbroker.storage.derived.state import DerivedState
 from kbroker.storage.flushing.unsynced import Unsynced
@@ -461,7 +459,7 @@ class PartitionLog(WrittenLog):
         self.flushed = min(self.flushed, end)
         self.saved_to = min(self.saved_to, end)
 
-    # -- cutting
+    # -- truncating
 
     def truncate_to(self, offset: int, *, producers: ProducerStates | None = None, sync: bool = True) -> int:
         """Remove all records from `offset` on. Returns the new log end.
@@ -479,14 +477,18 @@ class PartitionLog(WrittenLog):
             self.writer.write_now()
         except (OSError, scan.Damaged) as error:  # nothing is cut yet: it can be tried again
             raise self.take_back(error) from error
-        self._end_installation_for_cut()
+        truncation.end_installation(self)
         try:
             last = next(each for each in reversed(self.segments) if each.base <= offset)
             end, position = last.boundary_of(offset)
             if end < self.start:  # it starts in the middle of the batch that goes
                 self.restart_at(offset)
                 return self.end
-            self._cut(last, min(end, offset), position, producers if end >= offset else None, sync=sync)
+            end, known = min(end, offset), producers if end >= offset else None
+            producers = truncation.truncate_files(self, self._segments, last, end, position, known, sync=sync)
+            self.active.continue_in(last)
+            self._end_at(end)
+            self.derived.truncate_to(end, producers)
         except scan.Damaged as error:
             raise self.damaged(error) from error
         except OSError as error:
@@ -502,44 +504,6 @@ class PartitionLog(WrittenLog):
             if self.unsynced.is_idle:
                 self.context.flusher.add(self.unsynced)
 
-    def _cut(
-        self, last: Segment, end: int, position: int, producers: ProducerStates | None, *, sync: bool
-    ) -> None:
-        """Truncate the log to offset `end`, which is at file position `position` of segment `last`.
-
-        All files are opened and read first. After an OSError the log has all its records, and the cut can be tried again.
-        """
-        self._prepare_cut(end)
-        producers = self.derived.prepare_truncation(end, producers)
-        is_one_step, size = last is self.segments[-1], last.size
-        with closing(self.context.disk.hold(self.folder, last.file.on_disk)) as folder:
-            try:
-                self._segments.truncate(folder, last, end, position, sync=sync)
-            except OSError as error:
-                if is_one_step and last.size == size:
-                    raise
-                raise self.stop(error) from error
-        self.active.continue_in(last)
-        self._end_at(end)
-        self.derived.truncate_to(end, producers)
-
-    def _end_installation_for_cut(self) -> None:
-        try:
-            self.end_installation()
-        except NotOpened as error:  # it goes on by itself
-            raise self.write_failed(error) from error
-        except OSError as error:
-            raise self.stop(error) from error
-
-    def _prepare_cut(self, offset: int) -> None:
-        """Make recovery look at the log from `offset` on, and replay nothing, before records are taken out. KafkaError."""
-        try:
-            self.context.journal.void_entries_of(self.topic_id, self.tp.partition)
-            self.context.checkpoints.lower(self.tp, offset)
-        except OSError as error:
-            raise self.write_failed(error) from error
-        self.context.compacted.lower(self.tp, offset)
-
     def stop(self, error: OSError) -> KafkaError:
         """Take no more writes: a change of files failed half-way, so memory and disk do not agree.
 
@@ -550,10 +514,10 @@ class PartitionLog(WrittenLog):
 
     def restart_at(self, offset: int) -> None:
         """Remove all records and begin anew at `offset`, as a follower does when the leader's log starts beyond its own."""
-        self._prepare_cut(min(offset, self.saved_start))
-        self._end_installation_for_cut()
+        truncation.prepare_recovery(self, min(offset, self.saved_start))
+        truncation.end_installation(self)
         try:
-            self._remove_all(offset)
+            truncation.remove_all_files(self, self._segments, offset)
         except OSError as error:
             raise self.write_failed(error) from error
         self.derived.reset()
@@ -578,21 +542,6 @@ class PartitionLog(WrittenLog):
             raise self.write_failed(error) from error
         self.unsynced.add_names()
         self.flush_cut()
-
-    def _remove_all(self, next_base: int) -> None:
-        """Remove all snapshots and segments. After an OSError the log has its records and producers, as in `_cut`."""
-        snapshots = self.derived.snapshots()
-        if not self.segments:
-            return snapshots.truncate_to(-1)
-        with closing(self.context.disk.hold(self.folder)) as folder:
-            if next_base > self.end:
-                self._segments.create_ahead(self.folder, next_base, self.config)
-            self.writer.drop_unwritten()
-            try:
-                snapshots.remove_all(folder)
-                self._segments.remove_from(folder, 0)
-            except OSError as error:
-                raise self.stop(error) from error
 
     def _empty_at(self, offset: int) -> None:
         self._end_at(offset)

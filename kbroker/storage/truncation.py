@@ -1,20 +1,35 @@
-"""`Truncation`: cuts a follower's log while the loop serves others. After a failover thousands may run at once.
+"""Truncation: the steps on files that remove a log's newest records, or all of them when it restarts at another offset.
 
-What must be on the disk before the cut is synced by threads, with one retirement of the journal and one checkpoint
-for all logs. None of it changes a record, so a truncation can be cancelled until the cut itself, which is one step.
-The next flush syncs the cut.
+The steps come in this order, so that a crash between any two leaves a log that recovery can open:
+1. The log's journal entries become void, and its recovery point falls to the new end. So a start replays no removed
+   record, and trusts no index beyond that end.
+2. The producer snapshots beyond the new end are removed, durably.
+3. The segments beyond it are removed, the last one first, and the folder is synced.
+4. The remaining last segment is shortened, and synced before any batch is written behind it.
+
+`PartitionLog.truncate_to` and `restart_at` run the functions here at once, and then set the log's offsets.
+
+After a failover thousands of followers may truncate, so `Truncation` does the waiting of steps 1 and 2 beforehand in
+threads, with one retirement of the journal and one checkpoint for all logs. Those steps change no record, so it can be
+cancelled until the log is truncated, which takes one turn of the loop. The next flush does the fsync of step 4.
 """
 
 from __future__ import annotations
 
+from contextlib import closing
 from functools import partial
+from typing import TYPE_CHECKING
 
 from kbroker.cooperative import PAUSE, Done, Job, Places, Resume, Steps, as_long_as, wait
 from kbroker.errors import KafkaError
 from kbroker.seams import NotOpened
-from kbroker.storage.derived.producers import ProducerStates
-from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments import scan
+
+if TYPE_CHECKING:
+    from kbroker.storage.derived.producers import ProducerStates
+    from kbroker.storage.log import PartitionLog
+    from kbroker.storage.segment_list import Segments
+    from kbroker.storage.segments.segment import Segment
 
 
 class Truncation:
@@ -86,3 +101,67 @@ class Truncation:
         segments = list(log.segments)
         loading = log.derived.snapshots().load(log.segments, self._offset)
         return (yield from as_long_as(lambda: segments == log.segments, loading))
+
+
+def end_installation(log: PartitionLog) -> None:
+    """Finish or undo the installation of a compacted segment, which must not meet a truncation. KafkaError."""
+    try:
+        log.end_installation()
+    except NotOpened as error:  # it goes on by itself
+        raise log.write_failed(error) from error
+    except OSError as error:
+        raise log.stop(error) from error
+
+
+def prepare_recovery(log: PartitionLog, offset: int) -> None:
+    """Make the next start check the log from `offset` on, and replay none of its journal entries. KafkaError."""
+    try:
+        log.context.journal.void_entries_of(log.topic_id, log.tp.partition)
+        log.context.checkpoints.lower(log.tp, offset)
+    except OSError as error:
+        raise log.write_failed(error) from error
+    log.context.compacted.lower(log.tp, offset)
+
+
+def truncate_files(
+    log: PartitionLog,
+    segments: Segments,
+    last: Segment,
+    end: int,
+    position: int,
+    producers: ProducerStates | None,
+    *,
+    sync: bool,
+) -> ProducerStates:
+    """End the log's files at offset `end`, which is at file position `position` of segment `last`.
+
+    Return the state of the producers there, which is read unless the caller has it. After an OSError the log has all its
+    records, and the call can be repeated. If only some files were changed, the log is stopped and KafkaError is raised.
+    """
+    prepare_recovery(log, end)
+    producers = log.derived.prepare_truncation(end, producers)
+    is_one_step, size = last is segments.all[-1], last.size
+    with closing(log.context.disk.hold(log.folder, last.file.on_disk)) as folder:
+        try:
+            segments.truncate(folder, last, end, position, sync=sync)
+        except OSError as error:
+            if is_one_step and last.size == size:
+                raise
+            raise log.stop(error) from error
+    return producers
+
+
+def remove_all_files(log: PartitionLog, segments: Segments, next_base: int) -> None:
+    """Remove all snapshots and segments of a log that restarts at offset `next_base`. Fails as `truncate_files` does."""
+    snapshots = log.derived.snapshots()
+    if not segments.all:
+        return snapshots.truncate_to(-1)
+    with closing(log.context.disk.hold(log.folder)) as folder:
+        if next_base > log.end:
+            segments.create_ahead(log.folder, next_base, log.config)
+        log.writer.drop_unwritten()
+        try:
+            snapshots.remove_all(folder)
+            segments.remove_from(folder, 0)
+        except OSError as error:
+            raise log.stop(error) from error
