@@ -22,7 +22,7 @@ from kbroker.replication.deletion_limits import Held, Limit
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.retention.feedback import Reading
-from kbroker.storage.retention import Old, bytes_below_start
+from kbroker.storage.retention import Old, bytes_below_start, oldest_of
 
 # An empty file in the folder of a replica that has been in sync. A new copy begins without it.
 WAS_IN_SYNC_FILE = "was-in-sync"
@@ -186,8 +186,8 @@ class Survey:
 
     def _add(self, found: Deletable, partition: Partition, saved: _SavedEnds | None, bytes_max: int) -> None:
         log, (below, held) = partition.log, self._limit(partition, saved)
-        old = log.oldest_segments(
-            below=below, now_ms=found.now_ms, age_ms_min=found.age_ms_min, bytes_max=bytes_max
+        old = oldest_of(
+            log, below=below, now_ms=found.now_ms, age_ms_min=found.age_ms_min, bytes_max=bytes_max
         )
         if old:
             found.segments[partition] = old

@@ -87,7 +87,6 @@ class PartitionLog(WrittenLog):
 
     __slots__ = (
         "_folder",
-        "_segments",
         "_start",
         "active",
         "broken",
@@ -101,6 +100,7 @@ class PartitionLog(WrittenLog):
         "lost",
         "observer",
         "saved_to",
+        "segment_list",
         "tp",
         "truncations",
         "unsynced",
@@ -136,10 +136,10 @@ class PartitionLog(WrittenLog):
         self.saved_to = 0
         self.installation: Installation | None = None  # of a compacted segment
         self.unsynced = Unsynced(context, self)
-        self._segments = Segments(context, self.unsynced)
-        self.active = ActiveSegment(self._folder, self._segments)
-        self._start = LogStart(self._segments)
-        self.derived = DerivedState(self._folder, self._segments)
+        self.segment_list = Segments(context, self.unsynced)
+        self.active = ActiveSegment(self._folder, self.segment_list)
+        self._start = LogStart(self.segment_list)
+        self.derived = DerivedState(self._folder, self.segment_list)
         self.writer = LogWriter(context, self, self.derived, self.unsynced)
 
     @property
@@ -180,18 +180,18 @@ class PartitionLog(WrittenLog):
     @property
     def segments(self) -> list[Segment]:
         """The segments by base offset, to be read only."""
-        return self._segments.all
+        return self.segment_list.all
 
     @property
     def size(self) -> int:
         """Bytes of all segments, batches that are not written yet included."""
-        return self._segments.size
+        return self.segment_list.size
 
     @property
     def segment_bytes(self) -> int:
         """Size of a new segment: `segment.bytes`, or less on a small volume."""
         return fitted_bytes(
-            self.config, volume_bytes=self.health.volume_bytes, closed_bytes=self._segments.closed_bytes
+            self.config, volume_bytes=self.health.volume_bytes, closed_bytes=self.segment_list.closed_bytes
         )
 
     @property
@@ -245,7 +245,7 @@ class PartitionLog(WrittenLog):
     def open(self, found: FoundLog, verdict: Verdict) -> Work[None]:
         """Take over what recovery has found on the disk. The start has synced all of it (rule 17)."""
         restarts = verdict.action is Action.RESTART
-        self._segments.open(found.segments)
+        self.segment_list.open(found.segments)
         self.end = self.flushed = found.end if restarts else verdict.end
         self.writer.continue_at(self.end)
         self._start.open_at(verdict.start)
@@ -443,7 +443,7 @@ class PartitionLog(WrittenLog):
             self.writer.drop_unwritten()
             self.active.deactivate()
             try:
-                self._segments.hide_from(self.flushed)
+                self.segment_list.hide_from(self.flushed)
             except (OSError, scan.Damaged) as second:
                 self.broken = second
             self._end_at(self.flushed)
@@ -485,7 +485,7 @@ class PartitionLog(WrittenLog):
                 self.restart_at(offset)
                 return self.end
             end, known = min(end, offset), producers if end >= offset else None
-            producers = truncation.truncate_files(self, self._segments, last, end, position, known, sync=sync)
+            producers = truncation.truncate_files(self, last, end, position, known, sync=sync)
             self.active.continue_in(last)
             self._end_at(end)
             self.derived.truncate_to(end, producers)
@@ -517,7 +517,7 @@ class PartitionLog(WrittenLog):
         truncation.prepare_recovery(self, min(offset, self.saved_start))
         truncation.end_installation(self)
         try:
-            truncation.remove_all_files(self, self._segments, offset)
+            truncation.remove_all_files(self, offset)
         except OSError as error:
             raise self.write_failed(error) from error
         self.derived.reset()
@@ -567,8 +567,8 @@ class PartitionLog(WrittenLog):
     ) -> int:
         """Delete the oldest segments as `retention.decide` says, by `config` or the log's own. Returns how many go."""
         self.derived.expire_producers(now_ms)
-        count, start = self._decide_retention(
-            now_ms, high_watermark, config or self.config, urgent=urgent, by_write=by_write
+        count, start = retention.decide_for(
+            self, now_ms, high_watermark, config or self.config, urgent=urgent, by_write=by_write
         )
         if count and count == len(self.segments):
             try:
@@ -581,53 +581,6 @@ class PartitionLog(WrittenLog):
             self._start.raise_to(max(start, self.segments[count].base))
             self._start.save(self)
         return count
-
-    def expired_to(
-        self,
-        now_ms: int,
-        high_watermark: int,
-        config: TopicConfig,
-        *,
-        urgent: bool = False,
-        by_write: bool = False,
-    ) -> int:
-        """Return the start that `retain` would give the log by `config`. Deletes nothing."""
-        count, start = self._decide_retention(
-            now_ms, high_watermark, config, urgent=urgent, by_write=by_write
-        )
-        return max(start, self._segments.end_of(count - 1, self.end)) if count else start
-
-    def _decide_retention(
-        self, now_ms: int, high_watermark: int, config: TopicConfig, *, urgent: bool, by_write: bool
-    ) -> tuple[int, int]:
-        if self.broken is not None or self.health.failed is not None or not self.segments:
-            return 0, self.start
-        offsets = retention.Offsets(self.start, high_watermark, self.flushed, self.end)
-        check_on = None if self.context.alone or self.health.is_damaged(self.tp) else self.context.disk
-        try:
-            return retention.decide(
-                self._segments, config, now_ms, offsets, urgent=urgent, check_on=check_on, by_write=by_write
-            )
-        except scan.Damaged as error:
-            self.damaged(error)
-            return 0, self.start
-
-    def oldest_segments(
-        self, *, below: int, now_ms: int, age_ms_min: int, bytes_max: int
-    ) -> list[retention.Old]:
-        """Return the segments that `retention.oldest` finds below an offset; none of a log that cannot be read."""
-        if self.broken is not None or self.health.is_damaged(self.tp):
-            return []
-        offsets = retention.Offsets(self.start, below, self.flushed, self.end)
-        try:
-            return retention.oldest(
-                self._segments, now_ms, offsets, age_ms_min=age_ms_min, bytes_max=bytes_max
-            )
-        except scan.Damaged as error:
-            self.damaged(error)
-        except OSError as error:
-            self.unreadable(error)
-        return []
 
     def save_found_start(self) -> None:
         """Save the log start offset if the checkpoint has a lower one.
@@ -659,7 +612,7 @@ class PartitionLog(WrittenLog):
             self.context.journal.void_entries_of(self.topic_id, self.tp.partition, below=after)
         except OSError:
             return done(False)
-        self.installation = Installation(self, self._folder, self._segments, cleaned, truncations, done)
+        self.installation = Installation(self, self._folder, self.segment_list, cleaned, truncations, done)
         if not self.installation.begin():
             self.installation = None
             done(False)
@@ -700,14 +653,14 @@ class PartitionLog(WrittenLog):
         self.writer.release()
         if self.deleted and self.segments:
             self.segments[-1].give_up()
-        self._segments.release()
+        self.segment_list.release()
         if self.deleted:
             self.writer.detach(RemovedLog(self.tp, self.topic_id, self.folder, self.broken))
 
     def moved(self, folder: str) -> None:
         """Follow the partition's folder to its new name, so that reads and flushes in progress still find the files."""
         self._folder.moved(folder)
-        self._segments.moved(folder)
+        self.segment_list.moved(folder)
         self.unsynced.moved(folder)
         if self.installation is not None:
             self.installation.moved()
@@ -740,7 +693,7 @@ class PartitionLog(WrittenLog):
 
     def find(self, offset: int, up_to: int, max_bytes: int, min_one: bool, wait: bool) -> Region | None:
         """Find batches as `read` does, but also below the log's start while their segment is there. OSError, Damaged."""
-        segments, indexes = self._segments.all, self.context.indexes
+        segments, indexes = self.segment_list.all, self.context.indexes
         return find_region(self, segments, indexes, offset, self.end, up_to, max_bytes, min_one, wait)
 
     def load_paced(self, region: Region, threads: Threads) -> Steps[None]:

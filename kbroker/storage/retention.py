@@ -7,11 +7,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.storage.segment_size import EARLY_BYTES_MIN, SEGMENT_BYTES_MIN
 from kbroker.storage.segments.lookup import check_last_crc
+from kbroker.storage.segments.scan import Damaged
 from kbroker.storage.segments.segment import Segment, count_below
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
     from kbroker.seams import Disk
+    from kbroker.storage.log import PartitionLog
     from kbroker.storage.segment_list import Segments
 
 
@@ -30,6 +32,51 @@ class Old(NamedTuple):
     age_ms: int  # of the newest record up to its end, by its timestamp or, if that is later, by its arrival
     end: int  # the offset behind it
     size: int
+
+
+def expired_to(
+    log: PartitionLog,
+    now_ms: int,
+    high_watermark: int,
+    config: TopicConfig,
+    *,
+    urgent: bool = False,
+    by_write: bool = False,
+) -> int:
+    """Return the start that `PartitionLog.retain` would give the log by `config`. Deletes nothing."""
+    count, start = decide_for(log, now_ms, high_watermark, config, urgent=urgent, by_write=by_write)
+    return max(start, log.segment_list.end_of(count - 1, log.end)) if count else start
+
+
+def decide_for(
+    log: PartitionLog, now_ms: int, high_watermark: int, config: TopicConfig, *, urgent: bool, by_write: bool
+) -> tuple[int, int]:
+    """Return the result of `decide` for a log. Nothing goes from one that has failed, and damage is reported."""
+    if log.broken is not None or log.health.failed is not None or not log.segments:
+        return 0, log.start
+    offsets = Offsets(log.start, high_watermark, log.flushed, log.end)
+    check_on = None if log.context.alone or log.health.is_damaged(log.tp) else log.context.disk
+    try:
+        return decide(
+            log.segment_list, config, now_ms, offsets, urgent=urgent, check_on=check_on, by_write=by_write
+        )
+    except Damaged as error:
+        log.damaged(error)
+        return 0, log.start
+
+
+def oldest_of(log: PartitionLog, *, below: int, now_ms: int, age_ms_min: int, bytes_max: int) -> list[Old]:
+    """Return the segments that `oldest` finds below an offset; none of a log that cannot be read."""
+    if log.broken is not None or log.health.is_damaged(log.tp):
+        return []
+    offsets = Offsets(log.start, below, log.flushed, log.end)
+    try:
+        return oldest(log.segment_list, now_ms, offsets, age_ms_min=age_ms_min, bytes_max=bytes_max)
+    except Damaged as error:
+        log.damaged(error)
+    except OSError as error:
+        log.unreadable(error)
+    return []
 
 
 def decide(

@@ -28,7 +28,6 @@ from kbroker.storage.segments import scan
 if TYPE_CHECKING:
     from kbroker.storage.derived.producers import ProducerStates
     from kbroker.storage.log import PartitionLog
-    from kbroker.storage.segment_list import Segments
     from kbroker.storage.segments.segment import Segment
 
 
@@ -125,7 +124,6 @@ def prepare_recovery(log: PartitionLog, offset: int) -> None:
 
 def truncate_files(
     log: PartitionLog,
-    segments: Segments,
     last: Segment,
     end: int,
     position: int,
@@ -140,10 +138,10 @@ def truncate_files(
     """
     prepare_recovery(log, end)
     producers = log.derived.prepare_truncation(end, producers)
-    is_one_step, size = last is segments.all[-1], last.size
+    is_one_step, size = last is log.segments[-1], last.size
     with closing(log.context.disk.hold(log.folder, last.file.on_disk)) as folder:
         try:
-            segments.truncate(folder, last, end, position, sync=sync)
+            log.segment_list.truncate(folder, last, end, position, sync=sync)
         except OSError as error:
             if is_one_step and last.size == size:
                 raise
@@ -151,17 +149,17 @@ def truncate_files(
     return producers
 
 
-def remove_all_files(log: PartitionLog, segments: Segments, next_base: int) -> None:
+def remove_all_files(log: PartitionLog, next_base: int) -> None:
     """Remove all snapshots and segments of a log that restarts at offset `next_base`. Fails as `truncate_files` does."""
     snapshots = log.derived.snapshots()
-    if not segments.all:
+    if not log.segments:
         return snapshots.truncate_to(-1)
     with closing(log.context.disk.hold(log.folder)) as folder:
         if next_base > log.end:
-            segments.create_ahead(log.folder, next_base, log.config)
+            log.segment_list.create_ahead(log.folder, next_base, log.config)
         log.writer.drop_unwritten()
         try:
             snapshots.remove_all(folder)
-            segments.remove_from(folder, 0)
+            log.segment_list.remove_from(folder, 0)
         except OSError as error:
             raise log.stop(error) from error

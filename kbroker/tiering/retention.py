@@ -28,6 +28,7 @@ from kbroker.cooperative import Steps, as_long_as, in_thread, wait
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
+from kbroker.storage.retention import expired_to
 from kbroker.tiering import expiry
 from kbroker.tiering.context import TieringContext
 from kbroker.tiering.expiry import Cutoff
@@ -87,7 +88,7 @@ class TierRetention:
         written_ms = log.segments[-1].written_ms() if log.segments else None
         if written_ms is None or now_ms - written_ms <= limits.retention_ms:
             limits = _limits(-1, limits.retention_bytes)
-        if log.expired_to(now_ms, partition.high_watermark, limits, by_write=True) == log.end:
+        if expired_to(log, now_ms, partition.high_watermark, limits, by_write=True) == log.end:
             log.roll()
 
     def make_room(self, start: int) -> None:
@@ -145,7 +146,7 @@ class TierRetention:
         """Offload the segments that are due, if the bucket passes its check. Return whether the log start has moved."""
         partition, log, context = self._partition, self._partition.log, self._context
         limit, local = partition.deletion_limits().offloading.offset, self._local_limits()
-        end = log.expired_to(context.clock.wall_ms(), limit, local, urgent=urgent, by_write=True)
+        end = expired_to(log, context.clock.wall_ms(), limit, local, urgent=urgent, by_write=True)
         if end <= log.start or partition.tier is None:
             return False
         end = min(end, self._step_end())
@@ -202,7 +203,7 @@ class TierRetention:
         if first is not None:
             position = first.end_position - first.size
             return (first.base if position > archive.start_position else archive.start), position
-        expired = log.expired_to(now_ms, partition.deletion_limits().retention.offset, config)
+        expired = expired_to(log, now_ms, partition.deletion_limits().retention.offset, config)
         return max(archive.end, expired if expired > log.start else 0), 0
 
     def _total_limits(self) -> TopicConfig:
