@@ -26,7 +26,8 @@ from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.protocol import compression
 from kbroker.protocol.records import HEADER_BYTES, RecordBatch
-from kbroker.replication.partition import COMMITTED, Appended, Partition
+from kbroker.replication.append_waiters import COMMITTED, Appended
+from kbroker.replication.partition import Partition
 from kbroker.replication.transaction_rules import EndMarker, Permit
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.turn import Turn

@@ -6,7 +6,6 @@ and objects. high_watermark <= log.flushed <= log.written <= log.readable <= log
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
@@ -23,6 +22,7 @@ from kbroker.observe.meters import TopicTraffic
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker
 from kbroker.protocol.records import TRANSACTIONAL, RecordBatch
 from kbroker.protocol.validation import BatchRules, check_header, check_produced, check_slices, is_big
+from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended, AppendWaiters, Waiter
 from kbroker.replication.deletion_limits import Limits, Replica, deletion_limits
 from kbroker.replication.recompression import (
     RECOMPRESSED_ON_LOOP_BYTES_MAX,
@@ -41,16 +41,9 @@ if TYPE_CHECKING:
     from kbroker.replication.tier import Requester, Tier
     from kbroker.storage.derived.aborted import AbortedTxn
 
-# What an answer to Produce waits for: the leader's file, or the disks of the in-sync set.
-WRITTEN: Final = 1
-COMMITTED: Final = -1
-
 logger = logs.get_logger("replication")
 
-_NO_ERROR: Final = ErrorCode.NONE  # an enum's member takes long to look up
-_NOT_LEADER: Final = ErrorCode.NOT_LEADER_OR_FOLLOWER
-
-Waiter = Callable[[ErrorCode], None]
+_NOT_LEADER: Final = ErrorCode.NOT_LEADER_OR_FOLLOWER  # an enum's member takes long to look up
 
 
 class ValidationLimits(NamedTuple):
@@ -58,19 +51,6 @@ class ValidationLimits(NamedTuple):
 
     decompressed_max: int  # bytes (kbroker.batch.decompressed.bytes.max)
     walk: bool  # the records, not only the batch (kbroker.produce.validation=records)
-
-
-class Appended:
-    """The offsets of appended records, their append time, and the partition's history that they belong to."""
-
-    __slots__ = ("append_time_ms", "base", "end", "history")
-
-    def __init__(self, history: int, base: int, end: int, append_time_ms: int) -> None:
-        # `Partition._history` at the append: once it has changed, the records may be lost
-        self.history = history
-        self.base = base  # the first offset
-        self.end = end  # the offset after the last
-        self.append_time_ms = append_time_ms  # -1: their timestamps are the producer's
 
 
 class Watcher(Protocol):
@@ -87,18 +67,6 @@ class FirstBatchCheck(Protocol):
     def check(self, partition: Partition, batch: RecordBatch) -> None: ...
 
 
-# The offset that must be passed, the deadline in monotonic seconds, and the callback.
-_Waiting = tuple[int, float, Waiter]
-
-
-def _call_waiter(waiter: Waiter, error: ErrorCode) -> None:
-    """Call one waiter. If it fails, log that, so that the others are called."""
-    try:
-        waiter(error)
-    except Exception as raised:  # a door: it is no fault of the partition
-        logger.exception("a waiter failed", raised, outcome=error.name)
-
-
 def _call_watcher(watcher: Watcher) -> None:
     """Call one watcher. If it fails, log that, so that the others are called."""
     try:
@@ -111,11 +79,7 @@ class Partition(Observer, Settler):
     """A hosted partition. `lead` makes it serve; every change of role raises or replaces the epoch."""
 
     __slots__ = (
-        "_committed_waiters",
-        "_history",
-        "_history_ended_by",
         "_limits",
-        "_monotonic",
         "_on_waiting",
         "_refused_batches",
         "_role_start",
@@ -123,13 +87,11 @@ class Partition(Observer, Settler):
         "_settle_requested",
         "_turn",
         "_unknown_producers",
-        "_wall_ms",
         "_watchers",
-        "_written_waiters",
+        "clock",
         "config",
         "following",
         "gone",
-        "has_deadlines",
         "high_watermark",
         "internal",
         "is_held",
@@ -144,6 +106,7 @@ class Partition(Observer, Settler):
         "topic_id",
         "tp",
         "traffic",
+        "waiters",
         "was_in_sync",
     )
 
@@ -175,19 +138,12 @@ class Partition(Observer, Settler):
         self._turn = turn
         self._refused_batches = refused_batches
         self._unknown_producers = unknown_producers
-        self._wall_ms = clock.wall_ms
-        self._monotonic = clock.monotonic
+        self.clock = clock
         self._on_waiting = on_waiting  # called with the first waiter: its deadline must be watched
         self._settle_requested = False
-        # Rises when appended records may have been lost: by a new epoch, a failed write, the end of this partition.
-        # Offsets alone do not tell: other records take them after a failed write.
-        self._history = 0
-        self._history_ended_by = ErrorCode.NOT_LEADER_OR_FOLLOWER  # why the history before this one ended
-        self._written_waiters: deque[_Waiting] | None = None
-        self._committed_waiters: deque[_Waiting] | None = None
+        self.waiters = AppendWaiters()
         self._watchers: dict[Watcher, None] | None = None
         self.gone: ErrorCode | None = None  # why this partition is not served any more
-        self.has_deadlines = False  # `Replicas` watches the deadlines of this partition's waiters
         self.is_held = False  # the high watermark does not rise: a backup collects its offsets
         self.is_leader = False
         self.was_in_sync = False  # at some time: it is no copy in the making
@@ -241,7 +197,7 @@ class Partition(Observer, Settler):
             assert epoch > self.leader_epoch, f"{self.tp}: leader epoch {epoch} after {self.leader_epoch}"
             self.leader, self.leader_epoch, self.is_leader = leader, epoch, False
             self._replace_roles(None, idle)
-            self._fail_waiters(_NOT_LEADER)
+            self.waiters.fail_all(_NOT_LEADER)
             self.call_watchers()
 
     def _take_role(
@@ -264,7 +220,7 @@ class Partition(Observer, Settler):
         if self.is_replicated:
             self.log.save_found_start()
         if epoch != before or leads != led:  # rule 18: other records may take the offsets that are waited for
-            self._fail_waiters(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            self.waiters.fail_all(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             self.call_watchers()
         self.log_moved()
 
@@ -287,7 +243,7 @@ class Partition(Observer, Settler):
         self.is_leader = False
         self.tier = None
         self._replace_roles(None, None)
-        self._fail_waiters(why)
+        self.waiters.fail_all(why)
 
     def note_in_sync(self) -> None:
         """Take note that this follower is or was a member of the in-sync set."""
@@ -342,7 +298,7 @@ class Partition(Observer, Settler):
         if not self.is_leader or self.leading is not None or not self.is_writable:
             self._check_may_append(acks)
         if not now_ms:
-            now_ms = self._wall_ms()
+            now_ms = self.clock.wall_ms()
         batch = check_produced(records, self._batch_rules(), now_ms, self.tp)
         return self._append_produced(batch, acks, now_ms, permit)
 
@@ -361,7 +317,7 @@ class Partition(Observer, Settler):
         log = self.log
         if log.readable < log.end:
             log.drain()
-            self.when(Appended(self._history, log.end, log.end, -1), WRITTEN, timeout_ms, waiter)
+            self.when(Appended(self.waiters.history, log.end, log.end, -1), WRITTEN, timeout_ms, waiter)
         else:
             log.when_room(partial(waiter, ErrorCode.NONE))
 
@@ -370,7 +326,7 @@ class Partition(Observer, Settler):
     ) -> Steps[Appended]:
         """Append a batch as `append` does, with pauses. One of `threads` gives a large batch the topic's codec."""
         config, limits = self._check_may_append(acks), self._limits
-        now_ms = self._wall_ms()
+        now_ms = self.clock.wall_ms()
         batch = check_header(records, config)
         yield from check_slices(batch, config, now_ms, self.tp, limits.decompressed_max, limits.walk)
         if config.compression_type != "producer" and len(records) > RECOMPRESSED_ON_LOOP_BYTES_MAX:
@@ -393,7 +349,7 @@ class Partition(Observer, Settler):
         Its content and its sequence numbers are not validated.
         """
         self._check_may_append(COMMITTED)
-        return self._append_checked(batch, self._wall_ms(), permit, own=True)
+        return self._append_checked(batch, self.clock.wall_ms(), permit, own=True)
 
     def append_marker(self, marker: EndMarker) -> Appended:
         """Append the marker that ends a producer's transaction, as with acks=all. KafkaError if it is outdated."""
@@ -403,10 +359,10 @@ class Partition(Observer, Settler):
             Marker(COMMIT if marker.commit else ABORT, marker.coordinator_epoch),
             producer_id=marker.producer_id,
             producer_epoch=marker.producer_epoch,
-            now_ms=self._wall_ms(),
+            now_ms=self.clock.wall_ms(),
         )
         base = self.log.append(RecordBatch(memoryview(bytearray(batch))), self.leader_epoch)
-        return Appended(self._history, base, base + 1, -1)
+        return Appended(self.waiters.history, base, base + 1, -1)
 
     def append_restored(self, batch: RecordBatch) -> None:
         """Append a batch of a backup or a mirror at its own offsets, in this leader's epoch, as with acks=all."""
@@ -468,7 +424,9 @@ class Partition(Observer, Settler):
                 time_ms = log.producers.timestamp_of(batch.producer_id, original)
                 if time_ms != batch.max_timestamp:
                     self._refuse_shared_id(batch)
-                return Appended(self._history, original, original + batch.last_offset_delta + 1, time_ms)
+                return Appended(
+                    self.waiters.history, original, original + batch.last_offset_delta + 1, time_ms
+                )
             if (
                 self._unknown_producers is not None
                 and self.leader_epoch  # the first leader has no former one
@@ -489,7 +447,7 @@ class Partition(Observer, Settler):
                 append_time_ms = now_ms
         base = log.append(batch, self.leader_epoch)
         self.traffic.appended(batch.size, batch.count)
-        return Appended(self._history, base, base + batch.last_offset_delta + 1, append_time_ms)
+        return Appended(self.waiters.history, base, base + batch.last_offset_delta + 1, append_time_ms)
 
     def _refuse_shared_id(self, batch: RecordBatch) -> None:
         """Refuse a retry with another timestamp, if a producer from a mirror's source may have the same id."""
@@ -503,24 +461,14 @@ class Partition(Observer, Settler):
 
     def when(self, appended: Appended, durability: int, timeout_ms: int, waiter: Waiter) -> None:
         """Call `waiter(NONE)` when `appended` is WRITTEN or COMMITTED, or with the error that ended the wait."""
-        self.when_before(appended, durability, self._monotonic() + timeout_ms * 0.001, waiter)
+        self.when_before(appended, durability, self.clock.monotonic() + timeout_ms * 0.001, waiter)
 
     def when_before(self, appended: Appended, durability: int, deadline: float, waiter: Waiter) -> None:
         """Wait as `when` does, until a `deadline` in monotonic seconds."""
-        if appended.history != self._history:  # the records may be lost: the client must send them again
-            return waiter(self._history_ended_by)
-        entry = (appended.end, deadline, waiter)
-        if durability == COMMITTED:
-            waiters = self._committed_waiters
-            if waiters is None:
-                waiters = self._committed_waiters = deque()
-        else:
-            waiters = self._written_waiters
-            if waiters is None:
-                waiters = self._written_waiters = deque()
-        waiters.append(entry)
-        if not self.has_deadlines:
-            self.has_deadlines = True
+        is_watched = self.waiters.has_deadlines
+        if not self.waiters.add(appended, durability, deadline, waiter):
+            return
+        if not is_watched:
             self._on_waiting(self)
         if appended.end <= self.log.written:  # a duplicate: nothing new will move
             self.log_moved()
@@ -528,12 +476,12 @@ class Partition(Observer, Settler):
     def has_reached(self, appended: Appended, durability: int) -> bool:
         """Tell whether `appended` is WRITTEN or COMMITTED already, so that it needs no wait."""
         reached = self.high_watermark if durability == COMMITTED else self.log.written
-        return appended.history == self._history and appended.end <= reached
+        return appended.history == self.waiters.history and appended.end <= reached
 
     def when_readable(self, timeout_ms: int, waiter: Waiter) -> None:
         """Call `waiter` once the watermark has passed the log's present end, or with the error that ended the wait."""
         end = self.log.end
-        self.when(Appended(self._history, end, end, -1), COMMITTED, timeout_ms, waiter)
+        self.when(Appended(self.waiters.history, end, end, -1), COMMITTED, timeout_ms, waiter)
 
     def delete_records(
         self, offset: int, done: Callable[[int, KafkaError | None], None], timeout_ms: int = 30_000
@@ -571,7 +519,7 @@ class Partition(Observer, Settler):
         """Move a leader's log start to a committed offset, as `delete_records` does. An archive keeps its records."""
         assert self.tier is None or target <= self.tier.archive.end, f"{self.tp}: {target} is not sealed"
         log = self.log
-        before, deadline = log.start, self._monotonic() + timeout_ms * 0.001
+        before, deadline = log.start, self.clock.monotonic() + timeout_ms * 0.001
 
         def answer(error: ErrorCode) -> None:
             done(-1 if error else self.start, KafkaError(error) if error else None)
@@ -762,8 +710,7 @@ class Partition(Observer, Settler):
             self.leading.log_cut(end)
         if self.following is not None:
             self.following.log_cut(error)
-        self._end_history(ErrorCode.KAFKA_STORAGE_ERROR)
-        self._end_waits(lambda entry: entry[0] > end, ErrorCode.KAFKA_STORAGE_ERROR)
+        self.waiters.fail_beyond(end, self.gone or ErrorCode.KAFKA_STORAGE_ERROR)
         self.log_moved()
         self.call_watchers()
 
@@ -788,16 +735,8 @@ class Partition(Observer, Settler):
             transactions = log.derived.transactions
             if transactions is not None:
                 transactions.note_watermark(committed)
-        waiters = self._written_waiters
-        if waiters:
-            written = log.written
-            while waiters and waiters[0][0] <= written:
-                waiters.popleft()[2](_NO_ERROR)
-        waiters = self._committed_waiters
-        if waiters:
-            watermark = self.high_watermark
-            while waiters and waiters[0][0] <= watermark:
-                waiters.popleft()[2](_NO_ERROR)
+        self.waiters.answer_written(log)
+        self.waiters.answer_committed(self.high_watermark)
         if moved and self._watchers is not None:
             self.call_watchers()
 
@@ -807,42 +746,11 @@ class Partition(Observer, Settler):
         self.drop(ErrorCode.KAFKA_STORAGE_ERROR)
 
     def expire(self, now: float) -> bool:
-        """Answer waiters whose time is over with REQUEST_TIMED_OUT: the outcome stays open.
-
-        Return whether others still wait.
-        """
-        self._end_waits(lambda entry: entry[1] <= now, ErrorCode.REQUEST_TIMED_OUT)
-        if not self._written_waiters:
-            self._written_waiters = None  # an empty deque is 600 bytes, too much for a partition that is idle
-        if not self._committed_waiters:
-            self._committed_waiters = None
-        self.has_deadlines = self._written_waiters is not None or self._committed_waiters is not None
-        if self.has_deadlines:
+        """Fail the waiters whose deadline has passed. Return whether others still wait."""
+        self.waiters.expire(now)
+        if self.waiters.has_deadlines:
             self.log_moved()  # a duplicate whose original is durable may have stood behind one that was taken out
-        return self.has_deadlines
-
-    def _end_waits(self, ended: Callable[[_Waiting], bool], error: ErrorCode) -> None:
-        """Call the waiters that `ended` picks with `error`; the others stay in their order."""
-        for waiters in (self._written_waiters, self._committed_waiters):
-            if not waiters:
-                continue
-            taken = [entry for entry in waiters if ended(entry)]
-            if taken:
-                kept = [entry for entry in waiters if not ended(entry)]
-                waiters.clear()
-                waiters.extend(kept)
-                for entry in taken:
-                    _call_waiter(entry[2], error)
-
-    def _end_history(self, why: ErrorCode) -> None:
-        self._history += 1
-        self._history_ended_by = self.gone or why
-
-    def _fail_waiters(self, error: ErrorCode) -> None:
-        self._end_history(error)
-        for waiters in (self._written_waiters, self._committed_waiters):
-            while waiters:
-                _call_waiter(waiters.popleft()[2], error)
+        return self.waiters.has_deadlines
 
     def call_watchers(self) -> None:
         """Have all watchers look at the partition again."""

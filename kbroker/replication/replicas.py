@@ -502,7 +502,7 @@ class Replicas:
                 waits = partition.expire(now)
             except Exception as error:  # a door: the deadlines of the other partitions hold
                 logger.exception("deadlines not looked at", error, partition=str(partition.tp))
-                waits = partition.has_deadlines
+                waits = partition.waiters.has_deadlines
             if waits:
                 self._watch_deadlines(partition)
 

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 from kbroker.security.acls import OPERATIONS_OF, Operation, Resource
 
 if TYPE_CHECKING:
-    from kbroker.replication.partition import Appended, Partition
+    from kbroker.replication.append_waiters import Appended
+    from kbroker.replication.partition import Partition
 
 # Bytes of memory that a request of many elements and its response take for each byte of the request's frame.
 # Measured with elements of 8 bytes: 50 in DescribeConfigs, 60 in Produce.

@@ -27,7 +27,8 @@ from opentelemetry.trace import (
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import APIS
 from kbroker.protocol.messages.produce import ProduceRequest
-from kbroker.replication.partition import COMMITTED, Appended, Partition
+from kbroker.replication.append_waiters import COMMITTED, Appended
+from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Random
 from kbroker.server.call import Call
 from kbroker.storage.log import PartitionLog

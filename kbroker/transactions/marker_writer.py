@@ -10,7 +10,7 @@ from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cooperative import Queue, Work, is_large, run_now
 from kbroker.errors import ErrorCode, KafkaError, OnErrorCode
 from kbroker.model import TopicPartition
-from kbroker.replication.partition import COMMITTED
+from kbroker.replication.append_waiters import COMMITTED
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.transaction_rules import EndMarker, without_older_records
 

@@ -34,7 +34,7 @@ from kbroker.node.changes import Changes
 from kbroker.node.node import Node
 from kbroker.node.takeover import metadata
 from kbroker.protocol.messages.metadata import MetadataRequest
-from kbroker.replication.partition import COMMITTED
+from kbroker.replication.append_waiters import COMMITTED
 from kbroker.server.call import Call
 from kbroker.server.handlers.metadata import handle_metadata
 from kbroker.server.listeners import Listeners

@@ -10,9 +10,9 @@ import pytest
 from kbroker.cluster.commands import CreateTopics, DeleteTopics, NewTopic
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.node import waiting
+from kbroker.replication.append_waiters import COMMITTED
 from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import PARTITIONS_PER_SLICE, LogMaintenance
-from kbroker.replication.partition import COMMITTED
 from kbroker.server.tls_listener import TlsListener
 from kbroker.storage.checks.scrubber import Scrubber
 from kbroker.storage.directory import LogDirectory

@@ -11,8 +11,9 @@ from kbroker.cluster.commands import DeleteTopics
 from kbroker.config import ResourceType
 from kbroker.cooperative import SLICE
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
+from kbroker.replication.append_waiters import COMMITTED
 from kbroker.replication.cleaner import CHECKPOINT_S, Cleaner
-from kbroker.replication.partition import COMMITTED, Partition
+from kbroker.replication.partition import Partition
 from kbroker.storage import log_saving
 from kbroker.storage.checkpoints.compacted_offsets import CompactedOffsets
 from tests.support.in_memory_broker import InMemoryBroker

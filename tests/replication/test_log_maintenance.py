@@ -6,8 +6,9 @@ import pytest
 
 from kbroker.cluster.commands import DeleteTopics
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.replication.append_waiters import COMMITTED
 from kbroker.replication.log_maintenance import PARTITIONS_PER_SLICE, SLICE_PAUSE_SECONDS, LogMaintenance
-from kbroker.replication.partition import COMMITTED, Partition
+from kbroker.replication.partition import Partition
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.partitions import Bell
 from tests.support.storage import batch

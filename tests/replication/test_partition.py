@@ -13,7 +13,8 @@ from kbroker.cooperative import Job
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
-from kbroker.replication.partition import COMMITTED, WRITTEN, Appended, Partition
+from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended
+from kbroker.replication.partition import Partition
 from kbroker.replication.roles import RESIGNED, LeaderRole
 from kbroker.replication.transaction_rules import EndMarker
 from tests.support.batches import with_fields, writable
@@ -275,11 +276,11 @@ def test_an_idle_partition_holds_no_queues(stand):
 
     partition = stand.partition
     assert (None, None, None) == (
-        partition._written_waiters,
-        partition._committed_waiters,
+        partition.waiters._written,
+        partition.waiters._committed,
         partition._watchers,
     )
-    assert not partition.has_deadlines
+    assert not partition.waiters.has_deadlines
 
 
 # -- failed writes and flushes

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.replication.partition import COMMITTED
+from kbroker.replication.append_waiters import COMMITTED
 from tests.support.memory_disk import MemoryDisk
 from tests.support.partitions import Stand
 

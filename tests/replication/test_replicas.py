@@ -18,7 +18,8 @@ from kbroker.cluster.commands import (
 from kbroker.config import ResourceType
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
-from kbroker.replication.partition import COMMITTED, Partition
+from kbroker.replication.append_waiters import COMMITTED
+from kbroker.replication.partition import Partition
 from kbroker.storage import removal
 from kbroker.storage.partition_folders import DELETIONS_PER_TURN
 from tests.support.in_memory_broker import NODE, InMemoryBroker
@@ -264,7 +265,7 @@ def test_a_waiter_that_raises_at_its_deadline_does_not_stop_the_others(hosted, c
 
     assert {"0", "1", "2"} == {name for name, code in hosted.answers}
     assert 3 == len(caplog.records)
-    assert not any(hosted.get("orders", index).has_deadlines for index in range(3))
+    assert not any(hosted.get("orders", index).waiters.has_deadlines for index in range(3))
     assert [] == hosted.broker.clock.timers
 
 

@@ -6,7 +6,7 @@ from kbroker.errors import ErrorCode
 from kbroker.protocol import compression
 from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from kbroker.protocol.records import build_batch, record
-from kbroker.replication.partition import WRITTEN
+from kbroker.replication.append_waiters import WRITTEN
 from kbroker.replication.time_search import SEARCHES_MAX
 from kbroker.server.handlers.list_offsets import handle_list_offsets
 from kbroker.storage.segments import lookup

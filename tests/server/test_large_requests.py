@@ -41,7 +41,7 @@ from kbroker.protocol.messages.topics import (
     DeleteTopicsRequest,
 )
 from kbroker.protocol.records import build_batch, record
-from kbroker.replication.partition import WRITTEN
+from kbroker.replication.append_waiters import WRITTEN
 from kbroker.server.handlers.groups import handle_leave_group
 from kbroker.server.read_step import WAIT_MS_MAX
 from tests.server.many_partitions import MANY, SLICES, fetch, stored, told

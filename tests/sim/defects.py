@@ -37,6 +37,7 @@ from kbroker.groups.share.listing import Listing
 from kbroker.node import inspection, last_point, startup
 from kbroker.node.node import Node
 from kbroker.node.restore.restorer import Restorer
+from kbroker.replication.append_waiters import AppendWaiters
 from kbroker.replication.follower.fetcher import Fetcher
 from kbroker.replication.follower.role import Following
 from kbroker.replication.leader import session
@@ -405,7 +406,7 @@ _returns("15a", PartitionLog, "flush_cut", None)
 _returns("16", inspection, "reports", [])
 _returns("16", spot_checks, "_check_epoch", None)
 _returns("17", last_run, "sync_found", ())
-_returns("18", Partition, "_fail_waiters", None)
+_returns("18", AppendWaiters, "fail_all", None)
 _returns("20", Partition, "is_watermark_current", True)
 _returns("21", Reviews, "_ended", None)
 _returns("22", Region, "stale", False)

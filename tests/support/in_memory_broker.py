@@ -36,7 +36,8 @@ from kbroker.net.responses import Slot
 from kbroker.node import startup, wiring
 from kbroker.node.changes import Changes
 from kbroker.observe.health import Health
-from kbroker.replication.partition import COMMITTED, WRITTEN, Partition
+from kbroker.replication.append_waiters import COMMITTED, WRITTEN
+from kbroker.replication.partition import Partition
 from kbroker.seams import Disk
 from kbroker.server.call import Call
 from kbroker.server.large_requests import Driver, response_of

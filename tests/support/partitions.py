@@ -9,7 +9,8 @@ from kbroker.errors import ErrorCode
 from kbroker.model import BrokerId
 from kbroker.observe.meters import TopicTraffic
 from kbroker.protocol.records import Record, RecordBatch, build_batch, decode_records, record, split_batches
-from kbroker.replication.partition import Appended, Partition, ValidationLimits
+from kbroker.replication.append_waiters import Appended
+from kbroker.replication.partition import Partition, ValidationLimits
 from kbroker.replication.refused_batches import RefusedBatches
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, ManualClock, config, region_bytes

@@ -30,7 +30,8 @@ from kbroker.protocol.messages.produce import (
 )
 from kbroker.protocol.validation import RecordsRejected
 from kbroker.protocol.wire import compile_builder
-from kbroker.replication.partition import COMMITTED, WRITTEN, Appended, Partition
+from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended
+from kbroker.replication.partition import Partition
 from kbroker.replication.transaction_rules import Permit
 from kbroker.security.acls import Resource
 from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Call

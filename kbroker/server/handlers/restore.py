@@ -31,7 +31,8 @@ from kbroker.protocol.messages.own import (
     Right,
 )
 from kbroker.protocol.records import RecordBatch, split_batches
-from kbroker.replication.partition import Partition, Waiter
+from kbroker.replication.append_waiters import Waiter
+from kbroker.replication.partition import Partition
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.admitted import disk_is_behind, until_granted

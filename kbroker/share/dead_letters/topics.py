@@ -13,7 +13,7 @@ from kbroker.errors import ErrorCode, KafkaError, wait_for_code
 from kbroker.model import NO_BROKER
 from kbroker.protocol import compression
 from kbroker.protocol.records import Record, RecordBatch, build_batch, recompress
-from kbroker.replication.partition import COMMITTED
+from kbroker.replication.append_waiters import COMMITTED
 from kbroker.replication.replicas import Replicas
 from kbroker.share.dead_letters.letters import ENABLE, Obstacle, Reason, find_topic
 from kbroker.share.methods import APPEND_LETTERS, AppendAnswer, AppendRequest, CreateTopic

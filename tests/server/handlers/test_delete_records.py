@@ -8,7 +8,7 @@ from kbroker.protocol.messages.topics import (
     DeleteRecordsRequest,
     DeleteRecordsTopic,
 )
-from kbroker.replication.partition import WRITTEN
+from kbroker.replication.append_waiters import WRITTEN
 from kbroker.server.handlers.delete_records import handle_delete_records
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import batch

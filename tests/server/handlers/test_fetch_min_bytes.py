@@ -10,7 +10,8 @@ from kbroker import is_compiled
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.records import build_batch, record, split_batches
-from kbroker.replication.partition import WRITTEN, Partition
+from kbroker.replication.append_waiters import WRITTEN
+from kbroker.replication.partition import Partition
 from kbroker.server.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH, FetchSessions
 from kbroker.server.handlers.fetch import READ_COMMITTED, handle_fetch
 from kbroker.storage.segments.segment import RECENT_BATCHES

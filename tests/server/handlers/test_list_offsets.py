@@ -16,7 +16,7 @@ from kbroker.protocol.messages.topics import (
     DeleteRecordsTopic,
 )
 from kbroker.protocol.records import build_batch, record
-from kbroker.replication.partition import WRITTEN
+from kbroker.replication.append_waiters import WRITTEN
 from kbroker.server.call import Call
 from kbroker.server.handlers.list_offsets import handle_list_offsets
 from kbroker.server.handlers.readable_end import WAIT_MS_MAX

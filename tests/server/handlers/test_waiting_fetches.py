@@ -11,7 +11,7 @@ from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from kbroker.protocol.messages.produce import ProduceRequest
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
-from kbroker.replication.partition import WRITTEN
+from kbroker.replication.append_waiters import WRITTEN
 from kbroker.server import fetch_sessions
 from kbroker.server.call import Call
 from kbroker.server.handlers.fetch import WAITING_PARTITIONS_MAX, handle_fetch
