@@ -633,7 +633,7 @@ class Partition(Observer, Settler):
         is_newest = self.is_leader and self.is_writable and offset >= log.segments[-1].base
         if (is_newest and offset >= self._role_start) or not log.may_have_gaps:
             return False
-        return not (is_newest and self.epoch_at(offset) == self.leader_epoch)
+        return not (is_newest and self._local_epoch_at(offset) == self.leader_epoch)
 
     @property
     def last_stable_offset(self) -> int:
@@ -671,15 +671,21 @@ class Partition(Observer, Settler):
                 self._watchers = None
 
     def epoch_at(self, offset: int) -> int:
-        """Return the leader epoch of the record at `offset`, or of the next one at the log's end; -1 if not known."""
-        # As in `end_of_epoch`: the current epoch counts before it has records.
+        """Return the leader epoch of the record at `offset`, also of a tiered one; -1 if not known. NotLoaded."""
+        if self.tier is not None and offset < self.log.start:
+            return self.tier.epoch_at(offset)
+        return self._local_epoch_at(offset)
+
+    def _local_epoch_at(self, offset: int) -> int:
+        # The log's end belongs to the current epoch, even before that has records.
         return self.leader_epoch if offset == self.log.end else self.log.epochs.epoch_at(offset)
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
-        """Return the largest epoch <= `epoch` in the log and the offset where it ends (exclusive), for KIP-101.
+        """Answer a client as `local_end_of_epoch` does, also for the epochs of tiered records. NotLoaded."""
+        return self.local_end_of_epoch(epoch) if self.tier is None else self.tier.end_of_epoch(epoch)
 
-        (-1, -1): the log does not know `epoch`.
-        """
+    def local_end_of_epoch(self, epoch: int) -> tuple[int, int]:
+        """Return the largest epoch <= `epoch` in the log and the offset where it ends (KIP-101); (-1, -1) if unknown."""
         log = self.log
         if epoch < 0 or epoch > self.leader_epoch:
             return -1, -1

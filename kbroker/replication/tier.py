@@ -102,7 +102,7 @@ class Tier(Protocol):
         """Return the leader epoch of a record below the local start. NotLoaded."""
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
-        """Answer as `Partition.end_of_epoch` does, also for the epochs before the local log. NotLoaded."""
+        """Answer as `Partition.local_end_of_epoch` does, also for the epochs before the local log. NotLoaded."""
 
     def when_loaded(self, read: Callable[[], T], deadline: float | None = None) -> Steps[T]:
         """Repeat `read` until it raises no NotLoaded. KafkaError at a monotonic `deadline`, or after some seconds."""

@@ -241,8 +241,7 @@ class SessionPartition(Watcher):
 
         KafkaError OFFSET_OUT_OF_RANGE for an epoch that the log does not know, as Kafka answers.
         """
-        tier, asked = partition.tier, self.last_fetched_epoch
-        epoch, end = partition.end_of_epoch(asked) if tier is None else tier.end_of_epoch(asked)
+        epoch, end = partition.end_of_epoch(self.last_fetched_epoch)
         if end < 0:
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
         if epoch == self.last_fetched_epoch and end >= self.offset:

@@ -25,8 +25,8 @@ class ArchivedEpochs:
         return archive.last_epoch if archive.last_epoch <= 0 else self._of(archive).epoch_at(offset)
 
     def end_of(self, archive: Archive, epoch: int) -> tuple[int, int]:
-        """Answer as `Partition.end_of_epoch` does, for the archive and the local log together."""
-        log, local = self._partition.log, self._partition.end_of_epoch(epoch)
+        """Answer as `Partition.local_end_of_epoch` does, for the archive and the local log together."""
+        log, local = self._partition.log, self._partition.local_end_of_epoch(epoch)
         if archive.manifest is None or archive.start >= log.start or not 0 <= local[1] <= log.start:
             return local
         if epoch < archive.last_epoch:

@@ -40,7 +40,7 @@ def correction(partition: Partition, fetch: Fetch, *, in_sync: bool) -> tuple[in
             return RESTART, -1, first
         if empty:
             return None
-    epoch, end = partition.end_of_epoch(fetch.last_epoch)
+    epoch, end = partition.local_end_of_epoch(fetch.last_epoch)
     if end < 0:
         return RESTART, -1, log.first_batch_offset()
     if epoch != fetch.last_epoch or end < fetch.end:
@@ -67,5 +67,5 @@ def check_grounds(partition: Partition, fetch: Fetch) -> None:
     """Raise KafkaError unless the leader's batches bear out the epochs by which `correction` judges a fetch."""
     log = partition.log
     if fetch.last_epoch >= 0 and (fetch.last_epoch != log.epochs.last or fetch.end < log.saved_to):
-        end = partition.end_of_epoch(fetch.last_epoch)[1]
+        end = partition.local_end_of_epoch(fetch.last_epoch)[1]
         check_epochs(log, *{fetch.end - 1, end - 1, end})

@@ -31,7 +31,7 @@ def recorded_bound(state: ClusterState, partition: Partition) -> int:
     if bound is None:
         return 0
     # after an unclean election, records of later epochs may lie below the offset
-    return max(0, min(bound.offset, partition.end_of_epoch(bound.leader_epoch)[1]))
+    return max(0, min(bound.offset, partition.local_end_of_epoch(bound.leader_epoch)[1]))
 
 
 def admit(state: ClusterState, leading: Leading, position: Position, fetch: Fetch) -> bool:

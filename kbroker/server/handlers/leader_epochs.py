@@ -72,7 +72,5 @@ def _fill(
     except KafkaError as error:
         answer.error_code = error.code
     else:
-        answer.leader_epoch, answer.end_offset = (partition.tier or partition).end_of_epoch(
-            asked.leader_epoch
-        )
+        answer.leader_epoch, answer.end_offset = partition.end_of_epoch(asked.leader_epoch)
         answer.error_code = ErrorCode.NONE

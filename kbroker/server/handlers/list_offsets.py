@@ -227,6 +227,4 @@ def _boundary(partition: Partition, timestamp: int, began: float) -> Steps[Offse
 
 def _earliest(partition: Partition) -> OffsetAtTime:
     partition.check_epoch(-1)  # one that was dropped meanwhile has no tier, and knows only its local start
-    tier, start = partition.tier, partition.start
-    source = partition if tier is None or start >= partition.log.start else tier
-    return start, UNKNOWN, source.epoch_at(start)
+    return partition.start, UNKNOWN, partition.epoch_at(partition.start)
