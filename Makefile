@@ -146,7 +146,7 @@ fuzz-patterns: $(DEV_STAMP)  ## search every regular expression for input that t
 	$(BIN)/python -m tools.patterns --seed $(or $(SEED),$(shell date +%s)) --rounds $(or $(TEXTS),1000)
 
 MUTATED ?= kbroker/storage/log_writer.py kbroker/storage/flushing kbroker/storage/journal kbroker/replication/partition.py \
-	kbroker/replication/append_waiters.py
+	kbroker/replication/append_waiters.py kbroker/replication/producer_checks.py
 MUTANT_TESTS ?= tests/storage tests/replication tests/transactions tests/node/test_slow_logs.py tests/server/test_produce_pass.py
 mutants: $(DEV_STAMP)  ## the statements of MUTATED that can be deleted or inverted while MUTANT_TESTS pass (ARGS="--count 150 --seconds 5")
 	$(BIN)/python -m tools.mutants $(MUTATED) $(ARGS) -- $(MUTANT_TESTS) -m 'not long' --hypothesis-profile=short $(PYTEST_ARGS)

@@ -13,10 +13,9 @@ from uuid import UUID
 
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config import TopicConfig
-from kbroker.config.topic_state import TopicState
 from kbroker.cooperative import Steps, Threads, in_thread
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import NO_BROKER, NO_EPOCH, OWN_PRODUCER_IDS_FROM, BrokerId, TopicPartition
+from kbroker.model import NO_BROKER, NO_EPOCH, BrokerId, TopicPartition
 from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker
@@ -24,13 +23,14 @@ from kbroker.protocol.records import TRANSACTIONAL, RecordBatch
 from kbroker.protocol.validation import BatchRules, check_header, check_produced, check_slices, is_big
 from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended, AppendWaiters, Waiter
 from kbroker.replication.deletion_limits import Limits, Replica, deletion_limits
+from kbroker.replication.producer_checks import FirstBatchCheck, check_transaction, original_of
 from kbroker.replication.recompression import (
     RECOMPRESSED_ON_LOOP_BYTES_MAX,
     check_stored_size,
     recompressed,
 )
 from kbroker.replication.refused_batches import RefusedBatches
-from kbroker.replication.transaction_rules import EndMarker, Permit, check_batch, check_marker, producer_in
+from kbroker.replication.transaction_rules import EndMarker, Permit, check_marker, producer_in
 from kbroker.seams import Clock
 from kbroker.storage.log import Observer, PartitionLog
 from kbroker.storage.segments.region import Region
@@ -59,12 +59,6 @@ class Watcher(Protocol):
     __slots__ = ()
 
     def partition_moved(self) -> None: ...
-
-
-class FirstBatchCheck(Protocol):
-    """The `UnknownProducers` of a broker in a cluster."""
-
-    def check(self, partition: Partition, batch: RecordBatch) -> None: ...
 
 
 def _call_watcher(watcher: Watcher) -> None:
@@ -405,35 +399,10 @@ class Partition(Observer, Settler):
         self, batch: RecordBatch, now_ms: int, permit: Permit | None, *, own: bool = False
     ) -> Appended:
         log = self.log
-        if batch.attributes & TRANSACTIONAL:
-            if permit is None:
-                raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-            check_batch(log, self.leader_epoch, batch, permit)
-        elif log.derived.transactions is not None and batch.producer_id in log.derived.transactions.open:
-            why = f"producer {batch.producer_id} sends a plain batch while its transaction is open"
-            raise KafkaError(ErrorCode.INVALID_TXN_STATE, why)
-        if batch.producer_id >= 0 and not own:
-            try:
-                original = log.check_sequence(batch)
-            except OSError as error:  # the states of producers had to be read first
-                raise KafkaError(
-                    ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} cannot be read: {error}"
-                ) from error
-            if original is not None:
-                # as Kafka: the timestamp of the first one, whether the producer's or the log's
-                time_ms = log.producers.timestamp_of(batch.producer_id, original)
-                if time_ms != batch.max_timestamp:
-                    self._refuse_shared_id(batch)
-                return Appended(
-                    self.waiters.history, original, original + batch.last_offset_delta + 1, time_ms
-                )
-            if (
-                self._unknown_producers is not None
-                and self.leader_epoch  # the first leader has no former one
-                and batch.base_sequence
-                and batch.producer_id not in log.producers.producers
-            ):
-                self._unknown_producers.check(self, batch)
+        if batch.producer_id >= 0 or batch.attributes & TRANSACTIONAL:
+            check_transaction(self, batch, permit)
+            if not own and (original := original_of(self, batch, self._unknown_producers)) is not None:
+                return original
         append_time_ms = -1
         if batch.size > self._batch_rules().unchanged_bytes_max:
             config = self.config
@@ -448,16 +417,6 @@ class Partition(Observer, Settler):
         base = log.append(batch, self.leader_epoch)
         self.traffic.appended(batch.size, batch.count)
         return Appended(self.waiters.history, base, base + batch.last_offset_delta + 1, append_time_ms)
-
-    def _refuse_shared_id(self, batch: RecordBatch) -> None:
-        """Refuse a retry with another timestamp, if a producer from a mirror's source may have the same id."""
-        if (
-            batch.producer_id < OWN_PRODUCER_IDS_FROM
-            and self.config.state is TopicState.PROMOTED
-            and self.config.message_timestamp_type == "CreateTime"
-        ):
-            why = f"two producers write to {self.tp} with the id {batch.producer_id}: restart this one"
-            raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)
 
     def when(self, appended: Appended, durability: int, timeout_ms: int, waiter: Waiter) -> None:
         """Call `waiter(NONE)` when `appended` is WRITTEN or COMMITTED, or with the error that ended the wait."""
