@@ -442,62 +442,6 @@ class Partition(Observer, Settler):
         end = self.log.end
         self.when(Appended(self.waiters.history, end, end, -1), COMMITTED, timeout_ms, waiter)
 
-    def delete_records(
-        self, offset: int, done: Callable[[int, KafkaError | None], None], timeout_ms: int = 30_000
-    ) -> None:
-        """Move the start to `offset` (exclusive; -1: the high watermark).
-
-        Readers see it at once; `done(low watermark, None)` once it is on the disks of the in-sync set, or
-        `done(-1, error)`. `timeout_ms` limits the wait for followers.
-        """
-        if not self.is_leader:
-            raise KafkaError(self.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if not self.is_watermark_current and not 0 <= offset <= self.high_watermark:
-            raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE)
-        target = self.high_watermark if offset == -1 else offset
-        if target < 0 or target > self.high_watermark:
-            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
-        tier, epoch = self.tier, self.leader_epoch
-
-        def trimmed(error: BaseException | None) -> None:
-            if isinstance(error, KafkaError):
-                done(-1, error)
-            elif self.is_leader and self.leader_epoch == epoch:
-                self.delete_local(target, done, timeout_ms)
-            else:
-                done(-1, KafkaError(self.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER))
-
-        if tier is None or target <= tier.archive.start:
-            self.delete_local(target, done, timeout_ms)
-        else:  # rule T6
-            tier.trim(target, trimmed)
-
-    def delete_local(
-        self, target: int, done: Callable[[int, KafkaError | None], None], timeout_ms: int
-    ) -> None:
-        """Move a leader's log start to a committed offset, as `delete_records` does. An archive keeps its records."""
-        assert self.tier is None or target <= self.tier.archive.end, f"{self.tp}: {target} is not sealed"
-        log = self.log
-        before, deadline = log.start, self.clock.monotonic() + timeout_ms * 0.001
-
-        def answer(error: ErrorCode) -> None:
-            done(-1 if error else self.start, KafkaError(error) if error else None)
-
-        def saved(error: BaseException | None) -> None:
-            if error is not None:
-                done(-1, KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)))
-            elif self.leading is not None:
-                self.leading.when_deleted(target, deadline, answer)
-            else:
-                answer(ErrorCode.NONE if self.is_leader else self.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER)
-
-        if target <= log.saved_start:
-            return saved(None)
-        # Even if an earlier request asked for the same: its write may be in progress, or have failed.
-        log.delete_before(target, saved)
-        if log.start != before:
-            self.call_watchers()
-
     def deletion_limits(
         self, *, has_leader: bool = True, saved_end: int | None = None, checked_end: int = 0
     ) -> Limits:

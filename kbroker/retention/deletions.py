@@ -17,6 +17,7 @@ from kbroker.coordination.calls import Calls, Method
 from kbroker.errors import KafkaError
 from kbroker.model import BrokerId
 from kbroker.observe import logs
+from kbroker.replication import record_deletion
 from kbroker.replication.deletion_limits import Held
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
@@ -188,7 +189,9 @@ class Deletions:
         records = asked.start - partition.log.start
         if records > 0:
             try:
-                partition.delete_records(asked.start, lambda start, error: None)  # the log reports errors
+                record_deletion.delete_records(
+                    partition, asked.start, lambda start, error: None
+                )  # the log reports errors
             except KafkaError:
                 return False
             self.deleted_records += records

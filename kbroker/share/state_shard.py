@@ -20,6 +20,7 @@ from kbroker.coordination.record_building import Record
 from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
+from kbroker.replication import record_deletion
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.share import records
@@ -212,7 +213,7 @@ class StateShard:
         if not self._unsaved:
             self._prune_timer = None
             try:
-                self.state_log.partition.delete_records(before, _ignore)
+                record_deletion.delete_records(self.state_log.partition, before, _ignore)
             except KafkaError as error:  # the next commit begins again
                 logger.debug("share state not pruned", partition=str(self.state_log.tp), error=str(error))
             return

@@ -27,6 +27,7 @@ from kbroker.config.tiering import AS_TOTAL
 from kbroker.cooperative import Steps, as_long_as, in_thread, wait
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
+from kbroker.replication import record_deletion
 from kbroker.replication.partition import Partition
 from kbroker.storage.retention import expired_to
 from kbroker.tiering import expiry
@@ -116,7 +117,9 @@ class TierRetention:
                     return
                 yield from self._context.evidence.check_for_loss(partition.tier.archive, log.start, end)
                 if (end := min(end, partition.deletion_limits().offloading.offset)) > log.start:
-                    partition.delete_local(end, lambda start, error: None, 0)  # the log reports errors
+                    record_deletion.delete_local(
+                        partition, end, lambda start, error: None, 0
+                    )  # the log reports errors
                     self._has_offload_failed = False
         except LOSSES as error:
             self._log_kept(error)

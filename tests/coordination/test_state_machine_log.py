@@ -15,6 +15,7 @@ from kbroker.coordination.state_machine_log import LogState
 from kbroker.errors import ErrorCode
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, record
+from kbroker.replication import record_deletion
 from tests.coordination.shard import Bench, append, at, marker
 from tests.support import compacting
 from tests.support.partitions import Stand
@@ -375,7 +376,7 @@ def test_records_below_the_start_of_the_log_are_not_read():
     stand = Stand()
     append(stand, build_batch([at(number, b"%d" % number) for number in range(10)], epoch=0))
     stand.settle()
-    stand.partition.delete_records(6, lambda low, error: None)
+    record_deletion.delete_records(stand.partition, 6, lambda low, error: None)
     stand.settle()
 
     assert {b"6", b"7", b"8", b"9"} == set(Bench(stand).table.rows)

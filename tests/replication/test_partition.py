@@ -13,6 +13,7 @@ from kbroker.cooperative import Job
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
+from kbroker.replication import record_deletion
 from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended
 from kbroker.replication.partition import Partition
 from kbroker.replication.roles import RESIGNED, LeaderRole
@@ -406,7 +407,7 @@ def test_a_dropped_partition_tells_its_waiters_and_watchers(stand):
     assert GONE == stand.answers["late"]
     assert GONE == refused(stand.send, "more")
     assert GONE == refused(stand.partition.check_epoch, 0)
-    assert GONE == refused(stand.partition.delete_records, 0, lambda low, error: None)
+    assert GONE == refused(record_deletion.delete_records, stand.partition, 0, lambda low, error: None)
     stand.settle()
     assert 3 == len(stand.answers)
 
@@ -711,7 +712,7 @@ def read(stand: Stand) -> Stand:
     for name in "abc":
         stand.send(name)
     stand.settle()
-    stand.partition.delete_records(2, lambda low, error: None)
+    record_deletion.delete_records(stand.partition, 2, lambda low, error: None)
     stand.settle()
     stand.send("d")
     stand.turn()
@@ -805,7 +806,7 @@ def test_a_watcher_that_fails_does_not_keep_the_others_from_hearing(three, how):
     if how == "flush":
         three.send("d")
     elif how == "deletion":
-        three.partition.delete_records(1, lambda low, error: None)
+        record_deletion.delete_records(three.partition, 1, lambda low, error: None)
     elif how == "epoch":
         three.partition.lead(NODE, 1)
     else:
@@ -822,7 +823,7 @@ def test_a_watcher_that_fails_does_not_keep_the_others_from_hearing(three, how):
 def test_deleted_records_disappear_at_once_and_done_is_called_when_durable(three):
     done, bell = [], Bell()
     three.partition.watch(bell)
-    three.partition.delete_records(2, lambda low, error: done.append((low, error)))
+    record_deletion.delete_records(three.partition, 2, lambda low, error: done.append((low, error)))
 
     assert (2, 1, []) == (three.log.start, bell.rings, done)
     three.settle()
@@ -833,7 +834,7 @@ def test_deleted_records_disappear_at_once_and_done_is_called_when_durable(three
 @pytest.mark.parametrize("steps", range(4))
 def test_an_answered_record_deletion_survives_a_crash_at_any_step(three, steps):
     done = []
-    three.partition.delete_records(2, lambda low, error: done.append(low))
+    record_deletion.delete_records(three.partition, 2, lambda low, error: done.append(low))
     for _ in range(steps):
         three.broker.threads.step()
     after = three.crash(epoch=1)
@@ -843,9 +844,9 @@ def test_an_answered_record_deletion_survives_a_crash_at_any_step(three, steps):
 
 def test_records_are_deleted_up_to_the_watermark_and_repeating_that_succeeds(three):
     done = []
-    three.partition.delete_records(-1, lambda low, error: done.append((low, error)))
+    record_deletion.delete_records(three.partition, -1, lambda low, error: done.append((low, error)))
     three.settle()
-    three.partition.delete_records(1, lambda low, error: done.append((low, error)))
+    record_deletion.delete_records(three.partition, 1, lambda low, error: done.append((low, error)))
 
     assert [(3, None), (3, None)] == done
 
@@ -857,7 +858,7 @@ def test_nothing_above_the_watermark_is_deleted(three, offset):
     three.turn()
 
     assert ErrorCode.OFFSET_OUT_OF_RANGE == refused(
-        three.partition.delete_records, offset, lambda low, error: None
+        record_deletion.delete_records, three.partition, offset, lambda low, error: None
     )
     assert 0 == three.log.start
 
@@ -865,7 +866,7 @@ def test_nothing_above_the_watermark_is_deleted(three, offset):
 def test_a_record_deletion_that_cannot_be_saved_fails(three):
     done = []
     three.disk.fail = lambda what, path: errno.EIO if "log-start" in path else None
-    three.partition.delete_records(2, lambda low, error: done.append((low, error.code)))
+    record_deletion.delete_records(three.partition, 2, lambda low, error: done.append((low, error.code)))
     three.settle()
 
     assert [(-1, STORAGE)] == done
@@ -873,10 +874,10 @@ def test_a_record_deletion_that_cannot_be_saved_fails(three):
 
 def test_a_repeated_record_deletion_waits_until_the_first_is_durable(three):
     done, bell = [], Bell()
-    three.partition.delete_records(2, lambda low, error: done.append(("first", low, error)))
+    record_deletion.delete_records(three.partition, 2, lambda low, error: done.append(("first", low, error)))
     three.partition.watch(bell)
-    three.partition.delete_records(2, lambda low, error: done.append(("again", low, error)))
-    three.partition.delete_records(1, lambda low, error: done.append(("less", low, error)))
+    record_deletion.delete_records(three.partition, 2, lambda low, error: done.append(("again", low, error)))
+    record_deletion.delete_records(three.partition, 1, lambda low, error: done.append(("less", low, error)))
 
     assert ([], 0) == (done, bell.rings)
     three.settle()
@@ -888,10 +889,10 @@ def test_a_failed_record_deletion_is_saved_when_it_is_repeated(three):
     done = []
     three.disk.fail = lambda what, path: errno.ENOSPC if "log-start" in path else None
     for _ in range(2):
-        three.partition.delete_records(2, lambda low, error: done.append((low, error.code)))
+        record_deletion.delete_records(three.partition, 2, lambda low, error: done.append((low, error.code)))
         three.settle()
     three.disk.fail = None
-    three.partition.delete_records(2, lambda low, error: done.append((low, error)))
+    record_deletion.delete_records(three.partition, 2, lambda low, error: done.append((low, error)))
     three.settle()
 
     assert [(-1, STORAGE), (-1, STORAGE), (2, None)] == done
@@ -899,13 +900,13 @@ def test_a_failed_record_deletion_is_saved_when_it_is_repeated(three):
 
 
 def test_a_log_start_left_by_a_killed_process_is_synced_before_it_is_reported(three):
-    three.partition.delete_records(2, lambda low, error: None)
+    record_deletion.delete_records(three.partition, 2, lambda low, error: None)
     three.broker.threads.step()  # the checkpoint has its name, the folder is not synced
     three.broker.directory.abandon()
     again, done = Stand(three.disk, epoch=1), []
     assert 2 == again.log.start
 
-    again.partition.delete_records(2, lambda low, error: done.append((low, error)))
+    record_deletion.delete_records(again.partition, 2, lambda low, error: done.append((low, error)))
     while not done:
         again.flush()
 

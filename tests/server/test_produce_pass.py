@@ -19,6 +19,7 @@ from kbroker.protocol.messages.produce import (
     ProduceResponse,
 )
 from kbroker.protocol.records import build_batch, record
+from kbroker.replication import record_deletion
 from kbroker.server.apis import APIS
 from kbroker.server.handlers.produce import STEP_BYTES, WRITE_BYTES
 from kbroker.server.produce_fast_path import LAST_VERSION
@@ -222,7 +223,7 @@ class History:
         def delete_records(twin: Twin) -> None:
             partition = twin.house.partitions.get("plain", 0)
             if partition.is_leader:
-                partition.delete_records(-1, lambda offset, error: None)
+                record_deletion.delete_records(partition, -1, lambda offset, error: None)
 
         begin, end = choose(
             [

@@ -11,6 +11,7 @@ from kbroker.cooperative import sleep
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import DescribeRefusalsRequest, RestoreRecordsRequest
 from kbroker.protocol.records import RecordBatch, build_batch, record
+from kbroker.replication import record_deletion
 from kbroker.retention import deletions
 from tests.sim.backups import ask
 from tests.sim.cluster import SimCluster
@@ -255,7 +256,7 @@ def test_an_offload_of_all_uploaded_records_during_a_backup_leaves_its_point_who
         load(sim, 1)
 
         def upload_after_offload(self, entries):
-            partition.delete_local(3, lambda start, error: None, 0)
+            record_deletion.delete_local(partition, 3, lambda start, error: None, 0)
             yield sleep(self._clock, 1)
             if is_uploaded_anew:
                 entries = [PartitionEntry(*each.key) for each in entries]

@@ -7,6 +7,7 @@ import pytest
 
 from kbroker.config import ResourceType, Settings
 from kbroker.errors import KafkaError
+from kbroker.replication import record_deletion
 from kbroker.storage.segment_size import fitted_bytes
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.memory_disk import MemoryDisk
@@ -69,7 +70,7 @@ def test_a_large_segment_ends_when_its_size_is_set_no_more():
 @pytest.mark.parametrize("more", [[], [b"next"]])
 def test_a_large_last_segment_goes_with_its_records_whether_or_not_others_follow(more):
     broker = loaded(5, configs={"segment.bytes": str(GIB)})
-    broker.get("t").delete_records(-1, lambda *_: None)
+    record_deletion.delete_records(broker.get("t"), -1, lambda *_: None)
     for value in more:
         broker.produce("t", value)
 

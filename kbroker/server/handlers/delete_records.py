@@ -14,6 +14,7 @@ from kbroker.protocol.messages.topics import (
     DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 )
+from kbroker.replication import record_deletion
 from kbroker.replication.partition import Partition
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
@@ -72,7 +73,9 @@ class _PendingDeletion:
 
         def delete() -> None:
             try:
-                _partition_to_cut(services, topic, asked).delete_records(asked.offset, done, self._timeout_ms)
+                record_deletion.delete_records(
+                    _partition_to_cut(services, topic, asked), asked.offset, done, self._timeout_ms
+                )
             except KafkaError as error:
                 done(-1, error)
 

@@ -31,6 +31,7 @@ from kbroker.protocol.messages.own import (
     Right,
 )
 from kbroker.protocol.records import RecordBatch, split_batches
+from kbroker.replication import record_deletion
 from kbroker.replication.append_waiters import Waiter
 from kbroker.replication.partition import Partition
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
@@ -375,7 +376,7 @@ class _Restoring:
 
     def _start_saved(self, offset: int) -> Steps[None]:
         saved: Awaited[int] = Awaited()
-        self._partition.delete_records(offset, saved.resume, WAIT_MS)
+        record_deletion.delete_records(self._partition, offset, saved.resume, WAIT_MS)
         yield from saved
 
     def _append(self, batch: RecordBatch) -> None:

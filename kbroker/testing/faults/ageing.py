@@ -12,6 +12,7 @@ from kbroker.cooperative import Awaited
 from kbroker.errors import KafkaError
 from kbroker.groups.coordinator import MINUTE_MS
 from kbroker.groups.group_shard import HostedGroup
+from kbroker.replication import record_deletion
 from kbroker.replication.partition import Partition
 from kbroker.server.services import Services
 from kbroker.storage.segments.lookup import OffsetAtTime, find_now
@@ -98,7 +99,9 @@ async def _first_since(
 
 async def _delete_before(partition: Partition, offset: int) -> None:
     deleted: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
-    partition.delete_records(offset, lambda _, error: deleted.set_result(error), DELETE_TIMEOUT_MS)
+    record_deletion.delete_records(
+        partition, offset, lambda _, error: deleted.set_result(error), DELETE_TIMEOUT_MS
+    )
     if error := await deleted:
         raise error
 

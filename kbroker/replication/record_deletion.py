@@ -1,0 +1,73 @@
+"""DeleteRecords on a leader: moves the start of the archive and then of the log, and waits for the in-sync replicas."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.replication.partition import Partition
+
+
+def delete_records(
+    partition: Partition,
+    offset: int,
+    done: Callable[[int, KafkaError | None], None],
+    timeout_ms: int = 30_000,
+) -> None:
+    """Move the start to `offset` (exclusive; -1: the high watermark).
+
+    Readers see it at once; `done(low watermark, None)` once it is on the disks of the in-sync set, or
+    `done(-1, error)`. `timeout_ms` limits the wait for followers.
+    """
+    if not partition.is_leader:
+        raise KafkaError(partition.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    if not partition.is_watermark_current and not 0 <= offset <= partition.high_watermark:
+        raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE)
+    target = partition.high_watermark if offset == -1 else offset
+    if target < 0 or target > partition.high_watermark:
+        raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
+    tier, epoch = partition.tier, partition.leader_epoch
+
+    def trimmed(error: BaseException | None) -> None:
+        if isinstance(error, KafkaError):
+            done(-1, error)
+        elif partition.is_leader and partition.leader_epoch == epoch:
+            delete_local(partition, target, done, timeout_ms)
+        else:
+            done(-1, KafkaError(partition.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER))
+
+    if tier is None or target <= tier.archive.start:
+        delete_local(partition, target, done, timeout_ms)
+    else:  # rule T6
+        tier.trim(target, trimmed)
+
+
+def delete_local(
+    partition: Partition, target: int, done: Callable[[int, KafkaError | None], None], timeout_ms: int
+) -> None:
+    """Move a leader's log start to a committed offset, as `delete_records` does. An archive keeps its records."""
+    assert partition.tier is None or target <= partition.tier.archive.end, (
+        f"{partition.tp}: {target} is not sealed"
+    )
+    log = partition.log
+    before, deadline = log.start, partition.clock.monotonic() + timeout_ms * 0.001
+
+    def answer(error: ErrorCode) -> None:
+        done(-1 if error else partition.start, KafkaError(error) if error else None)
+
+    def saved(error: BaseException | None) -> None:
+        if error is not None:
+            done(-1, KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)))
+        elif partition.leading is not None:
+            partition.leading.when_deleted(target, deadline, answer)
+        else:
+            answer(
+                ErrorCode.NONE if partition.is_leader else partition.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER
+            )
+
+    if target <= log.saved_start:
+        return saved(None)
+    # Even if an earlier request asked for the same: its write may be in progress, or have failed.
+    log.delete_before(target, saved)
+    if log.start != before:
+        partition.call_watchers()
