@@ -1,7 +1,28 @@
-"""`Partition`: one partition's role, leader epoch and high watermark, and the waits for them.
+"""`Partition`: a hosted replica's role, leader epoch and high watermark. Its `PartitionLog` stores the records.
 
-Decides when a record counts; its `PartitionLog` stores it. Knows no sockets: waiters and watchers are plain callables
-and objects. high_watermark <= log.flushed <= log.written <= log.readable <= log.end.
+Roles
+-----
+A partition leads, follows, or is `gone`: not hosted any more. Only a leader takes appends from producers. With other
+replicas it has a `leading` or `following` object, which does the replication and is replaced in each leader epoch.
+
+Offsets
+-------
+`last_stable_offset <= high_watermark <= log.flushed`. Records below the high watermark are *committed*: every in-sync
+replica has flushed them. Consumers read only those, and with read_committed only up to the oldest undecided transaction.
+A tiered partition's `start` may lie below the log's.
+
+Produce
+-------
+`append` checks a batch and gives it its offsets, and `when` then waits for the answer:
+- acks=1 until the leader's log has written the batch, so that it survives a kill.
+- acks=all until the high watermark has passed it. With too few in-sync replicas the batch is refused before the append.
+The retry of a stored batch appends nothing, and waits for the original. A wait fails at its deadline, at a change of the
+leader epoch or role, and if a storage error removes its records. The batch may still be committed after the first two.
+
+Invariants
+----------
+- Only `settle` raises the watermark for new records and answers their waiters, at the end of a turn of the event loop.
+- The leader epoch never falls, and the watermark only by a truncation.
 """
 
 from __future__ import annotations
@@ -32,7 +53,8 @@ from kbroker.replication.recompression import (
 from kbroker.replication.refused_batches import RefusedBatches
 from kbroker.replication.transaction_rules import EndMarker, Permit, check_marker, producer_in
 from kbroker.seams import Clock
-from kbroker.storage.log import Observer, PartitionLog
+from kbroker.storage.log import PartitionLog
+from kbroker.storage.log_observer import Observer
 from kbroker.storage.segments.region import Region
 from kbroker.turn import Settler, Turn
 

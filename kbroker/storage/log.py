@@ -1,16 +1,38 @@
-"""The log of one partition: append, read, flush, truncate, save. Knows nothing of leaders, replicas or sockets.
+"""`PartitionLog`: the records of one partition on one disk. Knows nothing of leaders, replicas or sockets.
 
-Truth is the .log files, once a start has replayed the journal into them.
-Indexes, epochs and producer snapshots are rebuilt from them when missing or older.
-`start <= flushed <= written <= readable <= end`: flushed is on the disk for good, written survives the process,
-readable is in the file or in its tail, end was appended.
+The `.log` files are the truth, once a start has replayed the journal into them. All other files can be rebuilt from them.
+
+Offsets
+-------
+`start <= flushed <= written <= readable <= end`. Records from `start` on may be read. Those below
+- `end` have their offsets, but may still be queued in memory.
+- `readable` are in the segment file or its write buffer, and can be sent.
+- `written` survive a kill of the process.
+- `flushed` survive a power cut, unless fsync is turned off.
+
+Changes
+-------
+- An append goes to the active segment. That first rolls if the batch would exceed `segment.bytes`, if its timestamp is
+  over `segment.ms` after that of the segment's first batch, or if an index is full. An empty segment takes any batch.
+- A failed write takes `end` back to `readable`. A failed fsync takes it back to `flushed`, and fails the directory.
+- A truncation removes whole batches from the end. After a crash during it, the log is a prefix of the old one that has
+  at least the records to be kept. It is synced before the next write, so new batches never follow removed ones.
+- A restart removes all records, and continues at another offset. Retention raises `start`, and then removes segments.
+
+States
+------
+A log takes writes unless its directory refuses them, as on a full disk. It is `broken` until the next start if its memory
+and files may disagree, or if it was `deleted`. Its `observer` learns of each move of `readable`, `written` and `flushed`.
+
+The log owns `end` and `flushed`. Its other state has owners: `ActiveSegment`, `Segments`, `LogStart`, `LogWriter` for
+queued batches, `Unsynced` for the files of the next flush, and `DerivedState` for epochs, producers and transactions.
 """
 
 from __future__ import annotations
 
 import errno
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 from uuid import UUID
 
 from kbroker.cooperative import Steps, Work
@@ -22,6 +44,7 @@ from kbroker.storage.active_segment import ActiveSegment
 from kbroker.storage.derived.state import DerivedState
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.log_folder import LogFolder
+from kbroker.storage.log_observer import NOBODY, Observer
 from kbroker.storage.log_start import LogStart
 from kbroker.storage.log_writer import LogWriter, WrittenLog
 from kbroker.storage.pacing import loading
@@ -30,7 +53,7 @@ from kbroker.storage.removed_log import RemovedLog
 from kbroker.storage.segment_list import Segments
 from kbroker.storage.segment_size import fitted_bytes
 from kbroker.storage.segments import scan
-from kbroker.storage.segments.region import Region, base_offset_at, find_region, offset_after
+from kbroker.storage.segments.region import Region, find_region, offset_after
 from kbroker.storage.segments.segment import INT32_MAX, Segment
 
 if TYPE_CHECKING:
@@ -49,41 +72,8 @@ if TYPE_CHECKING:
 logger = logs.get_logger("storage")
 
 
-class Observer(Protocol):
-    """The log's Partition, which must know when the log moved."""
-
-    __slots__ = ()
-
-    def log_moved(self) -> None:
-        """Take note that `readable`, `written` or `flushed` moved."""
-
-    def log_cut(self, end: int, error: BaseException) -> None:
-        """Take note that a failed write or flush took back the records from `end` on."""
-
-
-class _NoObserver(Observer):
-    __slots__ = ()
-
-    def log_moved(self) -> None:
-        """Do nothing."""
-
-    def log_cut(self, end: int, error: BaseException) -> None:
-        """Do nothing."""
-
-
-NOBODY = _NoObserver()
-
-
 class PartitionLog(WrittenLog):
-    """The log of one partition. One owner calls it; threads flush and do large writes, with files only.
-
-    Owns the offsets up to which records are appended and flushed. Its `writer` takes batches to the disk. What
-    lies in the folder has owners too: the segments, the state that is `derived` from them, the log's start.
-    `writer` and `context` are for this package: others ask the log, or the `LogDirectory` for a shared service.
-
-    Reads of record bytes are left to whoever sends a Region. Finding one may read batch headers, and the index files
-    of a segment that was not read lately.
-    """
+    """The log of one partition. Only the event loop calls it. `active`, `context` and `writer` are for this package."""
 
     __slots__ = (
         "_folder",
@@ -706,17 +696,6 @@ class PartitionLog(WrittenLog):
     def load_index(self, segment: Segment) -> None:
         """Load the indexes and timestamps of a closed segment. OSError, Damaged."""
         self.context.indexes.keep(segment)
-
-    def first_batch_offset(self) -> int:
-        """Return where a copy of this log begins: at its start, or at the batch that holds the start."""
-        start = self.start
-        region = self.read(start, up_to=self.end, max_bytes=0) if start else None
-        if region is None:
-            return start
-        try:
-            return min(start, base_offset_at(region.file, region.at))
-        except OSError as error:
-            raise self.unreadable(error) from error
 
     def end_of(self, region: Region, offset: int) -> int:
         """Return the offset behind the last batch of a region that was read just now, from `offset` on."""

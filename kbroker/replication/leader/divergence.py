@@ -7,6 +7,8 @@ from typing import NamedTuple
 from kbroker.replication.frames import DIVERGED, RESTART, WANTS_PRODUCERS
 from kbroker.replication.partition import Partition
 from kbroker.storage.checks.spot_checks import check_epochs
+from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments.region import base_offset_at
 
 
 class Fetch(NamedTuple):
@@ -30,7 +32,7 @@ def correction(partition: Partition, fetch: Fetch, *, in_sync: bool) -> tuple[in
     log = partition.log
     empty = fetch.last_epoch < 0
     if empty or fetch.end <= log.start:
-        first = log.first_batch_offset()
+        first = first_batch_offset(log)
         if fetch.end < first or (empty and fetch.end > log.end):
             return RESTART, -1, first
         # A member keeps its end, which was counted. Any other replica copies all that the leader has, unless it can
@@ -42,7 +44,7 @@ def correction(partition: Partition, fetch: Fetch, *, in_sync: bool) -> tuple[in
             return None
     epoch, end = partition.local_end_of_epoch(fetch.last_epoch)
     if end < 0:
-        return RESTART, -1, log.first_batch_offset()
+        return RESTART, -1, first_batch_offset(log)
     if epoch != fetch.last_epoch or end < fetch.end:
         return DIVERGED, epoch, end
     epoch = log.epochs.epoch_at(fetch.end - 1)
@@ -69,3 +71,15 @@ def check_grounds(partition: Partition, fetch: Fetch) -> None:
     if fetch.last_epoch >= 0 and (fetch.last_epoch != log.epochs.last or fetch.end < log.saved_to):
         end = partition.local_end_of_epoch(fetch.last_epoch)[1]
         check_epochs(log, *{fetch.end - 1, end - 1, end})
+
+
+def first_batch_offset(log: PartitionLog) -> int:
+    """Return where a copy of a log begins: at its start, or at the batch that holds the start."""
+    start = log.start
+    region = log.read(start, up_to=log.end, max_bytes=0) if start else None
+    if region is None:
+        return start
+    try:
+        return min(start, base_offset_at(region.file, region.at))
+    except OSError as error:
+        raise log.unreadable(error) from error

@@ -37,7 +37,13 @@ from kbroker.replication.frames import (
     pack_part,
     unpack_progress,
 )
-from kbroker.replication.leader.divergence import Fetch, check_grounds, correction, missing_producers
+from kbroker.replication.leader.divergence import (
+    Fetch,
+    check_grounds,
+    correction,
+    first_batch_offset,
+    missing_producers,
+)
 from kbroker.replication.leader.role import Feed, Leading, Session, role_of
 from kbroker.replication.leader.slowdown import Slowdown
 from kbroker.replication.leader.throttles import Throttles
@@ -218,7 +224,7 @@ class FollowerSession(Session, Settler):
                 check_grounds(leading.partition, fetch)
             mend = correction(leading.partition, fetch, in_sync=position in leading.in_sync.counted)
             if mend is None and not admit(self._context.state, leading, position, fetch):
-                mend = RESTART, -1, leading.partition.log.first_batch_offset()
+                mend = RESTART, -1, first_batch_offset(leading.partition.log)
             producers = missing_producers(leading.partition, fetch) if mend is None else b""
         except KafkaError:  # the log has said why
             self._early[fetch.number] = fetch
@@ -379,7 +385,7 @@ class FollowerSession(Session, Settler):
             room = min(room, allowed)
         offset, region, epoch = feed.next_offset, None, partition.leader_epoch
         try:
-            if offset < log.start and offset < log.first_batch_offset():
+            if offset < log.start and offset < first_batch_offset(log):
                 return self._restart(feed, answer)
             if offset < log.readable:
                 first = max(offset, log.start)
@@ -418,7 +424,7 @@ class FollowerSession(Session, Settler):
 
     def _restart(self, feed: Feed, answer: _Answer) -> bool:
         """End a fetch whose next records were deleted before they were sent."""
-        first = feed.leading.partition.log.first_batch_offset()
+        first = first_batch_offset(feed.leading.partition.log)
         answer.add(pack_part(feed.number, RESTART, -1, first, 0, 0, 0), None)
         self.remove(feed)
         return True
