@@ -105,9 +105,9 @@ class AppendWaiters:
                 _call_waiter(waiters.popleft()[2], error)
 
     def fail_beyond(self, end: int, later_error: ErrorCode) -> None:
-        """End the history after a storage error has removed the records from offset `end` on, and fail their waiters.
+        """Fail the waiters for records from offset `end` on with KAFKA_STORAGE_ERROR. The others stay in their queues.
 
-        Waiters for earlier records stay. One that is added later for the ended history gets `later_error`.
+        A waiter that is added later, for any append before this call, fails with `later_error`.
         """
         self._end_history(later_error)
         self._fail_some(lambda entry: entry[0] > end, ErrorCode.KAFKA_STORAGE_ERROR)

@@ -13,11 +13,12 @@ A tiered partition's `start` may lie below the log's.
 
 Produce
 -------
-`append` checks a batch and gives it its offsets, and `when` then waits for the answer:
+`append` checks a batch and gives it its offsets, and `when` then waits until the response may be sent. acks=0 has none.
 - acks=1 until the leader's log has written the batch, so that it survives a kill.
-- acks=all until the high watermark has passed it. With too few in-sync replicas the batch is refused before the append.
+- acks=all until the high watermark has passed it. With too few in-sync replicas the batch is refused before the append;
+  if they become too few afterwards, it waits.
 The retry of a stored batch appends nothing, and waits for the original. A wait fails at its deadline, at a change of the
-leader epoch or role, and if a storage error removes its records. The batch may still be committed after the first two.
+leader epoch or role, and if a storage error removes its records. The batch may be committed despite a failed wait.
 
 Invariants
 ----------
@@ -44,7 +45,7 @@ from kbroker.protocol.records import TRANSACTIONAL, RecordBatch
 from kbroker.protocol.validation import BatchRules, check_header, check_produced, check_slices, is_big
 from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended, AppendWaiters, Waiter
 from kbroker.replication.deletion_limits import Limits, Replica, deletion_limits
-from kbroker.replication.producer_checks import FirstBatchCheck, check_transaction, original_of
+from kbroker.replication.producer_checks import FirstBatchCheck, check_sequence, check_transaction
 from kbroker.replication.recompression import (
     RECOMPRESSED_ON_LOOP_BYTES_MAX,
     check_stored_size,
@@ -423,7 +424,7 @@ class Partition(Observer, Settler):
         log = self.log
         if batch.producer_id >= 0 or batch.attributes & TRANSACTIONAL:
             check_transaction(self, batch, permit)
-            if not own and (original := original_of(self, batch, self._unknown_producers)) is not None:
+            if not own and (original := check_sequence(self, batch, self._unknown_producers)) is not None:
                 return original
         append_time_ms = -1
         if batch.size > self._batch_rules().unchanged_bytes_max:
@@ -651,7 +652,7 @@ class Partition(Observer, Settler):
         self.call_watchers()
 
     def settle(self) -> None:
-        """Raise the high watermark, and call the waiters that this frees. The only place where a watermark rises."""
+        """Raise the high watermark, and call the waiters that this frees. Call it at the end of a turn."""
         self._settle_requested = False
         log = self.log
         if self.leading is not None:

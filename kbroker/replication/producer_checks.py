@@ -33,7 +33,9 @@ def check_transaction(partition: Partition, batch: RecordBatch, permit: Permit |
         raise KafkaError(ErrorCode.INVALID_TXN_STATE, why)
 
 
-def original_of(partition: Partition, batch: RecordBatch, unknown: FirstBatchCheck | None) -> Appended | None:
+def check_sequence(
+    partition: Partition, batch: RecordBatch, unknown: FirstBatchCheck | None
+) -> Appended | None:
     """Return the offsets of the batch that this one is a retry of, or None if it is new. KafkaError if it is out of order.
 
     `unknown` decides on a producer that the log does not know, and whose sequence number is above 0.
@@ -62,7 +64,10 @@ def original_of(partition: Partition, batch: RecordBatch, unknown: FirstBatchChe
 
 
 def _refuse_shared_id(partition: Partition, batch: RecordBatch) -> None:
-    """Refuse a retry with another timestamp, if a producer from a mirror's source may have the same id."""
+    """Raise KafkaError if a seeming retry, whose timestamp differs from the stored batch's, may be another producer's.
+
+    That is possible in a promoted mirror topic, which has the producer ids of its source cluster.
+    """
     if (
         batch.producer_id < OWN_PRODUCER_IDS_FROM
         and partition.config.state is TopicState.PROMOTED

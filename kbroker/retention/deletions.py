@@ -189,9 +189,8 @@ class Deletions:
         records = asked.start - partition.log.start
         if records > 0:
             try:
-                record_deletion.delete_records(
-                    partition, asked.start, lambda start, error: None
-                )  # the log reports errors
+                # the log reports errors
+                record_deletion.delete_records(partition, asked.start, lambda start, error: None)
             except KafkaError:
                 return False
             self.deleted_records += records

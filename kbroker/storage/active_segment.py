@@ -11,8 +11,9 @@ Rolls
 -----
 The log rolls before a batch, if the active segment is not empty and
 - the batch would take it beyond `size_max`, or
-- the batch's timestamp is more than `segment.ms`, less a jitter, after that of its first batch, or
-- one of its indexes is full, or cannot hold the batch's offset.
+- the batch's timestamp is more than `segment.ms`, less a jitter, after that of its first batch (`ends_by_age`), or
+- one of its indexes is full.
+Even an empty segment is replaced if its index cannot hold the batch's offset.
 Retention, compaction and tiering may also ask for a roll, at once or before the next batch.
 
 A roll writes the queued batches and the old segment's derived files, and creates the new file last. It syncs nothing.
@@ -119,7 +120,10 @@ class ActiveSegment:
         return self.roll_at(log, log.end if base - log.end <= GAP_IN_SEGMENT_MAX else base)
 
     def update_size_max(self, log: PartitionLog) -> None:
-        """Set `size_max` by the log's config. It is small if most records of the segment are deleted, to free it soon."""
+        """Set `size_max` to the log's segment size, or to 0 if a roll was asked for.
+
+        A segment that lies mostly below the log's start gets SEGMENT_BYTES_MIN, so that it can be removed soon.
+        """
         segments = self._segments.all
         self.size_max = log.segment_bytes
         if segments and log.start - segments[-1].base > log.end - log.start:
@@ -135,7 +139,7 @@ class ActiveSegment:
             self.update_size_max(log)
 
     def roll(self, log: PartitionLog, *, to_delete: bool) -> None:
-        """Roll now, unless the segment is empty. A roll `to_delete` it may use the disk's reserve."""
+        """Roll now, unless the segment is empty. With `to_delete`, the roll may use the reserved disk space."""
         segment = self.load(log)
         if segment is None or not segment.size:
             return

@@ -1,6 +1,6 @@
 """`PartitionLog`: the records of one partition on one disk. Knows nothing of leaders, replicas or sockets.
 
-The `.log` files are the truth, once a start has replayed the journal into them. All other files can be rebuilt from them.
+The `.log` files are the truth, once a start has replayed the journal into them. Lost indexes are rebuilt from them.
 
 Offsets
 -------
@@ -12,19 +12,20 @@ Offsets
 
 Changes
 -------
-- An append goes to the active segment. That first rolls if the batch would exceed `segment.bytes`, if its timestamp is
-  over `segment.ms` after that of the segment's first batch, or if an index is full. An empty segment takes any batch.
+- An append goes to the active segment. Unless that is empty, the log first rolls if the batch would exceed the segment's
+  size limit (at most `segment.bytes`), if the batch is `segment.ms` newer than the segment's first, or if an index is full.
+  `active_segment` has the details, and the rolls that retention, compaction and tiering ask for.
 - A failed write takes `end` back to `readable`. A failed fsync takes it back to `flushed`, and fails the directory.
 - A truncation removes whole batches from the end. After a crash during it, the log is a prefix of the old one that has
-  at least the records to be kept. It is synced before the next write, so new batches never follow removed ones.
-- A restart removes all records, and continues at another offset. Retention raises `start`, and then removes segments.
+  at least the records to be kept. The new length is synced before the next write, so removed records never return after it.
+- `restart_at`, or a truncation below `start`, removes all records and continues at the given offset.
 
 States
 ------
-A log takes writes unless its directory refuses them, as on a full disk. It is `broken` until the next start if its memory
-and files may disagree, or if it was `deleted`. Its `observer` learns of each move of `readable`, `written` and `flushed`.
+A log refuses writes while its directory does, as on a full disk. It refuses them for good once it is `broken`: its memory
+and its files may disagree, or it was `deleted`. The broker's next start opens it anew.
 
-The log owns `end` and `flushed`. Its other state has owners: `ActiveSegment`, `Segments`, `LogStart`, `LogWriter` for
+The log owns `end` and `flushed`. These classes own the rest: `ActiveSegment`, `Segments`, `LogStart`, `LogWriter` for
 queued batches, `Unsynced` for the files of the next flush, and `DerivedState` for epochs, producers and transactions.
 """
 
@@ -323,7 +324,7 @@ class PartitionLog(WrittenLog):
                 self.derived.note_batch(batch, base)
                 transactions = self.derived.transactions
                 if transactions is not None and batch.is_control and transactions.is_save_due:
-                    log_saving.transactions_early(self, transactions)
+                    log_saving.save_transactions_early(self, transactions)
             self.writer.append(batch, segment, self.end)
         except OSError as error:
             raise self.take_back(error) from error

@@ -29,7 +29,7 @@ def is_unsaved(log: PartitionLog) -> bool:
 
 
 def for_checkpoint(log: PartitionLog) -> tuple[int, list[File]]:
-    """Write indexes and epochs. Return the recovery point that holds once the returned files are synced.
+    """Write indexes, epochs and aborted transactions. Return the new recovery point, and the files to sync for it.
 
     The caller then calls `saved` or `not_saved` of `log.derived`. A log that has not changed since the last checkpoint
     unloads its active segment.
@@ -102,7 +102,7 @@ def for_roll(log: PartitionLog, old: Segment, end: int, *, to_delete: bool) -> N
     log.unsynced.add_files(log.derived.save_producers(end, flushed=lasting_end(log)))
 
 
-def transactions_early(log: PartitionLog, transactions: Transactions) -> None:
+def save_transactions_early(log: PartitionLog, transactions: Transactions) -> None:
     """Save the aborted transactions only to free their memory. An error is left to the next checkpoint or roll."""
     try:
         _save_transactions(log)
@@ -112,7 +112,7 @@ def transactions_early(log: PartitionLog, transactions: Transactions) -> None:
 
 
 def lasting_end(log: PartitionLog) -> int:
-    """Return the offset below which one snapshot of the producers must stay, with all later ones.
+    """Return the limit for deleting producer snapshots: the newest one below this offset stays, and all later ones.
 
     A truncation removes the snapshots beyond it, and a tiered log could not read the producers of offloaded
     segments again. So a replica of one keeps the snapshot of each local segment, as Kafka does (rule T22).

@@ -113,7 +113,7 @@ def end_installation(log: PartitionLog) -> None:
 
 
 def prepare_recovery(log: PartitionLog, offset: int) -> None:
-    """Make the next start check the log from `offset` on, and replay none of its journal entries. KafkaError."""
+    """Void the log's journal entries, and lower its recovery point and its cleaner offset to `offset`. KafkaError."""
     try:
         log.context.journal.void_entries_of(log.topic_id, log.tp.partition)
         log.context.checkpoints.lower(log.tp, offset)

@@ -117,9 +117,8 @@ class TierRetention:
                     return
                 yield from self._context.evidence.check_for_loss(partition.tier.archive, log.start, end)
                 if (end := min(end, partition.deletion_limits().offloading.offset)) > log.start:
-                    record_deletion.delete_local(
-                        partition, end, lambda start, error: None, 0
-                    )  # the log reports errors
+                    # the log reports errors
+                    record_deletion.delete_local(partition, end, lambda start, error: None, 0)
                     self._has_offload_failed = False
         except LOSSES as error:
             self._log_kept(error)
