@@ -7,8 +7,9 @@ Kafka's `.txnindex` has no checksum, and a lost entry would show aborted records
 for each segment with entries: its base offset and `Checksum.value`. Where the two differ, the segment is read.
 
 A rebuild checks the batches, and skips damaged ones up to the next entry of the offset index. The transactions that were
-open there have an unknown outcome, so a lookup of their offsets fails. Such a segment gets a wrong checksum on purpose:
-each start reads it again, and reports the damage until the segment is restored or deleted.
+open there have an unknown outcome, so a lookup of their offsets fails. An index that was rebuilt across or behind such
+damage gets a wrong checksum on purpose: each start rebuilds it and reports the damage, until the damaged segment is
+restored or deleted.
 
 A start reads the files a page at a time. It holds a segment's entries only to write its file anew.
 """
@@ -19,7 +20,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 from itertools import chain
 from struct import Struct, error
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.cooperative import ITEM_BYTES, Work
 from kbroker.observe import logs
@@ -57,10 +58,28 @@ LOOKED_THROUGH_BYTES_MAX = 16 << 20
 _CHECKSUM = Struct(">qI")
 
 
+class _Place(NamedTuple):
+    """An offset of the log, and the transactions that are open there (producer id -> first offset)."""
+
+    begun: dict[int, int]
+    offset: int
+    is_exact: bool  # no skipped batch may have begun or ended one
+
+
 class TransactionFiles:
     """The `.txnindex` files of one log that ends at offset `end`."""
 
-    __slots__ = ("_disk", "_end", "_folder", "_segments", "_skipped", "_snapshots", "_start")
+    __slots__ = (
+        "_disk",
+        "_end",
+        "_folder",
+        "_reached",
+        "_segments",
+        "_skipped",
+        "_snapshots",
+        "_start",
+        "_unverified",
+    )
 
     def __init__(self, folder: LogFolder, segments: Segments, snapshots: Snapshots, end: int) -> None:
         self._folder = folder
@@ -69,7 +88,11 @@ class TransactionFiles:
         self._snapshots = snapshots
         self._end = end
         self._start = 0  # of the log, from `load` on: damage below it concerns no reader
-        self._skipped: list[Skipped] = []  # by `load`
+        self._reached: _Place | None = (
+            None  # by the last walk. The next one need not read those batches again.
+        )
+        self._skipped: dict[tuple[int, int], Skipped] = {}  # by base offset and file position
+        self._unverified: set[int] = set()
 
     def load(
         self,
@@ -110,12 +133,14 @@ class TransactionFiles:
         else:
             transactions = Transactions(begun)
         recent = transactions.recent
-        unsaved = stale or bool(recent or self._skipped) or (bool(pages) if checksums is None else corrected)
+        unsaved = stale or bool(recent) or (bool(pages) if checksums is None else corrected)
         while pages and len(recent) + pages[-1].entries <= 2 * aborted_pages.RECENT_ENTRIES:
             older = self._entries(pages.pop())
             older.merge(recent)
             recent = older
-        transactions.take_index(tuple(pages), recent, tuple(self._skipped), saved_to=trusted, unsaved=unsaved)
+        transactions.take_index(tuple(pages), recent, saved_to=trusted, unsaved=unsaved)
+        if self._skipped:
+            transactions.note_damage(tuple(self._skipped.values()), tuple(self._unverified))
         return transactions
 
     def _read_checksums(self) -> dict[int, int] | None:
@@ -143,7 +168,7 @@ class TransactionFiles:
             checksum = paged.get(base, Checksum())
             if more := transactions.recent.between(base, end):
                 checksum = checksum.plus(more)
-            if any(each.end <= end and base < each.read_to for each in transactions.skipped):
+            if transactions.skipped and base in transactions.unverified:
                 content += _CHECKSUM.pack(base, checksum.value ^ 1)
             elif checksum.entries:
                 content += _CHECKSUM.pack(base, checksum.value)
@@ -293,27 +318,34 @@ class TransactionFiles:
 
         If they are `checked`, damaged ones are skipped and reported. Otherwise a broken header raises Damaged.
         """
-        begun, at = self._snapshots.begun_at(start)
-        transactions = Transactions(begun)
+        place = _Place(*self._snapshots.begun_at(start), is_exact=True)
+        if self._reached is not None and place.offset < self._reached.offset <= start:
+            place = self._reached
+        transactions, at, is_exact = Transactions(place.begun), place.offset, place.is_exact
         for number, segment in enumerate(self._segments.all):
-            if self._end_of(number) <= at or segment.base >= end:
+            segment_end = self._end_of(number)
+            if segment_end <= at or segment.base >= end:
                 continue
-            position = 0
+            position, damaged = 0, []
             if checked:
-                for damage in (
-                    yield from damaged_ranges.find(self._disk, segment, self._end_of(number), gaps=gaps)
-                ):
-                    yield from _note_batches(transactions, segment.file, position, damage.position, at, end)
-                    position = damage.end_position
-                    if damage.end > max(at, self._start) and damage.offset < end:
-                        first = min([damage.offset, *transactions.open.values()])
-                        self._note_skipped(Skipped(first, damage.end, end), segment, damage)
+                damaged = yield from damaged_ranges.find(self._disk, segment, segment_end, gaps=gaps)
+            for damage in damaged:
+                yield from _note_batches(transactions, segment.file, position, damage.position, at, end)
+                position = damage.end_position
+                if damage.end > max(at, self._start) and damage.offset < end:
+                    self._note_skipped(segment, damage, transactions.open.values())
+                    is_exact = False
             yield from _note_batches(transactions, segment.file, position, segment.file.size, at, end)
+            if not is_exact and segment_end > start:
+                self._unverified.add(segment.base)
+        self._reached = _Place(dict(transactions.open), end, is_exact)
         transactions.recent.delete_before(start)
         return transactions
 
-    def _note_skipped(self, skipped: Skipped, segment: Segment, damage: DamagedRange) -> None:
-        self._skipped.append(skipped)
+    def _note_skipped(self, segment: Segment, damage: DamagedRange, open_from: Iterable[int]) -> None:
+        """Report damaged batches, at which the transactions with the first offsets `open_from` were open."""
+        skipped = Skipped(min([damage.offset, *open_from]), damage.offset, damage.end)
+        self._skipped.setdefault((segment.base, damage.position), skipped)
         why = f"{segment.file.path}: {damage.why}; {unknown_outcome(skipped)}"
         self._folder.context.health.damage_found(self._folder.tp, damage.position, why)
 

@@ -38,9 +38,9 @@ class EndedTransaction(NamedTuple):
 class Skipped(NamedTuple):
     """Damaged batches that a start has skipped while it read the log for its markers."""
 
-    first: int  # their first offset, or that of an earlier transaction that may have ended among them
+    first: int  # `offset`, or the first offset of an earlier transaction that may have ended among them
+    offset: int  # of the first skipped batch
     end: int  # reading went on at this offset
-    read_to: int  # and ended at this one. Entries with a marker in between may have too low a first offset.
 
 
 class Transactions:
@@ -61,6 +61,7 @@ class Transactions:
         "saved_to",
         "skipped",
         "unsaved",
+        "unverified",
     )
 
     def __init__(self, begun: Mapping[int, int] | None = None, *, saved_to: int = 0) -> None:
@@ -72,6 +73,9 @@ class Transactions:
         self.pages: Pages = ()  # saved, and of flushed markers: only a truncation takes one back
         self.recent = AbortedIndex()
         self.skipped: tuple[Skipped, ...] = ()  # while there are any, the entries may be incomplete
+        self.unverified: tuple[
+            int, ...
+        ] = ()  # the segments whose entries were read across or behind those batches
         # The index files say the same of all markers below this offset. Beyond it they may lack some or, where `unsaved`,
         # have some that are gone.
         self.saved_to = saved_to
@@ -137,18 +141,14 @@ class Transactions:
 
     # -- the index files
 
-    def take_index(
-        self,
-        pages: Pages,
-        recent: AbortedIndex,
-        skipped: tuple[Skipped, ...],
-        *,
-        saved_to: int,
-        unsaved: bool,
-    ) -> None:
+    def take_index(self, pages: Pages, recent: AbortedIndex, *, saved_to: int, unsaved: bool) -> None:
         """Take over the aborted transactions that the files and the batches say."""
-        self.pages, self.recent, self.skipped = pages, recent, skipped
+        self.pages, self.recent = pages, recent
         self.saved_to, self.unsaved = saved_to, unsaved
+
+    def note_damage(self, skipped: tuple[Skipped, ...], unverified: tuple[int, ...]) -> None:
+        """Take over the batches that the start has skipped, and the base offsets of the segments that this concerns."""
+        self.skipped, self.unverified, self.unsaved = skipped, unverified, True
 
     @property
     def is_save_due(self) -> bool:
@@ -242,9 +242,7 @@ class Transactions:
         self.unsaved |= self.recent.truncate(end) or count < len(self.pages)
         self.pages = self.pages[:count]
         self.skipped = tuple(
-            Skipped(each.first, min(each.end, end), min(each.read_to, end))
-            for each in self.skipped
-            if each.first < end
+            each._replace(end=min(each.end, end)) for each in self.skipped if each.offset < end
         )
         self.saved_to = min(self.saved_to, end)
         self._save_failed_at = min(self._save_failed_at, end)

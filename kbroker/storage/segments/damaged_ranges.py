@@ -17,6 +17,9 @@ if TYPE_CHECKING:
     from kbroker.seams import Disk
     from kbroker.storage.segments.segment import Segment
 
+# Bytes read at once. Few, because the search begins anew at each index entry within a damaged range.
+READ_BYTES = 64 << 10
+
 
 class DamagedRange(NamedTuple):
     """Consecutive batches, of which at least one is damaged."""
@@ -37,11 +40,14 @@ def find(disk: Disk, segment: Segment, end: int, *, gaps: bool) -> Work[list[Dam
     position, offset, indexed_last = 0, segment.base, None
     while damage := (yield from _next_damage(segment, position, offset, indexed_last, end, gaps=gaps)):
         at = bisect_right(index.positions, damage.position)
+        if found and found[-1].end_position == damage.position:
+            damage = found.pop()
         # A segment whose first header is broken cannot be loaded, so no reader gets behind it.
-        if at == len(index) or not any(scan.walk_readable(segment.file, 0, size)):
-            return [*found, damage]
+        if at == len(index) or (not damage.position and not any(scan.walk_readable(segment.file, 0, size))):
+            return [*found, damage._replace(end_position=size, end=end)]
         position, offset, indexed_last = index.positions[at], damage.offset, segment.base + index.offsets[at]
         found.append(damage._replace(end_position=position, end=min(indexed_last, end)))
+        yield READ_BYTES // ITEM_BYTES
     return found
 
 
@@ -52,15 +58,20 @@ def _next_damage(
 
     The batch at `position` begins at `offset`. If the index has led there, it ends at `indexed_last` instead.
     """
-    size = segment.file.size
+    file, buffer = segment.file, memoryview(bytearray(READ_BYTES))
     before = position, offset
+
+    def read(at: int, size: int) -> memoryview:
+        return buffer[: file.read_into(buffer[:size], at)]
+
     try:
-        for at, length, base, last, epoch, _, _ in scan.check(segment.file, position, size):
+        for at, length, base, last, epoch, _, _ in scan.check_by(
+            read, position, file.size, READ_BYTES, file.size
+        ):
             if indexed_last is not None and last != indexed_last:
                 raise scan.Damaged(at, f"a batch ends at offset {last}, and the index has {indexed_last}")
-            if (
-                gaps and base < offset
-            ):  # the batch before may be the wrong one: too high an offset looks like a gap
+            # The batch before may be the wrong one, since too high an offset looks like a gap.
+            if gaps and base < offset:
                 position, offset = before
                 raise scan.Damaged(position, f"a batch with offset {base} follows one with a higher offset")
             may_skip = gaps or indexed_last is not None
@@ -69,5 +80,5 @@ def _next_damage(
             position, offset = at + length, last + 1
             yield length // ITEM_BYTES
     except scan.Damaged as error:
-        return DamagedRange(position, size, offset, end, error.why)
+        return DamagedRange(position, file.size, offset, end, error.why)
     return None

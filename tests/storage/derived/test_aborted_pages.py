@@ -17,6 +17,7 @@ from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.storage import log_saving
 from kbroker.storage.derived import aborted_pages, transaction_files
 from kbroker.storage.files.text_files import replace_file
+from kbroker.storage.segments import damaged_ranges
 from kbroker.storage.segments.scan import NotCached
 from tests.support.compacting import batches, compact, job, made
 from tests.support.memory_disk import Crashed, MemoryDisk
@@ -400,6 +401,39 @@ def test_a_broken_header_before_the_recovery_point_hides_no_later_marker_after_a
     assert markers[3:] == markers_within(life, 7, life.log.end)
 
 
+def test_the_rebuild_of_later_indexes_keeps_that_of_a_damaged_segment_and_checks_it_once(monkeypatch):
+    life = Life(segment_bytes=2000, index_interval_bytes=500)
+    markers = life.abort(50)
+    life.restart()
+    first_index, checked, find = life.disk.read(FIRST), [], damaged_ranges.find
+    flip(life, 3, "magic")
+    later_indexes = [each.paths[3] for each in life.log.segments[1:]]
+    for path in later_indexes + [f"{FOLDER}/{name}" for name in life.disk.list(FOLDER) if "snapshot" in name]:
+        life.disk.remove(path)
+    life.disk.sync_dir(FOLDER)
+    life.restart(clean=False)
+    monkeypatch.setattr(
+        damaged_ranges,
+        "find",
+        lambda disk, each, *rest, gaps: checked.append(each.base) or find(disk, each, *rest, gaps=gaps),
+    )
+
+    life.restart()
+
+    assert (first_index, [each.base for each in life.log.segments]) == (life.disk.read(FIRST), checked)
+    assert markers[3:] == markers_within(life, 7, life.log.end)
+
+
+def test_damage_across_several_entries_of_the_offset_index_is_one_range():
+    life, _ = rebuilt_across_damage(3, index_interval_bytes=500)
+    for offset in 7, 14:
+        flip(life, offset, "magic")
+
+    life.restart()
+
+    assert [(2, 3, 21)] == list(life.log.transactions.skipped)
+
+
 def test_deleting_the_damaged_segment_ends_the_refusals_and_the_reports():
     life, markers = rebuilt_across_damage(3)
 
@@ -423,10 +457,10 @@ def test_damage_below_the_log_start_is_not_reported_although_its_segment_stays()
 def test_a_truncation_of_the_damaged_batch_ends_the_refusals():
     life, _ = rebuilt_across_damage(5, index_interval_bytes=500)
 
-    life.log.truncate_to(2)
+    life.log.truncate_to(4)
     later = life.abort(3)
 
-    assert [1, *later] == life.markers()
+    assert [1, 3, *later] == life.markers()
 
 
 def test_a_truncation_into_a_damaged_page_fails_and_leaves_the_directory_working(tiny):
