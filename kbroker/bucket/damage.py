@@ -23,18 +23,16 @@ from kbroker.bucket.archive.store import read_checked
 from kbroker.bucket.context import BackupContext
 from kbroker.bucket.layout import PartitionEntry
 from kbroker.bucket.pieces import LogDamaged, LogReader, Piece, Unreadable
+from kbroker.bucket.skipping import aborted_to_store, command_to_skip
 from kbroker.bucket.store import LOSSES, BucketError
 from kbroker.cluster.archive import Archive
-from kbroker.config.topics import SKIP_DAMAGED, skipped_offsets
 from kbroker.cooperative import Steps, in_thread
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.protocol.crc import crc32c
 from kbroker.protocol.markers import ABORT, COMMIT, substitute_marker
 from kbroker.protocol.records import NO_TIMESTAMP, RecordBatch, build_batch, split_batches
-from kbroker.replication.partition import Partition
 from kbroker.seams import Buffer, Threads
-from kbroker.storage.derived.aborted import AbortedTxn
 from kbroker.storage.derived.epochs import EpochCache
 
 logger = logs.get_logger("backup")
@@ -97,7 +95,7 @@ class DamageBypass:
             raise Unreadable(f"{damage}; it waits for the repair from broker {replica}")
         end = yield from reader.next_sound(offset)
         offsets = f"{offset}-{end - 1}"
-        if command := _command_to_skip(partition, offset, end):
+        if command := command_to_skip(partition, offset, end):
             risk = "" if partition.log.transactions is None else _COMMIT_RISK
             raise Unreadable(
                 f"{damage}. Neither the bucket nor an in-sync replica has the offsets {offsets} intact. To give them "
@@ -115,31 +113,6 @@ class DamageBypass:
         view = topic.partitions[reader.offsets.partition]
         intact = view.condition.whole(view.isr) if view.condition else view.isr
         return next((each for each in intact if each != self._context.settings.node_id), None)
-
-
-def aborted_to_store(partition: Partition, start: int, end: int, *, wait: bool = True) -> list[AbortedTxn]:
-    """Return the aborted transactions of offsets that go to the bucket, as `PartitionLog.aborted_within` does.
-
-    If damage may hide some of them, raise KafkaError unless the topic's config names all offsets that this concerns.
-    """
-    transactions = partition.log.transactions
-    for each in [] if transactions is None else transactions.skipped_within(start, end):
-        if command := _command_to_skip(partition, each.first, each.end):
-            why = (
-                f"damage hides whether the records at the offsets {each.first}-{each.end - 1} were committed. Restore "
-                f"the segment file and restart, or accept that their transactions may end wrongly: run `{command}`"
-            )
-            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, why)
-    return partition.log.aborted_within(start, end, wait=wait, complete=False)
-
-
-def _command_to_skip(partition: Partition, start: int, end: int) -> str | None:
-    """Return the command that adds these offsets to the topic's `SKIP_DAMAGED`, or None if it has them."""
-    given, (topic, index) = partition.config.kbroker_backup_skip_damaged, partition.tp
-    if any(first <= start and end - 1 <= last for first, last in skipped_offsets(given, index)):
-        return None
-    setting = ",".join((*given, f"{index}:{start}-{end - 1}"))
-    return f"kbroker config set topic {topic} {SKIP_DAMAGED}={setting}"
 
 
 def _lost_markers(reader: LogReader, offset: int, end: int) -> Steps[dict[int, tuple[int, int]]]:

@@ -45,7 +45,7 @@ from kbroker.protocol.records import TRANSACTIONAL, RecordBatch
 from kbroker.protocol.validation import BatchRules, check_header, check_produced, check_slices, is_big
 from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended, AppendWaiters, Waiter
 from kbroker.replication.deletion_limits import Limits, Replica, deletion_limits
-from kbroker.replication.producer_checks import FirstBatchCheck, check_sequence, check_transaction
+from kbroker.replication.producer_checks import check_sequence, check_transaction, lacks_earlier_batches
 from kbroker.replication.recompression import (
     RECOMPRESSED_ON_LOOP_BYTES_MAX,
     check_stored_size,
@@ -84,12 +84,10 @@ class Watcher(Protocol):
     def partition_moved(self) -> None: ...
 
 
-def _call_watcher(watcher: Watcher) -> None:
-    """Call one watcher. If it fails, log that, so that the others are called."""
-    try:
-        watcher.partition_moved()
-    except Exception as raised:  # a door: as above
-        logger.exception("a watcher failed", raised)
+class FirstBatchCheck(Protocol):
+    """The `UnknownProducers` of a broker in a cluster."""
+
+    def check(self, partition: Partition, batch: RecordBatch) -> None: ...
 
 
 class Partition(Observer, Settler):
@@ -423,9 +421,13 @@ class Partition(Observer, Settler):
     ) -> Appended:
         log = self.log
         if batch.producer_id >= 0 or batch.attributes & TRANSACTIONAL:
-            check_transaction(self, batch, permit)
-            if not own and (original := check_sequence(self, batch, self._unknown_producers)) is not None:
+            check_transaction(log, self.leader_epoch, batch, permit)
+        if batch.producer_id >= 0 and not own:
+            if (original := check_sequence(log, self.config, batch, self.waiters.history)) is not None:
                 return original
+            unknown = self._unknown_producers  # only a leader after the first has a former one
+            if unknown is not None and self.leader_epoch and lacks_earlier_batches(log, batch):
+                unknown.check(self, batch)
         append_time_ms = -1
         if batch.size > self._batch_rules().unchanged_bytes_max:
             config = self.config
@@ -685,8 +687,11 @@ class Partition(Observer, Settler):
         return self.waiters.has_deadlines
 
     def call_watchers(self) -> None:
-        """Have all watchers look at the partition again."""
+        """Have all watchers look at the partition again. If one fails, log that, and call the others."""
         watchers, self._watchers = self._watchers, None
         if watchers is not None:
             for watcher in watchers:
-                _call_watcher(watcher)
+                try:
+                    watcher.partition_moved()
+                except Exception as raised:  # a door: it is no fault of the partition
+                    logger.exception("a watcher failed", raised)

@@ -34,8 +34,8 @@ from kbroker.storage.segments import scan
 from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, Segment
 
 if TYPE_CHECKING:
-    from kbroker.storage.log import PartitionLog
     from kbroker.storage.log_folder import LogFolder
+    from kbroker.storage.log_parts import LogParts
 
 ABSENT: Final = 0
 UNLOADED: Final = 1
@@ -55,7 +55,7 @@ class ActiveSegment:
         self.size_max = 0  # in bytes; set when the segment is loaded or created
         self._ending_base = -1  # of the segment that takes no further batch, whatever its size
 
-    def state(self, log: PartitionLog) -> int:
+    def state(self, log: LogParts) -> int:
         """Return ABSENT, UNLOADED, TRUNCATED or LOADED."""
         if self.segment is not None:
             return LOADED
@@ -65,7 +65,7 @@ class ActiveSegment:
 
     # -- loading
 
-    def load(self, log: PartitionLog) -> Segment | None:
+    def load(self, log: LogParts) -> Segment | None:
         """Return the segment, after loading its indexes and the log's epochs and producers. None if it is ABSENT."""
         state = self.state(log)
         if state == LOADED:
@@ -107,7 +107,7 @@ class ActiveSegment:
 
     # -- rolling
 
-    def for_batch(self, log: PartitionLog, size: int, last: int, timestamp: int, base: int) -> Segment:
+    def for_batch(self, log: LogParts, size: int, last: int, timestamp: int, base: int) -> Segment:
         """Return the segment for a batch of `size` bytes with the offsets `base` to `last`, after a roll if one is due."""
         segment = self.load(log)
         if (
@@ -119,7 +119,7 @@ class ActiveSegment:
         # a copy of a compacted log may have a gap before the batch
         return self.roll_at(log, log.end if base - log.end <= GAP_IN_SEGMENT_MAX else base)
 
-    def update_size_max(self, log: PartitionLog) -> None:
+    def update_size_max(self, log: LogParts) -> None:
         """Set `size_max` to the log's segment size, or to 0 if a roll was asked for.
 
         A segment that lies mostly below the log's start gets SEGMENT_BYTES_MIN, so that it can be removed soon.
@@ -131,14 +131,14 @@ class ActiveSegment:
         if segments and segments[-1].base == self._ending_base:
             self.size_max = 0
 
-    def roll_before_next_batch(self, log: PartitionLog) -> None:
+    def roll_before_next_batch(self, log: LogParts) -> None:
         """Have the next batch begin a new segment, unless this one is empty."""
         segments = self._segments.all
         if segments and segments[-1].size:
             self._ending_base = segments[-1].base
             self.update_size_max(log)
 
-    def roll(self, log: PartitionLog, *, to_delete: bool) -> None:
+    def roll(self, log: LogParts, *, to_delete: bool) -> None:
         """Roll now, unless the segment is empty. With `to_delete`, the roll may use the reserved disk space."""
         segment = self.load(log)
         if segment is None or not segment.size:
@@ -150,7 +150,7 @@ class ActiveSegment:
         else:
             self.roll_at(log, log.end)
 
-    def roll_at(self, log: PartitionLog, base: int, *, to_delete: bool = False) -> Segment:
+    def roll_at(self, log: LogParts, base: int, *, to_delete: bool = False) -> Segment:
         """Close the loaded segment, if there is one, and create a new one that begins at offset `base`."""
         old, is_first = self.segment, self._folder.absent
         if old is not None:
@@ -169,7 +169,7 @@ class ActiveSegment:
         return segment
 
 
-def _sync_truncation(log: PartitionLog, segment: Segment) -> None:
+def _sync_truncation(log: LogParts, segment: Segment) -> None:
     """Sync a truncation before anything is written behind it (rule 15a). A follower waits for the flush instead."""
     try:
         segment.file.sync(scan.check_written)

@@ -17,7 +17,7 @@ from kbroker.model import TopicPartition, new_uuid
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Lock, OpenAsyncWriter, Random, Threads
 from kbroker.storage import log_saving
-from kbroker.storage.checkpoints.checkpointer import Checkpointer
+from kbroker.storage.checkpointer import Checkpointer
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
 from kbroker.storage.files import presence

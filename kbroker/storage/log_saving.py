@@ -17,18 +17,18 @@ from kbroker.storage.flushing.file_sync import sync_and_close
 if TYPE_CHECKING:
     from kbroker.seams import File
     from kbroker.storage.derived.transactions import Transactions
-    from kbroker.storage.log import PartitionLog
+    from kbroker.storage.log_parts import LogParts
     from kbroker.storage.segments.segment import Segment
 
 logger = logs.get_logger("storage")
 
 
-def is_unsaved(log: PartitionLog) -> bool:
+def is_unsaved(log: LogParts) -> bool:
     """Tell whether the recovery point can rise, a file is out of date, or the active segment is loaded."""
     return log.active.segment is not None or log.derived.unsaved or log.flushed > _recovery_point(log)
 
 
-def for_checkpoint(log: PartitionLog) -> tuple[int, list[File]]:
+def for_checkpoint(log: LogParts) -> tuple[int, list[File]]:
     """Write indexes, epochs and aborted transactions. Return the new recovery point, and the files to sync for it.
 
     The caller then calls `saved` or `not_saved` of `log.derived`. A log that has not changed since the last checkpoint
@@ -56,7 +56,7 @@ def for_checkpoint(log: PartitionLog) -> tuple[int, list[File]]:
     return point, files + log.derived.save_epochs()
 
 
-def for_stop(log: PartitionLog) -> list[Callable[[], object]]:
+def for_stop(log: LogParts) -> list[Callable[[], object]]:
     """Write all batches and files for a clean stop. Return the fsyncs, which a thread may run in this order.
 
     The caller then calls `log.closed`. Files that have not changed since they were saved are left alone.
@@ -87,14 +87,14 @@ def for_stop(log: PartitionLog) -> list[Callable[[], object]]:
     return [*syncs, *steps, *unsynced.take_names(files)]
 
 
-def close(log: PartitionLog) -> None:
+def close(log: LogParts) -> None:
     """Do all steps of a clean stop in this thread. OSError."""
     for step in for_stop(log):
         step()
     log.closed()
 
 
-def for_roll(log: PartitionLog, old: Segment, end: int, *, to_delete: bool) -> None:
+def for_roll(log: LogParts, old: Segment, end: int, *, to_delete: bool) -> None:
     """Save the indexes, transactions and producers when a segment is closed: recovery need not read it for them."""
     log.unsynced.files_went()  # older snapshots, or indexes without room
     log.unsynced.add_files(old.save_if_room(closing=True) if to_delete else old.save(closing=True))
@@ -102,7 +102,7 @@ def for_roll(log: PartitionLog, old: Segment, end: int, *, to_delete: bool) -> N
     log.unsynced.add_files(log.derived.save_producers(end, flushed=lasting_end(log)))
 
 
-def save_transactions_early(log: PartitionLog, transactions: Transactions) -> None:
+def save_transactions_early(log: LogParts, transactions: Transactions) -> None:
     """Save the aborted transactions only to free their memory. An error is left to the next checkpoint or roll."""
     try:
         _save_transactions(log)
@@ -111,7 +111,7 @@ def save_transactions_early(log: PartitionLog, transactions: Transactions) -> No
         logger.warning("aborted transactions not saved yet", partition=str(log.tp), error=str(error))
 
 
-def lasting_end(log: PartitionLog) -> int:
+def lasting_end(log: LogParts) -> int:
     """Return the limit for deleting producer snapshots: the newest one below this offset stays, and all later ones.
 
     A truncation removes the snapshots beyond it, and a tiered log could not read the producers of offloaded
@@ -122,12 +122,12 @@ def lasting_end(log: PartitionLog) -> int:
     return log.flushed
 
 
-def _save_transactions(log: PartitionLog) -> None:
+def _save_transactions(log: LogParts) -> None:
     """Write the files of aborted transactions. The next flush or checkpoint syncs them."""
     files = log.derived.save_transactions(log.end, flushed=log.flushed)
     if files:
         log.unsynced.add_files(files)
 
 
-def _recovery_point(log: PartitionLog) -> int:
+def _recovery_point(log: LogParts) -> int:
     return log.context.checkpoints.recovery.get(log.tp, 0)

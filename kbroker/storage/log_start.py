@@ -22,7 +22,7 @@ from kbroker.storage.segments.segment import SNAPSHOT, count_below
 
 if TYPE_CHECKING:
     from kbroker.seams import Disk, File
-    from kbroker.storage.log import PartitionLog
+    from kbroker.storage.log_parts import LogParts
     from kbroker.storage.segment_list import Segments
 
 logger = logs.get_logger("storage")
@@ -54,14 +54,12 @@ class LogStart:
         self.offset = offset
         self.saved = min(self.saved, offset)
 
-    def save(self, log: PartitionLog, done: _Done | None = None) -> None:
+    def save(self, log: LogParts, done: _Done | None = None) -> None:
         """Put the offset on the disk. Then release the segments below it, and call `done`."""
         saved = partial(self._is_saved, log, self.offset, done)
         log.context.checkpoints.move_start(log.tp, self.offset, saved)
 
-    def _is_saved(
-        self, log: PartitionLog, start: int, done: _Done | None, error: BaseException | None
-    ) -> None:
+    def _is_saved(self, log: LogParts, start: int, done: _Done | None, error: BaseException | None) -> None:
         """Take note that `start` is on the disk. The log's start may be higher by now, or lower where the log began anew.
 
         After a power loss the log starts at `start` again, and the records from there on are read.
@@ -75,7 +73,7 @@ class LogStart:
         if done is not None:
             done(error)
 
-    def release_segments(self, log: PartitionLog) -> None:
+    def release_segments(self, log: LogParts) -> None:
         """Remove the segments below the saved offset, unless a compacted segment is being installed.
 
         Before that, the producers' snapshot and the names of the segments that follow are synced. A flush in progress is
@@ -93,7 +91,7 @@ class LogStart:
         self._remove_below(log, self.saved)
 
     def _synced(
-        self, log: PartitionLog, start: int, snapshots: list[File], _: None, error: BaseException | None
+        self, log: LogParts, start: int, snapshots: list[File], _: None, error: BaseException | None
     ) -> None:
         if log.deleted or log.health.failed is not None:
             return
@@ -104,7 +102,7 @@ class LogStart:
         elif not isinstance(error, FileNotFoundError | NotOpened):  # gone likewise, or no descriptor: as well
             log.health.fsync_failed(error)
 
-    def _remove_below(self, log: PartitionLog, start: int) -> None:
+    def _remove_below(self, log: LogParts, start: int) -> None:
         count = count_below(self._segments.all, start)
         if not count or log.installation is not None:
             return

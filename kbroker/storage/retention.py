@@ -13,7 +13,7 @@ from kbroker.storage.segments.segment import Segment, count_below
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
     from kbroker.seams import Disk
-    from kbroker.storage.log import PartitionLog
+    from kbroker.storage.log_parts import LogParts
     from kbroker.storage.segment_list import Segments
 
 
@@ -35,7 +35,7 @@ class Old(NamedTuple):
 
 
 def expired_to(
-    log: PartitionLog,
+    log: LogParts,
     now_ms: int,
     high_watermark: int,
     config: TopicConfig,
@@ -49,7 +49,7 @@ def expired_to(
 
 
 def decide_for(
-    log: PartitionLog, now_ms: int, high_watermark: int, config: TopicConfig, *, urgent: bool, by_write: bool
+    log: LogParts, now_ms: int, high_watermark: int, config: TopicConfig, *, urgent: bool, by_write: bool
 ) -> tuple[int, int]:
     """Return the result of `decide` for a log. Nothing goes from one that has failed, and damage is reported."""
     if log.broken is not None or log.health.failed is not None or not log.segments:
@@ -65,7 +65,7 @@ def decide_for(
         return 0, log.start
 
 
-def oldest_of(log: PartitionLog, *, below: int, now_ms: int, age_ms_min: int, bytes_max: int) -> list[Old]:
+def oldest_of(log: LogParts, *, below: int, now_ms: int, age_ms_min: int, bytes_max: int) -> list[Old]:
     """Return the segments that `oldest` finds below an offset; none of a log that cannot be read."""
     if log.broken is not None or log.health.is_damaged(log.tp):
         return []

@@ -27,7 +27,7 @@ from kbroker.storage.segments import scan
 
 if TYPE_CHECKING:
     from kbroker.storage.derived.producers import ProducerStates
-    from kbroker.storage.log import PartitionLog
+    from kbroker.storage.log_parts import LogParts
     from kbroker.storage.segments.segment import Segment
 
 
@@ -37,7 +37,7 @@ class Truncation:
     Nothing is appended to the log until `done` or `cancel` is called.
     """
 
-    def __init__(self, log: PartitionLog, offset: int, *, restart: bool, cuts: Places, done: Done) -> None:
+    def __init__(self, log: LogParts, offset: int, *, restart: bool, cuts: Places, done: Done) -> None:
         self._log = log
         self._offset = offset
         self._cuts = cuts
@@ -102,7 +102,7 @@ class Truncation:
         return (yield from as_long_as(lambda: segments == log.segments, loading))
 
 
-def end_installation(log: PartitionLog) -> None:
+def end_installation(log: LogParts) -> None:
     """Finish or undo the installation of a compacted segment, which must not meet a truncation. KafkaError."""
     try:
         log.end_installation()
@@ -112,7 +112,7 @@ def end_installation(log: PartitionLog) -> None:
         raise log.stop(error) from error
 
 
-def prepare_recovery(log: PartitionLog, offset: int) -> None:
+def prepare_recovery(log: LogParts, offset: int) -> None:
     """Void the log's journal entries, and lower its recovery point and its cleaner offset to `offset`. KafkaError."""
     try:
         log.context.journal.void_entries_of(log.topic_id, log.tp.partition)
@@ -123,7 +123,7 @@ def prepare_recovery(log: PartitionLog, offset: int) -> None:
 
 
 def truncate_files(
-    log: PartitionLog,
+    log: LogParts,
     last: Segment,
     end: int,
     position: int,
@@ -149,7 +149,7 @@ def truncate_files(
     return producers
 
 
-def remove_all_files(log: PartitionLog, next_base: int) -> None:
+def remove_all_files(log: LogParts, next_base: int) -> None:
     """Remove all snapshots and segments of a log that restarts at offset `next_base`. Fails as `truncate_files` does."""
     snapshots = log.derived.snapshots()
     if not log.segments:

@@ -27,9 +27,9 @@ from kbroker.bucket.archive import manifest
 from kbroker.bucket.archive.manifest import Block, BlockIndex, Manifest
 from kbroker.bucket.archive.store import ArchiveStore, read_checked
 from kbroker.bucket.archive.transactions import Run, after_seal, runs_in
-from kbroker.bucket.damage import aborted_to_store
 from kbroker.bucket.layout import Extent, Key, PartitionEntry
 from kbroker.bucket.methods import OffsetRange
+from kbroker.bucket.skipping import aborted_to_store
 from kbroker.bucket.store import LOSSES, Bucket, BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
 from kbroker.cluster.archive import NO_CRC, Archive, ObjectRef, Seal
 from kbroker.cooperative import Places, Queue, Steps, as_long_as, fan_out, in_thread

@@ -1,0 +1,33 @@
+"""The consent to store a partition in the bucket despite damage, which `kbroker.backup.skip.damaged` gives by offsets."""
+
+from __future__ import annotations
+
+from kbroker.config.topics import SKIP_DAMAGED, skipped_offsets
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.replication.partition import Partition
+from kbroker.storage.derived.aborted import AbortedTxn
+
+
+def aborted_to_store(partition: Partition, start: int, end: int, *, wait: bool = True) -> list[AbortedTxn]:
+    """Return the aborted transactions of offsets that go to the bucket, as `PartitionLog.aborted_within` does.
+
+    If damage may hide some of them, raise KafkaError unless the topic's config names all offsets that this concerns.
+    """
+    transactions = partition.log.transactions
+    for each in [] if transactions is None else transactions.skipped_within(start, end):
+        if command := command_to_skip(partition, each.first, each.end):
+            why = (
+                f"damage hides whether the records at the offsets {each.first}-{each.end - 1} were committed. Restore "
+                f"the segment file and restart, or accept that their transactions may end wrongly: run `{command}`"
+            )
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, why)
+    return partition.log.aborted_within(start, end, wait=wait, complete=False)
+
+
+def command_to_skip(partition: Partition, start: int, end: int) -> str | None:
+    """Return the command that adds these offsets to the topic's `SKIP_DAMAGED`, or None if it has them."""
+    given, (topic, index) = partition.config.kbroker_backup_skip_damaged, partition.tp
+    if any(first <= start and end - 1 <= last for first, last in skipped_offsets(given, index)):
+        return None
+    setting = ",".join((*given, f"{index}:{start}-{end - 1}"))
+    return f"kbroker config set topic {topic} {SKIP_DAMAGED}={setting}"
