@@ -266,7 +266,9 @@ class ArchiveCheck:
         if is_latest and before is None:
             self.leaders[ledger.topic] = now.epoch, broker
             self._check_new_leader(broker, partition, ledger, archive)
-        ledger.commit(local_records(broker, partition, before.watermark if before else 0, now.watermark))
+        # An unclean leader's log may have other records at deleted offsets, where no client can read.
+        first = max(before.watermark if before else 0, min(ledger.deleted, partition.start))
+        ledger.commit(local_records(broker, partition, first, now.watermark))
         ledger.uncommitted_max = max(ledger.uncommitted_max, now.end - ledger.end)
         ledger.sealed = max(ledger.sealed, archive.end)
         if config.remote_log_delete_on_disable and archive.manifest is None:
