@@ -338,7 +338,7 @@ class TransactionFiles:
             yield from _note_batches(transactions, segment.file, position, segment.file.size, at, end)
             if not is_exact and segment_end > start:
                 self._unverified.add(segment.base)
-        self._reached = _Place(dict(transactions.open), end, is_exact)
+        self._reached = _Place(dict(transactions.open), max(at, end), is_exact)
         transactions.recent.delete_before(start)
         return transactions
 
