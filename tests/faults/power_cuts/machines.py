@@ -81,8 +81,12 @@ class Machines:
 
     def fail_writes(self, meanwhile: Callable[[], None]) -> None:
         """Let every access to the disks fail while the brokers run. Then end those that have not ended, and reboot."""
+        # An fsync that overlaps the shutdown of ext4 may succeed although its write is lost. So those in flight end first.
+        self.cluster.pause()
+        time.sleep(TROUBLE_SECONDS)
         for disk in self.disks:
             disk.cut_off()
+        self.cluster.resume()
         meanwhile()
         time.sleep(TROUBLE_SECONDS)
         self.cluster.kill()
