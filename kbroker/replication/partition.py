@@ -13,9 +13,9 @@ A tiered partition's `start` may lie below the log's.
 
 Produce
 -------
-`append` checks a batch and gives it its offsets, and `when` then waits until the response may be sent. acks=0 has none.
-- acks=1 until the leader's log has written the batch, so that it survives a kill.
-- acks=all until the high watermark has passed it. With too few in-sync replicas the batch is refused before the append;
+`append` checks a batch and gives it its offsets, and `when` then holds back the response, of which acks=0 has none:
+- with acks=1 until the leader's log has written the batch, so that it survives a kill.
+- with acks=all until the high watermark has passed it. Too few in-sync replicas refuse the batch before the append;
   if they become too few afterwards, it waits.
 The retry of a stored batch appends nothing, and waits for the original. A wait fails at its deadline, at a change of the
 leader epoch or role, and if a storage error removes its records. The batch may be committed despite a failed wait.

@@ -1,4 +1,4 @@
-"""`LogParts`: a `PartitionLog` as the modules see it that it imports. Only type checkers need this module."""
+"""`LogParts`: the interface of a `PartitionLog` for the modules that it imports. Only type checkers need this module."""
 
 from __future__ import annotations
 

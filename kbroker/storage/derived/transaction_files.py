@@ -88,9 +88,7 @@ class TransactionFiles:
         self._snapshots = snapshots
         self._end = end
         self._start = 0  # of the log, from `load` on: damage below it concerns no reader
-        self._reached: _Place | None = (
-            None  # by the last walk. The next one need not read those batches again.
-        )
+        self._reached: _Place | None = None  # by the last walk, so that the next can go on there
         self._skipped: dict[tuple[int, int], Skipped] = {}  # by base offset and file position
         self._unverified: set[int] = set()
 
