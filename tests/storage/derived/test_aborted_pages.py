@@ -424,6 +424,19 @@ def test_the_rebuild_of_later_indexes_keeps_that_of_a_damaged_segment_and_checks
     assert markers[3:] == markers_within(life, 7, life.log.end)
 
 
+def test_a_lost_index_beyond_the_recovery_point_hides_no_abort_of_a_transaction_that_was_open_there():
+    life = Life(segment_bytes=1000)
+    life.send(2)
+    life.checkpoint()
+    markers = [life.writer.abort(2), *life.abort(15)]
+    life.disk.remove(life.log.segments[1].paths[3])
+    life.disk.kill()
+
+    life.open()
+
+    assert markers == life.markers()
+
+
 def test_damage_across_several_entries_of_the_offset_index_is_one_range():
     life, _ = rebuilt_across_damage(3, index_interval_bytes=500)
     for offset in 7, 14:
