@@ -160,16 +160,17 @@ class TransactionFiles:
 
         A mix of old and new bytes, or an old end, only makes the next start read the segments whose checksums differ.
         """
-        content = b""
+        entries = []
         for at, segment in enumerate(self._segments.all):
             base, end = segment.base, self._end_of(at)
             checksum = paged.get(base, Checksum())
             if more := transactions.recent.between(base, end):
                 checksum = checksum.plus(more)
             if transactions.skipped and base in transactions.unverified:
-                content += _CHECKSUM.pack(base, checksum.value ^ 1)
+                entries.append(_CHECKSUM.pack(base, checksum.value ^ 1))  # wrong on purpose
             elif checksum.entries:
-                content += _CHECKSUM.pack(base, checksum.value)
+                entries.append(_CHECKSUM.pack(base, checksum.value))
+        content = b"".join(entries)
         file = self._disk.open(f"{self._folder.path}/{ABORTED_CHECKSUMS}", create=True)
         try:
             if content:
@@ -305,7 +306,7 @@ class TransactionFiles:
         return pages
 
     def _walk_tail(self, start: int, *, gaps: bool, damaged: bool) -> Work[Transactions]:
-        """Read the batches from offset `start` on. Recovery has checked them, so headers do unless the log is `damaged`."""
+        """Read the batches from offset `start` on. Recovery has checked their CRCs; only a `damaged` log repeats that."""
         if not damaged:
             with suppress(scan.Damaged):
                 return (yield from self._walk(start, self._end, gaps=gaps, checked=False))
