@@ -1,4 +1,4 @@
-"""The consent to store a partition in the bucket despite damage, which `kbroker.backup.skip.damaged` gives by offsets."""
+"""Checks damaged offsets against `kbroker.backup.skip.damaged`, which lets a backup or a seal go on past them."""
 
 from __future__ import annotations
 

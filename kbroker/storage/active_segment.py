@@ -10,7 +10,7 @@ States
 Rolls
 -----
 The log rolls before a batch, if the active segment is not empty and
-- the batch would take it beyond `size_max`, or
+- the batch would take it beyond `roll_bytes`, or
 - the batch's timestamp is more than `segment.ms`, less a jitter, after that of its first batch (`ends_by_age`), or
 - one of its indexes is full.
 Even an empty segment is replaced if its index cannot hold the batch's offset.
@@ -46,13 +46,13 @@ LOADED: Final = 3
 class ActiveSegment:
     """The segment that takes a log's batches. Methods that use files raise OSError or Damaged, which the log reports."""
 
-    __slots__ = ("_ending_base", "_folder", "_segments", "segment", "size_max")
+    __slots__ = ("_ending_base", "_folder", "_segments", "roll_bytes", "segment")
 
     def __init__(self, folder: LogFolder, segments: Segments) -> None:
         self._folder = folder
         self._segments = segments
         self.segment: Segment | None = None  # the last of the log's segments, while LOADED
-        self.size_max = 0  # in bytes; set when the segment is loaded or created
+        self.roll_bytes = 0  # in bytes; set when the segment is loaded or created
         self._ending_base = -1  # of the segment that takes no further batch, whatever its size
 
     def state(self, log: LogParts) -> int:
@@ -78,7 +78,7 @@ class ActiveSegment:
             _sync_truncation(log, segment)
         segment.load()
         self.segment = segment
-        self.update_size_max(log)
+        self.update_roll_bytes(log)
         return segment
 
     def continue_in(self, segment: Segment) -> None:
@@ -112,31 +112,31 @@ class ActiveSegment:
         segment = self.load(log)
         if (
             segment is not None
-            and has_room(segment, bytes_max=self.size_max, size=size, last=last)
+            and has_room(segment, bytes_max=self.roll_bytes, size=size, last=last)
             and not self._segments.ends_by_age(segment, log.config, timestamp)
         ):
             return segment
         # a copy of a compacted log may have a gap before the batch
         return self.roll_at(log, log.end if base - log.end <= GAP_IN_SEGMENT_MAX else base)
 
-    def update_size_max(self, log: LogParts) -> None:
-        """Set `size_max` to the log's segment size, or to 0 if a roll was asked for.
+    def update_roll_bytes(self, log: LogParts) -> None:
+        """Set `roll_bytes` to the log's segment size, or to 0 if a roll was asked for.
 
         A segment that lies mostly below the log's start gets SEGMENT_BYTES_MIN, so that it can be removed soon.
         """
         segments = self._segments.all
-        self.size_max = log.segment_bytes
+        self.roll_bytes = log.segment_bytes
         if segments and log.start - segments[-1].base > log.end - log.start:
-            self.size_max = min(self.size_max, SEGMENT_BYTES_MIN)
+            self.roll_bytes = min(self.roll_bytes, SEGMENT_BYTES_MIN)
         if segments and segments[-1].base == self._ending_base:
-            self.size_max = 0
+            self.roll_bytes = 0
 
     def roll_before_next_batch(self, log: LogParts) -> None:
         """Have the next batch begin a new segment, unless this one is empty."""
         segments = self._segments.all
         if segments and segments[-1].size:
             self._ending_base = segments[-1].base
-            self.update_size_max(log)
+            self.update_roll_bytes(log)
 
     def roll(self, log: LogParts, *, to_delete: bool) -> None:
         """Roll now, unless the segment is empty. With `to_delete`, the roll may use the reserved disk space."""
@@ -164,7 +164,7 @@ class ActiveSegment:
         segment = self._segments.create(self._folder.path, base, log.config, is_first=is_first)
         self._segments.append(segment)
         self.segment = segment
-        self.size_max = log.segment_bytes
+        self.roll_bytes = log.segment_bytes
         log.unsynced.add_names()
         return segment
 

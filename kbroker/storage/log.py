@@ -74,7 +74,7 @@ logger = logs.get_logger("storage")
 
 
 class PartitionLog(WrittenLog):
-    """The log of one partition. Only the event loop calls it. `active`, `context` and `writer` are for this package."""
+    """The log of one partition. `active`, `context`, `segment_list` and `writer` are only for this package."""
 
     __slots__ = (
         "_folder",
@@ -188,7 +188,7 @@ class PartitionLog(WrittenLog):
     @property
     def roll_bytes(self) -> int:
         """Size at which the active segment rolls."""
-        return self.active.size_max
+        return self.active.roll_bytes
 
     @property
     def may_have_gaps(self) -> bool:
@@ -212,7 +212,7 @@ class PartitionLog(WrittenLog):
     def configure(self, config: TopicConfig) -> None:
         """Follow the topic's config, as it is now."""
         self.config = config
-        self.active.update_size_max(self)
+        self.active.update_roll_bytes(self)
 
     # -- derived state, for readers
 
@@ -306,7 +306,7 @@ class PartitionLog(WrittenLog):
         config = self.config
         if (
             segment is None
-            or segment.size + size > active.size_max
+            or segment.size + size > active.roll_bytes
             or timestamp - segment.first_timestamp > config.segment_ms - segment.jitter_ms
             or last - segment.base > INT32_MAX
             or segment.full
@@ -544,7 +544,7 @@ class PartitionLog(WrittenLog):
         """Move the log's start up to `offset`. Readers see it at once; `done` once it is on the disk."""
         assert offset <= self.flushed, f"{self.tp}: {offset} is beyond {self.flushed}"
         self._start.raise_to(offset)
-        self.active.update_size_max(self)
+        self.active.update_roll_bytes(self)
         self._start.save(self, done)
 
     def retain(

@@ -73,9 +73,8 @@ class Transactions:
         self.pages: Pages = ()  # saved, and of flushed markers: only a truncation takes one back
         self.recent = AbortedIndex()
         self.skipped: tuple[Skipped, ...] = ()  # while there are any, the entries may be incomplete
-        self.unverified: tuple[
-            int, ...
-        ] = ()  # the segments whose entries were read across or behind those batches
+        # base offsets of the segments whose entries were rebuilt across or behind those batches
+        self.unverified: tuple[int, ...] = ()
         # The index files say the same of all markers below this offset. Beyond it they may lack some or, where `unsaved`,
         # have some that are gone.
         self.saved_to = saved_to
