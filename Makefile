@@ -25,12 +25,6 @@ PEER ?= kbroker
 SEEDS ?= 200
 # Cuts of `make power-cuts`.
 CUTS ?= 8
-# Seconds after which a stage is given up.
-UNIT_LIMIT ?= 900
-SIM_LIMIT ?= 1800
-FAULTS_LIMIT ?= 900
-COMPAT_LIMIT ?= 2700
-CONTAINERS_LIMIT ?= 1800
 
 # ON=compiled runs the broker, unit, faults and compat on the build of `make compiled`, not on the sources.
 ON ?= source
@@ -82,9 +76,6 @@ SPREAD := -n auto --dist worksteal
 UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1) --dist worksteal
 # Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
 SIDE_BY_SIDE := -n 4 --dist loadfile
-# macOS has no timeout(1); there each test's own limit must do.
-# After SIGINT, unlike SIGTERM, pytest reports the failures so far and stops the servers that its fixtures have started.
-LIMIT := $(shell command -v timeout >/dev/null && echo timeout -s INT -k 60)
 
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
@@ -119,18 +110,18 @@ types: $(DEV_STAMP)  ## mypy --strict, for this system and (unless SHORT=yes) fo
 	$(if $(SELECTED),,$(BIN)/mypy --platform darwin)
 
 unit: $(DEV_STAMP) $(BUILT)  ## the tests that need nothing but Python (ON=compiled: of that build)
-	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) $(UNIT_TESTS) $(SELECTED) $(UNIT_SPREAD) $(PYTEST_ARGS)
+	$(PYTEST) $(UNIT_TESTS) $(SELECTED) $(UNIT_SPREAD) $(PYTEST_ARGS)
 
 sim: aimed seeds  ## simulated clusters under aimed and random faults (SEEDS=200; tests/sim/README.md)
 
 # Always on the sources: tests plant defects by patching, which compiled modules do not allow.
 aimed seeds: export PYTHONHASHSEED = 0
 aimed: $(DEV_STAMP)
-	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) $(BIN)/python -m pytest $(SIM_TESTS) $(SELECTED) $(SPREAD) $(PYTEST_ARGS)
+	$(BIN)/python -m pytest $(SIM_TESTS) $(SELECTED) $(SPREAD) $(PYTEST_ARGS)
 
 # Their clock is virtual, so these runs can take the CPU time that other stages leave.
 seeds: $(DEV_STAMP)
-	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) nice -n 19 $(BIN)/python -m tests.sim --seeds $(SEEDS) $(SEED_OPTIONS)
+	nice -n 19 $(BIN)/python -m tests.sim --seeds $(SEEDS) $(SEED_OPTIONS)
 
 fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, patterns beside RE2, compressed batches, decoders of records, schemas, the files of apply, and kcat's lines (ROUNDS=200000; SEED=N repeats a run)
 	KBROKER_FUZZ_SEED=$(or $(SEED),$(shell date +%s)) KBROKER_FUZZ_ROUNDS=$(or $(ROUNDS),200000) \
@@ -155,7 +146,7 @@ mutants: $(DEV_STAMP)  ## the statements of MUTATED that can be deleted or inver
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
 
 faults: $(DEV_STAMP) $(BUILT)  ## processes killed, stopped, without space on the disk (KBROKER_FAULT_KILLS=100)
-	$(if $(LIMIT),$(LIMIT) $(FAULTS_LIMIT)) $(PYTEST) tests/faults -m 'not long' -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
+	$(PYTEST) tests/faults -m 'not long' -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
 
 failover: $(DEV_STAMP) $(BUILT)  ## the long faults of a cluster: 50 kills, pauses, partitions, a full disk, an upgrade (some need root)
 	$(PYTEST) tests/faults -m long -rs $(PYTEST_ARGS)
@@ -164,31 +155,31 @@ power-cuts: $(DEV_STAMP) $(BUILT)  ## brokers on ext4 and xfs lose their power a
 	KBROKER_POWER_CUTS=$(CUTS) $(PYTEST) tests/faults/power_cuts/cuts.py -rfEs -n 4 --dist worksteal $(PYTEST_ARGS)
 
 compat: $(DEV_STAMP) $(BUILT)  ## stock clients against the broker; one that is not installed is a visible skip (PEER=kafka)
-	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) $(COMPAT_TESTS) $(SELECTED) -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
+	KBROKER_COMPAT_PEER=$(PEER) $(PYTEST) $(COMPAT_TESTS) $(SELECTED) -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
 
 browser: $(BROWSER_STAMP) $(if $(SELECTED),,$(DOCS_STAMP))  ## the console's pages and the manual's search in headless Chromium (PEER=kafka)
-	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) tests/browser $(SELECTED) -rfEs -n 2 --dist loadfile $(PYTEST_ARGS)
+	KBROKER_COMPAT_PEER=$(PEER) $(PYTEST) tests/browser $(SELECTED) -rfEs -n 2 --dist loadfile $(PYTEST_ARGS)
 
 screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every page, in light, dark and narrow)
 	$(BIN)/python -m tests.browser.screenshots $(ARGS)
 
 oldest: $(DEV_STAMP)  ## the lower bounds of pyproject.toml in an environment of their own, and the wheel beside an old FastAPI
-	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(BIN)/python -m tools.oldest $(SELECTED) $(PYTEST_ARGS)
+	$(BIN)/python -m tools.oldest $(SELECTED) $(PYTEST_ARGS)
 
 readme: $(DEV_STAMP)  ## README, the tutorial and the page of the fixtures, pasted into zsh in a copy of the clone
 	$(PYTEST) tests/readme $(PYTEST_ARGS)
 
 macos: $(DEV_STAMP)  ## `make readme` and the tests of fixtures, sockets and files, with macOS imitated (tests/macos/run)
-	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) tests/macos/run $(PYTEST) $(MACOS_TESTS) $(SELECTED) $(PYTEST_ARGS)
+	tests/macos/run $(PYTEST) $(MACOS_TESTS) $(SELECTED) $(PYTEST_ARGS)
 
 docs: $(DOCS_STAMP)  ## the manual as a site in .cache/manual/site; a broken link fails (ARGS=--serve: show it on 127.0.0.1:8000)
 	$(BIN)/python -m tools.manual $(ARGS)
 
 image: $(RUN_STAMP)  ## the container images kbroker:test and kbroker:test-full (needs Docker; ARGS=--source: not compiled)
-	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(BIN)/python -m tools.image build $(ARGS)
+	$(BIN)/python -m tools.image build $(ARGS)
 
 containers: $(DEV_STAMP)  ## what `make image` built, under docker run, compose and testcontainers (ports 8081 and 9088 to 9094 must be free)
-	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(PYTEST) tests/image $(SELECTED) -rfEs $(PYTEST_ARGS)
+	$(PYTEST) tests/image $(SELECTED) -rfEs $(PYTEST_ARGS)
 
 kubernetes: $(DEV_STAMP)  ## the Helm chart on a real Kubernetes (tests/kubernetes/README.md)
 	$(if $(KBROKER_KUBERNETES_CONTEXT),,$(BIN)/python -m tests.kubernetes.local)

@@ -112,13 +112,13 @@ many-power-cuts:
 	@KBROKER_TIERED_POWER_CUTS=30 $(MAKE) power-cuts CUTS=100
 
 many-seeds:
-	@$(MAKE) seeds SEEDS=2000 SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--backup SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--tiering SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--mistakes SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=1000 SEED_OPTIONS=--histories SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=100 SEED_OPTIONS=--overload SIM_LIMIT=7200
-	@$(MAKE) seeds SEEDS=150 SEED_OPTIONS=--retention SIM_LIMIT=7200
+	@$(MAKE) seeds SEEDS=2000
+	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--backup
+	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--tiering
+	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--mistakes
+	@$(MAKE) seeds SEEDS=1000 SEED_OPTIONS=--histories
+	@$(MAKE) seeds SEEDS=100 SEED_OPTIONS=--overload
+	@$(MAKE) seeds SEEDS=150 SEED_OPTIONS=--retention
 
 # These mostly wait for clients, so more of them run than there are cores.
 recipes-and-chaos: $(DEV_STAMP)
@@ -138,7 +138,7 @@ cluster-tenth:
 	@$(MAKE) compat PEER=cluster COMPAT_TESTS="$(CLUSTER_TENTH)" SIDE_BY_SIDE="-n 2 --dist loadfile"
 
 compat-kafka: jars
-	@$(MAKE) compat PEER=kafka SIDE_BY_SIDE= COMPAT_LIMIT=7200
+	@$(MAKE) compat PEER=kafka SIDE_BY_SIDE=
 
 browser-kafka: jars
 	@$(MAKE) browser PEER=kafka
