@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import gc
 import os
+import shlex
 import sys
 import time
 from collections import Counter
@@ -88,7 +89,8 @@ def report(
     failed = [each.seed for each in outcomes if each.failure]
     print(f"seeds: {len(outcomes):,}, failed: {len(failed)}, simulated hours: {hours:.2f}, events: {steps:,}")
     if failed:
-        print(f"to see a log, add --seed {failed[0]} to the command: python -m tests.sim")
+        command = shlex.join([sys.executable, "-m", "tests.sim", *sys.argv[1:], "--seed", str(failed[0])])
+        print(f"To repeat the first failure with its log, run: {command}")
     if missing:
         print(f"never happened: {', '.join(missing)}")
     return not failed and not missing
