@@ -14,7 +14,7 @@ from tests.released.wire import LIMIT_S
 
 TIERED = {"remote.storage.enable": "true", "retention.ms": "-1"}
 
-pytestmark = [pytest.mark.faults, pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
 
 def run(*words):
@@ -25,7 +25,10 @@ def run(*words):
     return done.stdout
 
 
-@pytest.mark.parametrize("version, left_out_before", [(VERSION_0_18, ["off"]), (VERSION_0_20, [])])
+@pytest.mark.parametrize(
+    "version, left_out_before",
+    [pytest.param(VERSION_0_18, ["off"], marks=pytest.mark.long), (VERSION_0_20, [])],
+)
 def test_every_mix_of_versions_seals_and_makes_whole_points(new_cluster, tmp_path, version, left_out_before):
     url, written = (tmp_path / "bucket").as_uri(), []
     cluster = new_cluster(

@@ -119,7 +119,6 @@ def test_a_leader_commits_without_a_lost_follower_and_reviews_its_return_in_step
     assert PARTITIONS <= len(reviewed) == len({id(facts) for facts in reviewed})  # each step has its own
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", long_except(range(3), 0))
 def test_random_faults_do_no_harm_while_roles_are_put_off(seed):
     assert run_seed(seed).failure is None
