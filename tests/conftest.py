@@ -22,8 +22,6 @@ from tests.support import clients
 pytest_plugins = [
     "tests.support.no_cloud",
     "tests.support.no_profiles",
-    "tests.support.first_collector",
-    "tests.support.slow_files",
     "tests.support.times",
 ]
 
@@ -67,6 +65,14 @@ def pytest_configure(config: pytest.Config) -> None:
     wanted = os.environ.get("KBROKER_TESTS_ON", "source")
     if (wanted == "compiled") != kbroker.is_compiled():
         raise pytest.UsageError(f"these tests are of the {wanted}, but {kbroker.__file__} is imported")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Let `--timeout 0` remove every time limit. pytest-timeout would keep the limits that markers set."""
+    if config.getoption("--timeout", None) == 0:
+        for item in items:
+            item.add_marker(pytest.mark.timeout(0), append=False)
 
 
 def keep_bytecode() -> None:

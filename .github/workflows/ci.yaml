@@ -1,4 +1,4 @@
-# The stages of .ci/run as jobs side by side, `make test` on the newest Python, and `make test slow` on macOS.
+# The make targets of .ci/run as parallel jobs, `make test` on the newest Python, and `make test slow` on macOS.
 name: ci
 
 on:
@@ -16,13 +16,13 @@ concurrency:
 jobs:
   # .ci/run is written for root on Debian 12.
   debian:
-    name: ${{ matrix.stages }}
+    name: ${{ matrix.targets }}
     strategy:
       fail-fast: false
       matrix:
-        stages: [serves docs test, clients, faults]
+        targets: [test style types docs, integration-python, integration-compiled, integration-sim]
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 90
     container:
       image: debian:12
       # The faults need network namespaces and loop devices. The init process reaps the orphans of killed brokers.
@@ -38,8 +38,7 @@ jobs:
         with:
           fetch-depth: 0 # the rolling upgrade starts from earlier commits
           persist-credentials: false
-      - name: Install micromamba, which supplies the S3 server
-        if: matrix.stages == 'faults'
+      - name: Install micromamba, which supplies the S3 server and other Pythons
         uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
         with:
           init-shell: none
@@ -52,13 +51,13 @@ jobs:
             .cache/compat
             .cache/compiling-0
             .cache/kafka/*libs
-          key: ${{ matrix.stages }}-${{ hashFiles('constraints.txt', 'tools/*-pom.xml', 'tests/**/go.sum') }}-${{ github.sha }}
-          restore-keys: ${{ matrix.stages }}-${{ hashFiles('constraints.txt', 'tools/*-pom.xml', 'tests/**/go.sum') }}-
-      - run: .ci/run packages environment toolchain ${{ matrix.stages }}
+          key: ${{ matrix.targets }}-${{ hashFiles('constraints.txt', 'tools/*-pom.xml', 'tests/**/go.sum') }}-${{ github.sha }}
+          restore-keys: ${{ matrix.targets }}-${{ hashFiles('constraints.txt', 'tools/*-pom.xml', 'tests/**/go.sum') }}-
+      - run: .ci/run ${{ matrix.targets }}
 
   newest-python:
     runs-on: ubuntu-24.04
-    timeout-minutes: 20
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
@@ -72,7 +71,7 @@ jobs:
   # and skips the tests that crash a node or change the whole cluster (tests/kubernetes/README.md).
   containers:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     env:
       KBROKER_KUBERNETES_CONTEXT: kind-kbroker
     steps:
@@ -85,18 +84,16 @@ jobs:
       - uses: helm/kind-action@ef37e7f390d99f746eb8b610417061a60e82a6cc # v1.14.0
         with:
           cluster_name: kbroker
-      - run: .ci/run packages environment toolchain
+      - run: .ci/run image
       - name: Free port 9090, which the package's own Prometheus has taken
         run: sudo systemctl stop prometheus
       - name: Give the image to the cluster
-        run: |
-          make image
-          kind load docker-image --name kbroker kbroker:test kbroker:test-full
-      - run: .ci/run containers
+        run: kind load docker-image --name kbroker kbroker:test kbroker:test-full
+      - run: .ci/run integration-containers
 
   macos:
     runs-on: macos-15
-    timeout-minutes: 30
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:

@@ -26,7 +26,7 @@ jobs:
       - uses: azure/setup-helm@1a275c3b69536ee54be43f2070a358922e12c8d4 # v4.3.1
         with:
           version: v3.19.0
-      - run: make test slow PYTHON=python
+      - run: make style types test slow PYTHON=python
       - run: make unit ON=compiled SHORT=yes PYTHON=python
       - run: make dist PYTHON=python ARGS="--tag $GITHUB_REF_NAME --repository $GITHUB_REPOSITORY"
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2

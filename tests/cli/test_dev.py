@@ -2,6 +2,7 @@
 
 import json
 import selectors
+import shlex
 import socket
 import sys
 from contextlib import ExitStack
@@ -93,7 +94,9 @@ def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatc
 
     assert console.startswith("console at ")
     assert registry.startswith(f"no schema registry: port {port} of 127.0.0.1 is taken")
-    assert lines(0)[1].endswith(f"in kbroker's clone, run {sys.executable} -m pip install '.[registry]'")
+    assert lines(0)[1].endswith(
+        f"in kbroker's clone, run {shlex.quote(sys.executable)} -m pip install '.[registry]'"
+    )
 
 
 @pytest.mark.slow

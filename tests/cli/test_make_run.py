@@ -1,7 +1,8 @@
-"""`make run`: what it says where the broker cannot start."""
+"""`make run`: its message if the broker cannot start, and its shutdown."""
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import socket
 import subprocess
@@ -14,17 +15,36 @@ from tests.cli.conftest import LIMIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 
+pytestmark = pytest.mark.skipif(
+    shutil.which("make") is None, reason="make is not installed (apt-get install make)"
+)
 
-@pytest.mark.skipif(shutil.which("make") is None, reason="make is not installed (apt-get install make)")
+
+def make_run(port, data_dir):
+    return [
+        *("make", "--no-print-directory", "--old-file=.venv/.installed-run", "run"),
+        f"KBROKER={shlex.quote(sys.executable)} -P -m kbroker",
+        f"ARGS=--port {port} --data-dir {shlex.quote(str(data_dir))}",
+    ]
+
+
+@pytest.mark.slow
+def test_sigterm_to_make_stops_the_broker_cleanly(tmp_path):
+    with subprocess.Popen(make_run(0, tmp_path), cwd=ROOT, stdout=subprocess.PIPE, text=True) as make:
+        try:
+            assert any(" serving on " in line for line in make.stdout)
+        finally:
+            make.terminate()
+            make.communicate(timeout=LIMIT_S)
+
+    assert (tmp_path / ".kafka_cleanshutdown").exists()
+
+
 def test_a_port_that_is_taken_is_told_with_what_make_needs(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         done = subprocess.run(
-            [
-                *("make", "--no-print-directory", "--old-file=.venv/.installed-run", "run"),
-                f"KBROKER={sys.executable} -P -m kbroker",
-                f"ARGS=--port {port} --data-dir {tmp_path / 'data'}",
-            ],
+            make_run(port, tmp_path / "data"),
             cwd=ROOT,
             capture_output=True,
             text=True,

@@ -6,7 +6,6 @@ failure does not become a hundred.
 
 from __future__ import annotations
 
-import inspect
 import itertools
 import os
 import re
@@ -40,7 +39,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
-@pytest.hookimpl(tryfirst=True)  # before `-m` looks at the markers
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """A test's limit counts its own body: what it stands on, above all building a helper program for the first time,
     downloads included, has limits of its own."""
@@ -50,18 +48,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.getoption("--python-clients", False):
         config.hook.pytest_deselected(items=[item for item in items if not _needs_only_python(item)])
         items[:] = filter(_needs_only_python, items)
-        return
-    for item in filter(_repeats_make_slow, items):
-        item.add_marker(pytest.mark.long)
-
-
-def _repeats_make_slow(item: pytest.Item) -> bool:
-    """Tell whether `--python-clients` runs all of this test. One that asks for `clients` meets fewer of them there."""
-    return (
-        HERE in item.path.parents
-        and _needs_only_python(item)
-        and "clients" not in inspect.signature(item.function).parameters
-    )
 
 
 def _needs_only_python(item: pytest.Item) -> bool:

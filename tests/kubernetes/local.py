@@ -4,7 +4,6 @@ The nodes (node.sh) hang on a bridge in one more network namespace, "outside". k
 reach nodes and load balancers, but no pod, cluster address or cluster name. The host's network has no part in it.
 
 python -m tests.kubernetes.local               installs what is missing, where this machine can run the cluster
-python -m tests.kubernetes.local --programs    does so without building kbroker's image
 python -m tests.kubernetes.local COMMAND       starts the cluster, runs COMMAND outside of it (try bash), and stops it
 """
 
@@ -325,12 +324,12 @@ def image_is_stale() -> bool:
 
 
 def main(command: list[str]) -> int:
-    only_install = command in ([], ["--programs"])
+    only_install = not command
     if cure := unfit_machine():
         print(f"no local cluster on this machine: {cure}", file=sys.stderr)
         return 0 if only_install else 1  # the tests that need none still run
     programs.install()
-    if command != ["--programs"] and image_is_stale():
+    if image_is_stale():
         image.build()
     if only_install:
         return 0

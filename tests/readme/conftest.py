@@ -26,7 +26,6 @@ class Reader:
         self.folder = shutil.copytree(
             ROOT, home / "clone", ignore=shutil.ignore_patterns(".*", "__pycache__", "dist")
         )
-        shutil.copytree(ROOT / ".ci", self.folder / ".ci")  # the Makefile includes a file of it
         self.session = []  # commands whose effect on the shell lasts
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(OF_THIS_RUN)}
         own = {"ARGS": "--port 0", "XDG_DATA_HOME": str(home / ".local/share"), "TMPDIR": str(home)}

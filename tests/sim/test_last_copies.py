@@ -10,6 +10,8 @@ from tests.sim.client import records_in
 from tests.sim.replicated import place
 from tests.sim.tiered import archive_of, numbered, offloaded, partition_of, store_of, tiered
 
+pytestmark = pytest.mark.quick
+
 KEPT = {"local.retention.bytes": "-1"}
 
 

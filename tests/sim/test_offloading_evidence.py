@@ -14,6 +14,8 @@ from tests.sim.backups import RARELY, ask, status, write
 from tests.sim.borrowing import SECOND, hold_copies, restart
 from tests.sim.tiered import archive_of, numbered, partition_of, tiered, tiers
 
+pytestmark = pytest.mark.quick
+
 LOCAL_SECONDS = 10
 LATER = {"local.retention.bytes": "-1", "local.retention.ms": str(LOCAL_SECONDS * 1000)}
 KEPT = {"local.retention.bytes": "-1"}

@@ -13,6 +13,8 @@ from tests.sim.cluster import SimCluster
 from tests.sim.tiered import archive_of, archived, numbered, offloaded, partition_of, store_of, tiered
 from tests.sim.world.bucket import URL
 
+pytestmark = pytest.mark.quick
+
 TYPO = "s3://simulated/bakcup"
 
 

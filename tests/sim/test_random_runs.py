@@ -68,7 +68,6 @@ def test_a_seed_gives_the_same_traffic_in_another_process_with_other_hashes():
         env=os.environ | {"PYTHONHASHSEED": "12345"},
         capture_output=True,
         text=True,
-        timeout=100,
         check=False,
     )
 

@@ -12,6 +12,8 @@ from tests.sim.tiered import archive_of, archived, numbered, offloaded, partitio
 from tests.sim.transactional import SimProducer
 from tests.sim.world.bucket import URL, SimBucket
 
+pytestmark = pytest.mark.quick
+
 KEPT = {"local.retention.bytes": "-1"}
 # Of the sealed offsets 0 to 17, the disk keeps those from 12 on.
 PARTLY_OFFLOADED = {"local.retention.bytes": "1300"}

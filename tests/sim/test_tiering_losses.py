@@ -11,6 +11,8 @@ from tests.sim.borrowing import SECOND, restart, restore
 from tests.sim.checks.points import point_in
 from tests.sim.tiered import archive_of, archived, metric, numbered, offloaded, partition_of, store_of, tiered
 
+pytestmark = pytest.mark.quick
+
 KEPT = {"local.retention.bytes": "-1"}
 SIZES = [1, pytest.param(3, marks=pytest.mark.slow)]
 

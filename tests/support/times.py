@@ -1,4 +1,4 @@
-"""A pytest plug-in that keeps the elapsed time and the CPU time of each test file, for `tools/stages.py`.
+"""A pytest plug-in that prints the test files that took the most CPU time: `pytest --cpu-times=N`.
 
 On a loaded machine, elapsed time does not show which file uses the CPU. Child processes count too. Outside Linux they
 count only when they have ended, so a broker that several files share counts for the last.
@@ -14,13 +14,17 @@ from pathlib import Path
 
 import pytest
 
-from tools.stages import TIMES_VARIABLE
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--cpu-times", type=int, metavar="N", help="show the N test files that took the most CPU"
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(CpuMeter())
-    if path := os.environ.pop(TIMES_VARIABLE, None):  # workers report to this process, and must not write too
-        config.pluginmanager.register(FileTimes(Path(path)))
+    if files_shown := config.getoption("--cpu-times"):
+        config.pluginmanager.register(CpuMeter())
+        config.pluginmanager.register(FileTimes(files_shown))
 
 
 class CpuMeter:
@@ -42,10 +46,10 @@ class CpuMeter:
 
 
 class FileTimes:
-    """Adds up set-up, call and tear-down of each file's tests, and appends the sums to `path` at the end."""
+    """Adds up set-up, call and tear-down of each file's tests, and prints the largest sums at the end."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
+    def __init__(self, files_shown: int) -> None:
+        self._files_shown = files_shown
         self._seconds: Counter[str] = Counter()
         self._cpu_seconds: Counter[str] = Counter()
 
@@ -54,10 +58,10 @@ class FileTimes:
         self._seconds[name] += report.duration
         self._cpu_seconds[name] += getattr(report, "cpu_seconds", 0)
 
-    def pytest_sessionfinish(self) -> None:
-        with self._path.open("a") as file:
-            for name, seconds in self._seconds.most_common():
-                file.write(f"{seconds:.2f}\t{self._cpu_seconds[name]:.2f}\t{name}\n")
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        terminalreporter.section(f"the tests took {self._cpu_seconds.total():.0f} s of CPU")
+        for name, cpu_seconds in self._cpu_seconds.most_common(self._files_shown):
+            terminalreporter.line(f"{cpu_seconds:6.1f} s of CPU in {self._seconds[name]:5.1f} s  {name}")
 
 
 def _cpu_seconds() -> float:
