@@ -1,5 +1,6 @@
 """The token, logins, foreign hosts and origins, --read-only, and the options that would expose a console."""
 
+import shlex
 import ssl
 
 import pytest
@@ -180,13 +181,13 @@ def test_logins_end_with_their_time_and_one_user_pushes_out_only_their_own(monke
         ("--behind-proxy --url kafka.example.com", "not of the form"),
         ("--behind-proxy --url https://example.com/kafka", "has a path"),
         ("--listen 0.0.0.0:80", "--port"),
-        (f"--https-cert {__file__}", "a certificate chain in PEM"),
-        (f"--https-key {__file__}", "needs --https-cert"),
+        (f"--https-cert {shlex.quote(__file__)}", "a certificate chain in PEM"),
+        (f"--https-key {shlex.quote(__file__)}", "needs --https-cert"),
         (f"{' '.join(PROXIED)} --sasl-user anne", "each person logs in"),
     ],
 )
 def test_options_that_would_expose_the_console_are_refused_with_their_fix(options, fix):
-    arguments = ["console", "--port", "0", *options.split()]
+    arguments = ["console", "--port", "0", *shlex.split(options)]
 
     result = CliRunner().invoke(main, arguments, env={"KBROKER_PASSWORD": PASSWORD})
 
