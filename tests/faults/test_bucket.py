@@ -14,6 +14,7 @@ from kbroker.bucket import layout
 from kbroker.errors import StartError
 from tests.faults.buckets import bucket_of, kbroker, wait_for_point
 from tests.faults.clusters import WAIT_SECONDS, eventually, metadata, partition_of, values
+from tests.faults.commands import run_command
 from tests.faults.stock_copier import GROUP, INPUT, OUTPUT, PARTITIONS, Copier, Source
 from tests.support.bucket_contract import check_contract
 from tests.support.inside import Broker
@@ -102,7 +103,7 @@ def test_a_copier_goes_on_exactly_once_after_its_cluster_was_lost_under_load(new
 
     eventually(
         lambda: (
-            "Ongoing" not in (listed := kbroker("transaction", "list", "-b", cluster.bootstrap_servers))
+            "Ongoing" not in (listed := run_command("transaction", "list", "-b", cluster.bootstrap_servers))
             and "Prepare" not in listed
         ),
         "open transactions end",
@@ -140,8 +141,8 @@ def test_users_and_acls_come_back_on_one_broker_and_old_producers_are_fenced(new
     at = ("-b", lost.bootstrap_servers)
     lost.create_topic("t", 2, {"min.insync.replicas": 2, "cleanup.policy": "compact"})
     (tmp_path / "password").write_text("anne-secret-1")
-    kbroker("user", "create", "anne", "--password-file", tmp_path / "password", *at)
-    kbroker("acl", "allow", "anne", "produce", "--topic", "t", *at)
+    run_command("user", "create", "anne", "--password-file", tmp_path / "password", *at)
+    run_command("acl", "allow", "anne", "produce", "--topic", "t", *at)
     producer = Producer(
         {"bootstrap.servers": lost.bootstrap_servers, "transactional.id": "old", "log_level": 0}
     )
@@ -150,10 +151,12 @@ def test_users_and_acls_come_back_on_one_broker_and_old_producers_are_fenced(new
     producer.produce("t", b"first half", key=b"a", partition=0)
     producer.flush(WAIT_SECONDS)
     lost.produce("t", b"behind it", key=b"b", partition=0)
-    kbroker("backup", "now", *at)  # the last point may have all of this already, and then no other follows
+    run_command(
+        "backup", "now", *at
+    )  # the last point may have all of this already, and then no other follows
     producer.produce("t", b"second half", key=b"a", partition=0)
     producer.flush(WAIT_SECONDS)
-    shown = [kbroker(*each, *at) for each in (("user", "list"), ("acl", "list"))]
+    shown = [run_command(*each, *at) for each in (("user", "list"), ("acl", "list"))]
     lost.kill()
 
     port = lost[0].port()
@@ -164,7 +167,7 @@ def test_users_and_acls_come_back_on_one_broker_and_old_producers_are_fenced(new
     }
     with Broker(port=port, **options) as broker:
         at = ("-b", broker.bootstrap_servers)
-        assert shown == [kbroker(*each, *at) for each in (("user", "list"), ("acl", "list"))]
+        assert shown == [run_command(*each, *at) for each in (("user", "list"), ("acl", "list"))]
         with pytest.raises(KafkaException, match="FENCED"):
             producer.commit_transaction(WAIT_SECONDS)
         broker.produce("t", b"new", key=b"c", partition=0)

@@ -7,22 +7,13 @@ import pytest
 
 from kbroker.testing import Broker
 from tests.faults.clusters import eventually, partition_of, send, values
+from tests.faults.commands import run_command
 from tests.faults.releases import VERSION_0_18, VERSION_0_20, VersionedCluster
 from tests.released.against import source_of
-from tests.released.served import COMMAND
-from tests.released.wire import LIMIT_S
 
 TIERED = {"remote.storage.enable": "true", "retention.ms": "-1"}
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
-
-
-def run(*words):
-    done = subprocess.run(
-        [*COMMAND, *words], capture_output=True, text=True, timeout=2 * LIMIT_S, check=False
-    )
-    assert 0 == done.returncode, done.stderr
-    return done.stdout
 
 
 @pytest.mark.parametrize(
@@ -46,8 +37,8 @@ def test_every_mix_of_versions_seals_and_makes_whole_points(new_cluster, tmp_pat
     at = "-b", cluster.start().bootstrap_servers
     cluster.create_topic("tiered", 3, config=TIERED | {"local.retention.ms": "1"})
     cluster.create_topic("off", 3, config=TIERED)
-    run("config", "set", "topic", "off", "remote.log.copy.disable=true", *at)
-    run(
+    run_command("config", "set", "topic", "off", "remote.log.copy.disable=true", *at)
+    run_command(
         "config",
         "set",
         "topic",
@@ -58,7 +49,7 @@ def test_every_mix_of_versions_seals_and_makes_whole_points(new_cluster, tmp_pat
     )
 
     def local_starts():
-        partitions = json.loads(run("topic", "describe", "tiered", "-o", "json", *at))["partitions"]
+        partitions = json.loads(run_command("topic", "describe", "tiered", "-o", "json", *at))["partitions"]
         return [each["local_start"] for each in partitions]
 
     def write_and_back_up():
@@ -74,8 +65,8 @@ def test_every_mix_of_versions_seals_and_makes_whole_points(new_cluster, tmp_pat
         for topic in "tiered", "off":
             send(cluster, topic, written[-1], range(3))
         eventually(lambda: local_starts() == [len(written)] * 3, "offloaded records")
-        run("backup", "now", *at)
-        return json.loads(run("backup", "verify", url, "-o", "json"))["left_out_topics"]
+        run_command("backup", "now", *at)
+        return json.loads(run_command("backup", "verify", url, "-o", "json"))["left_out_topics"]
 
     left_out = [write_and_back_up()]
     cluster.home = None

@@ -1,11 +1,11 @@
 """Brokers come and go under `acks=all` load and transactions, and the cluster keeps its own quorum."""
 
 import subprocess
-import sys
 
 import pytest
 
-from tests.faults.clusters import WAIT_SECONDS, eventually, metadata, quorum
+from tests.faults.clusters import eventually, metadata, quorum
+from tests.faults.commands import run_command
 from tests.faults.releases import LAST_RELEASE, VersionedCluster, roll
 from tests.faults.stock_transactions import StockTransactions
 from tests.released.against import source_of
@@ -28,9 +28,7 @@ def voters(cluster):
 
 
 def run(cluster, *words):
-    command = [sys.executable, "-m", "kbroker", *map(str, words), "-b", servers(cluster)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=2 * WAIT_SECONDS)
-    assert 0 == done.returncode, done.stderr
+    run_command(*words, "-b", servers(cluster))
 
 
 def join(cluster, **options):
