@@ -169,6 +169,7 @@ def rates_of(connections, *, producers_rate=0, seconds=30):
     return [(each.got - first) / seconds for each, first in zip(connections, before, strict=True)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bulk_count", [1, 2, 8, 100])
 @pytest.mark.parametrize("bulk_size", [16_000, 1_000_000])
 @pytest.mark.parametrize("part_of_share", [0.05, 0.8])
