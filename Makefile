@@ -188,7 +188,7 @@ screenshot: $(BROWSER_STAMP)  ## regenerate docs/console.png (ARGS="--all DIR" s
 	$(BIN)/python -m tests.browser.screenshots $(ARGS)
 
 oldest: $(DEV_STAMP)  ## test the oldest supported version of each dependency
-	$(BIN)/python -m tools.oldest $(SELECTED) $(PYTEST_ARGS)
+	$(BIN)/python -m tools.oldest $(SELECTED) $(SPREAD) $(PYTEST_ARGS)
 
 readme: $(DEV_STAMP)  ## run the commands of README, the tutorial and the fixtures page in a copy of the clone
 	$(PYTEST) tests/readme $(PYTEST_ARGS)
@@ -207,7 +207,7 @@ containers: $(DEV_STAMP)  ## test those images with docker run, Compose and Test
 
 kubernetes: $(DEV_STAMP)  ## test the Helm chart on a real Kubernetes cluster (see tests/kubernetes/README.md)
 	$(if $(KBROKER_KUBERNETES_CONTEXT),,$(BIN)/python -m tests.kubernetes.local)
-	$(PYTEST) tests/kubernetes $(SELECTED) -rfEs $(PYTEST_ARGS)
+	$(PYTEST) tests/kubernetes $(SELECTED) -rfEs -n 2 --dist loadgroup $(PYTEST_ARGS)
 
 gke:  ## deploy to Google Kubernetes Engine, after showing the commands and their cost (ARGS=--help; helm/gke/README.md)
 	@test -n "$(PYTHON)" || { echo 'this needs Python 3.11 or newer; install one and say: make PYTHON=/path/to/python3' >&2; exit 1; }

@@ -22,6 +22,7 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if HERE in item.path.parents and "cluster" in item.fixturenames:
             item.add_marker(pytest.mark.needs_kubernetes)
+            item.add_marker(pytest.mark.xdist_group("cluster"))  # there is one cluster, so one worker uses it
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -41,7 +41,8 @@ class CpuMeter:
         report = yield
         if report.when == "teardown":
             used = _cpu_seconds()
-            report.cpu_seconds, self._reported = used - self._reported, used
+            # The sum falls when a descendant exits and nobody below this process waits for it.
+            report.cpu_seconds, self._reported = max(used - self._reported, 0), used
         return report
 
 
