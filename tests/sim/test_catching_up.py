@@ -1,11 +1,13 @@
 """Under an uneven or a moderate load, a slowdown begins only if it is needed, and a lag that stays is reported."""
 
+from statistics import median
 from unittest.mock import patch
 
 import pytest
 
 from kbroker.replication.follower import fetcher
 from kbroker.replication.frames import pack_progress
+from kbroker.replication.leader.slowdown import Slowdown
 from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.cluster import SimCluster
 from tests.sim.replicated import set_for_brokers
@@ -61,18 +63,38 @@ def test_a_small_producer_that_begins_during_a_slowdown_keeps_up(sim, leader):
     assert ([], []) == (sim[1].lines(SLOWED), flood.logged("producers are no longer slowed"))
 
 
-def test_a_follower_that_catches_up_stays_in_the_in_sync_set_of_a_leader_that_slows_nobody(sim):
+def test_a_follower_that_catches_up_does_not_delay_another_topic_whose_other_follower_stays_in_sync(sim):
+    def in_sync():
+        return set(sim.newest.state.topics["small"].partitions[0].isr)
+
     flood = flood_of(sim, MUCH_IN_FLIGHT, leaders=[0])
     sim[1].limit_disk(1.3 * RATE)
     small = Trickle(sim, leaders=[sim[1]])
     fall_behind(sim, sim[2], 12, restarts=True)
-    sim.until(lambda: flood.logged(SLOWED) and 2 in sim.newest.state.topics["small"].partitions[0].isr, 40)
-    removals = sim[1].lines("slow follower")
+    sim.until(lambda: flood.logged(SLOWED) and in_sync() == {0, 1, 2}, 40)
+    small.forget_waits()
 
-    sim.run(10)
+    for _ in range(200):
+        sim.run(0.1)
+        assert {0, 1} <= in_sync()
 
+    assert median(small.waits()) < 0.5
     assert small.finish() < 5
-    assert (removals, []) == (sim[1].lines("slow follower"), sim[1].lines(SLOWED))
+    assert (False, []) == (flood.is_in_sync(), sim[1].lines(SLOWED))
+
+
+def test_a_request_for_a_slowdown_makes_a_leader_wait_longer_for_its_other_follower(sim):
+    Trickle(sim, leaders=[sim[1]])
+    sim.run(1)
+
+    with patch.object(Slowdown, "saturated_followers", {2}):
+        fall_behind(sim, sim[0], 1)
+        sim.run(1)
+        assert [] == sim[1].lines("slow follower")
+
+        fall_behind(sim, sim[2], 1)
+        [removal] = sim[1].lines("slow follower")
+        assert "follower=2" in removal
 
 
 def test_a_follower_on_a_slow_disk_writes_no_reserve_for_tails_until_it_has_caught_up(sim):

@@ -177,16 +177,21 @@ class Reviews:
         context = self._context
         slow_reviews = _reviews_in(context.settings.kbroker_replica_slow_ms)
         # A saturated disk reports about every half second. Where one replica's is saturated, the others' may be.
-        is_saturated = (
-            context.replicas.directory.admission.is_saturated or self._slowdown.has_saturated_follower
-        )
+        # A follower's request earns that follower no extra time, or every commit would wait behind its backlog.
+        is_saturated = context.replicas.directory.admission.is_saturated
+        asking = self._slowdown.saturated_followers
+        busy = [
+            broker
+            for broker, reviews in quiet.items()
+            if is_saturated or reviews <= slow_reviews or (asking and broker not in asking)
+        ]
         return Review(
             context.clock.monotonic(),
             context.state.unfenced,
             {each.broker: each.broker_epoch for each in self._registered_sessions()},
             self._barred,
             slow_reviews=slow_reviews,
-            busy=[broker for broker, reviews in quiet.items() if is_saturated or reviews <= slow_reviews],
+            busy=busy,
             lag_reviews=_reviews_in(context.settings.replica_lag_time_max_ms),
         )
 

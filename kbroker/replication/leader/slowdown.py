@@ -70,9 +70,9 @@ class Slowdown:
         return [] if self._baseline is None else sorted(self._requests)
 
     @property
-    def has_saturated_follower(self) -> bool:
-        """Whether a follower asks because its disk is saturated. An older version asks with any disk."""
-        return any(each.disk_rate > 0 for each in self._requests.values())
+    def saturated_followers(self) -> set[int]:
+        """The followers that ask because their disks are saturated. An older version asks with any disk."""
+        return {follower for follower, each in self._requests.items() if each.disk_rate > 0}
 
     def ask(self, follower: int, disk_rate: int, *, is_stuck: bool) -> None:
         """Take a follower's request, which it repeats every second."""

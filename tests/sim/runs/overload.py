@@ -173,7 +173,8 @@ class Trickle:
         self._client = sim.new_client(topic)
         self._client.timeout_seconds = self._client.retry_seconds = 600
         self._waiting: list[float] = []  # when each request was sent
-        self._longest = self._counts_from = 0.0
+        self._waits: list[float] = []  # of the requests that have a response
+        self._counts_from = 0.0
         self._is_over = False
         _create(sim, topic, 1, leaders)
         sim.wait(self._client.produce(topic, 0, b"first"))
@@ -181,12 +182,16 @@ class Trickle:
 
     def forget_waits(self) -> None:
         """Count only the time from now on."""
-        self._longest, self._counts_from = 0.0, self._sim.now
+        self._waits, self._counts_from = [], self._sim.now
 
     def finish(self) -> float:
         """Send no more. Return the longest wait for a response."""
         self._is_over = True
-        return max([self._longest, *(self._sim.now - max(each, self._counts_from) for each in self._waiting)])
+        return max(self.waits(), default=0.0)
+
+    def waits(self) -> list[float]:
+        """Return the time that each request has waited, including those that are still waiting."""
+        return [*self._waits, *(self._sim.now - max(each, self._counts_from) for each in self._waiting)]
 
     async def _run(self) -> None:
         async with asyncio.TaskGroup() as requests:
@@ -198,7 +203,7 @@ class Trickle:
         self._waiting.append(began := self._sim.now)
         await self._client.produce(self._topic, 0, bytes(next(self._sizes)))
         self._waiting.remove(began)
-        self._longest = max(self._longest, self._sim.now - max(began, self._counts_from))
+        self._waits.append(self._sim.now - max(began, self._counts_from))
 
 
 def _create(
