@@ -7,11 +7,21 @@ random generator, threads, data files or sockets directly.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from mmap import mmap
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 T = TypeVar("T")
 
 Buffer = bytes | bytearray | memoryview
+
+
+class PooledBuffer(mmap):
+    """Memory from the network's `BufferPool`, which does not reuse a buffer while a view of it exists.
+
+    Storage may therefore keep such a view instead of a copy. Other memory maps make no such promise.
+    """
+
+    __slots__ = ()
 
 
 class Timer(Protocol):

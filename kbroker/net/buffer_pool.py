@@ -6,20 +6,19 @@ each MiB on the way there and back. Therefore buffers stay while they are in use
 
 from __future__ import annotations
 
-import mmap as system
+import mmap
 from contextlib import suppress
 from functools import partial
-from mmap import mmap
 from sys import getrefcount
 
-from kbroker.seams import Threads
+from kbroker.seams import PooledBuffer, Threads
 
 # Sizes of the buffers that are kept, and how much they may take together. A larger one goes back at once.
 BUFFER_SIZE_MIN = 256 << 10
 BUFFER_SIZE_MAX = 16 << 20
 KEPT_BYTES_MAX = 64 << 20
 # With transparent huge pages one received byte would take 2 MiB of memory: buffers ask for small pages.
-SMALL_PAGES: int | None = getattr(system, "MADV_NOHUGEPAGE", None)
+SMALL_PAGES: int | None = getattr(mmap, "MADV_NOHUGEPAGE", None)
 
 
 class BufferPool:
@@ -29,11 +28,11 @@ class BufferPool:
 
     def __init__(self, threads: Threads | None = None) -> None:
         self._threads = threads  # None: memory goes back in the caller's thread
-        self._free: dict[int, list[mmap]] = {}  # by size, the one that was used last at the end
+        self._free: dict[int, list[PooledBuffer]] = {}  # by size, the one that was used last at the end
         self._needless: dict[int, int] = {}  # by size: how many were free all the time since the last `trim`
         self.kept_bytes = 0  # of the free ones
 
-    def allocate(self, size: int) -> mmap:
+    def allocate(self, size: int) -> PooledBuffer:
         """Return a buffer of at least `size` bytes."""
         if size <= BUFFER_SIZE_MAX:
             size = max(BUFFER_SIZE_MIN, 1 << (size - 1).bit_length())
@@ -45,13 +44,13 @@ class BufferPool:
                     buffer = free.pop(index)
                     self._needless[size] = min(self._needless[size], len(free))
                     return buffer
-        buffer = mmap(-1, size)
+        buffer = PooledBuffer(-1, size)
         if SMALL_PAGES is not None:
             with suppress(OSError):  # a kernel built without huge pages refuses the advice
                 buffer.madvise(SMALL_PAGES)
         return buffer
 
-    def release(self, buffer: mmap) -> None:
+    def release(self, buffer: PooledBuffer) -> None:
         """Take back a buffer from `allocate`. It is not reused while a view of it exists: a thread may be writing it.
 
         The caller keeps no reference to the buffer, because that counts as a view.
@@ -66,7 +65,7 @@ class BufferPool:
 
     def trim(self) -> bool:
         """Give back the buffers that were free all the time since the last call. Return whether others are kept."""
-        needless: list[mmap] = []
+        needless: list[PooledBuffer] = []
         for size, free in self._free.items():
             count = self._needless[size]
             needless += free[:count]
@@ -77,14 +76,14 @@ class BufferPool:
             self._give_back(needless)
         return self.kept_bytes > 0
 
-    def _give_back(self, buffers: list[mmap]) -> None:
+    def _give_back(self, buffers: list[PooledBuffer]) -> None:
         if self._threads is None:
             _close(buffers)
         else:
             self._threads.run(partial(_close, buffers), _ignore)
 
 
-def _close(buffers: list[mmap]) -> None:
+def _close(buffers: list[PooledBuffer]) -> None:
     """Return memory to the system. A buffer with a view in use goes when the view does."""
     for buffer in buffers:
         with suppress(BufferError):
@@ -95,7 +94,7 @@ def _ignore(result: None, error: BaseException | None) -> None:
     """Do nothing: nobody waits for the memory."""
 
 
-def _references(buffers: list[mmap], index: int) -> int:
+def _references(buffers: list[PooledBuffer], index: int) -> int:
     """Return the reference count of a buffer in a list. It is higher while a view of the buffer exists.
 
     Only `close` and `resize` of an mmap ask for its views. The one destroys it, and macOS lacks the other.
@@ -104,4 +103,4 @@ def _references(buffers: list[mmap], index: int) -> int:
 
 
 # The count of a buffer that only its list holds. Measured, because it depends on the interpreter and on compilation.
-_REFERENCES_UNUSED = _references([mmap(-1, 1)], 0)
+_REFERENCES_UNUSED = _references([PooledBuffer(-1, 1)], 0)

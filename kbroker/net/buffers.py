@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from mmap import mmap
 from typing import Final, Protocol
 
 from kbroker.net.buffer_pool import BufferPool
-from kbroker.seams import Threads
+from kbroker.seams import PooledBuffer, Threads
 
 # Size of the shared buffer, and so of one read. Whole frames in it are handled in place, and what they append to one log is
 # written by one call: a producer of 64 KiB batches has five in flight.
@@ -125,7 +124,7 @@ class Buffers:
 
     def __init__(self, budget: Budget, threads: Threads | None = None) -> None:
         self.budget = budget
-        self.shared = bytearray(READ_SIZE)  # no mmap: the log writer keeps views of those without a copy
+        self.shared = bytearray(READ_SIZE)
         self.view = memoryview(self.shared)
         self._send: memoryview | None = None
         self._pool = BufferPool(threads)
@@ -137,13 +136,13 @@ class Buffers:
             self._send = memoryview(bytearray(SEND_SIZE))
         return self._send
 
-    def allocate(self, size: int) -> bytearray | mmap:
+    def allocate(self, size: int) -> bytearray | PooledBuffer:
         """Return a buffer of at least `size` bytes."""
         return bytearray(size) if size < LAZY_SIZE_MIN else self._pool.allocate(size)
 
-    def release(self, buffer: bytearray | mmap) -> None:
+    def release(self, buffer: bytearray | PooledBuffer) -> None:
         """Take back a buffer from `allocate`."""
-        if isinstance(buffer, mmap):
+        if isinstance(buffer, PooledBuffer):
             self._pool.release(buffer)
 
     def trim(self) -> bool:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from mmap import mmap
 
 from kbroker.net.buffers import SHARED_SIZE, Budget, Buffers
 from kbroker.net.streams import SHARE_BYTES
+from kbroker.seams import PooledBuffer
 
 # A frame takes nothing from the memory budget for its first SHARED_SIZE bytes, so that small requests never wait for
 # large ones. Beyond them it takes as much as this at a time.
@@ -44,7 +44,7 @@ class SplitFrame:
         self, buffers: Buffers, size: int, first: memoryview, resume_reading: Callable[[], None]
     ) -> None:
         self._buffers = buffers
-        self._buffer: bytearray | mmap | None = (buffer := buffers.allocate(size))
+        self._buffer: bytearray | PooledBuffer | None = (buffer := buffers.allocate(size))
         self.view = memoryview(buffer)[:size]
         self.view[: len(first)] = first
         self.size = size

@@ -34,9 +34,9 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from functools import partial
-from mmap import mmap
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
+from kbroker.seams import PooledBuffer
 from kbroker.storage.flushing.unsynced import FlushedLog, Unsynced
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN, SMALL_WRITE_BYTES_MAX, Write
 from kbroker.turn import Borrower, Writer
@@ -405,7 +405,7 @@ def _copy_unless_pooled(batch: bytes | memoryview) -> bytes | memoryview:
     """Return a batch that stays valid. The `BufferPool` does not reuse its memory maps while a view of them exists."""
     if isinstance(batch, memoryview):
         buffer = batch.obj
-        if isinstance(buffer, mmap) and len(buffer) <= HELD_TIMES_MAX * len(batch):
+        if isinstance(buffer, PooledBuffer) and len(buffer) <= HELD_TIMES_MAX * len(batch):
             return batch
     return bytes(batch)
 

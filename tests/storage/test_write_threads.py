@@ -8,6 +8,7 @@ import mmap
 import pytest
 
 from kbroker.protocol.records import RecordBatch
+from kbroker.seams import PooledBuffer
 from kbroker.storage.flushing import write_threads
 from kbroker.storage.log_writer import QUICK_WRITES_MIN, THREAD_BATCH_BYTES_MIN
 from tests.support.memory_disk import MemoryDisk
@@ -61,8 +62,20 @@ def test_a_batch_is_written_as_it_was_when_its_buffer_is_used_again(broker, log)
     assert expected == region_bytes(log.read(3, up_to=log.flushed, max_bytes=1 << 20))
 
 
+def test_a_waiting_batch_is_copied_from_a_memory_map_that_is_not_pooled(broker, log):
+    one = batch(b"m" * 20_000)
+    frame = mmap.mmap(-1, one.size)
+    frame[:] = one.view
+    log.append(RecordBatch(memoryview(frame)), 0)
+    expected = frame[:]
+    frame[:] = bytes(one.size)
+    broker.settle()
+
+    assert expected == region_bytes(log.read(3, up_to=log.flushed, max_bytes=1 << 20))
+
+
 def test_a_small_batch_that_waits_does_not_keep_a_large_frame_in_memory(log):
-    one, frame = batch(b"m" * 20_000), mmap.mmap(-1, 4 << 20)
+    one, frame = batch(b"m" * 20_000), PooledBuffer(-1, 4 << 20)
     frame[: one.size] = one.view
     log.append(RecordBatch(memoryview(frame)[: one.size]), 0)
 

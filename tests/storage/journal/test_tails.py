@@ -6,7 +6,6 @@ Each rule has a scenario, and a planted defect that the scenario must find.
 from __future__ import annotations
 
 import errno
-import mmap
 from contextlib import suppress
 from uuid import UUID
 
@@ -15,6 +14,7 @@ import pytest
 from kbroker import is_compiled
 from kbroker.errors import KafkaError, StartError
 from kbroker.protocol.records import RecordBatch
+from kbroker.seams import PooledBuffer
 from kbroker.storage.active_segment import ActiveSegment
 from kbroker.storage.checks.log_check import LogCheck
 from kbroker.storage.checks.verification import verify
@@ -169,7 +169,7 @@ def test_a_tail_gets_no_view_of_a_pooled_buffer_that_has_waited_for_a_thread(log
         logs.append(0)
         log.writer.write_through()
         logs.broker.turn.run()
-    raw, pooled = batch(bytes(LARGE)).view, mmap.mmap(-1, 256 << 10)
+    raw, pooled = batch(bytes(LARGE)).view, PooledBuffer(-1, 256 << 10)
     pooled[: len(raw)] = raw
     log.append(RecordBatch(memoryview(pooled)[: len(raw)]), 0)
 
