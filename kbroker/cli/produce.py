@@ -6,8 +6,8 @@ import os
 import re
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import closing
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +22,7 @@ from kbroker.client.partitioners import CRC32, MURMUR2, PARTITIONERS, Followed
 
 if TYPE_CHECKING:
     from kbroker.cli.records.sources import Encoder, Source
+    from kbroker.client.connection import Address
     from kbroker.client.producer import Producer
 
 ACKS = {"0": 0, "1": 1, "all": -1, "-1": -1}
@@ -225,6 +226,7 @@ async def produce(
             partitioner=partitioner or MURMUR2,
             on_other_hash=partial(warn_of_other_hash, topic),
             on_retry=_announce_retry if sys.stderr.isatty() else None,
+            on_possible_loss=_warn_of_possible_loss,
         ) as producer,
     ):
         source: Source
@@ -251,7 +253,10 @@ async def produce(
         else:
             source = ValueSource(producer, encode_headers(headers), partition)
         names = (files or ("stdin",)) if form == "whole" else ()
-        with Progress("sending", total_bytes=None if files else bytes_of_stdin()) as progress:
+        with (
+            _reporting_interruption(producer, names),
+            Progress("sending", total_bytes=None if files else bytes_of_stdin()) as progress,
+        ):
             read = await send_all(
                 producer,
                 source,
@@ -380,6 +385,7 @@ async def send_all(
         async for lines, size_bytes in producer.until_failed(chunks):
             await source.send(lines, first)
             first += len(lines)
+            producer.begin_chunk(first)
             read += size_bytes
             on_read(read)
         await producer.flush()
@@ -390,7 +396,7 @@ async def send_all(
 
 
 def failure(producer: Producer, error: BaseException, names: Sequence[str]) -> str:
-    """Describe the error that ended producing (of several, the earliest line's) and how many records were sent.
+    """Describe the error that ended producing (of several, the earliest line's) and where to resume.
 
     Where files are sent whole, the nth of their `names` stands for line n.
     """
@@ -398,29 +404,70 @@ def failure(producer: Producer, error: BaseException, names: Sequence[str]) -> s
     from kbroker.client.producer import TOO_LARGE
     from kbroker.errors import KafkaError
 
-    def place(line: int) -> str:
-        return names[line - 1] if names else f"line {line}"
-
     error = min([error, *producer.failures()], key=lambda each: getattr(each, "line", 0))
     line, words = getattr(error, "line", None), say(error)
     if line is not None and isinstance(error, KafkaError):
-        words = f"{place(line)} {'is too large' if error.code in TOO_LARGE else 'is refused'}: {words}"
+        words = (
+            f"{_place(line, names)} {'is too large' if error.code in TOO_LARGE else 'is refused'}: {words}"
+        )
     elif line is not None:
-        words = words.replace(f"line {line}", place(line), 1)
-    sent = producer.sent
-    records = f"{sent} record{'s' * (sent != 1)}"
-    if line is not None and producer.last_line > line:
-        others = f"of other {'files' if names else 'lines'}, to {place(producer.last_line)}"
-        return f"{words}; {records} {others}, {_were(sent)} sent"
-    return f"{words}; {records} before it {_were(sent)} sent"
+        words = words.replace(f"line {line}", _place(line, names), 1)
+    return f"{words}{'' if words.endswith(('.', '?')) else '.'} {_resume_advice(producer, names)}"
+
+
+@contextmanager
+def _reporting_interruption(producer: Producer, names: Sequence[str]) -> Iterator[None]:
+    """Say where to resume after Ctrl-C or SIGTERM, without waiting for the batches in flight."""
+    import asyncio
+
+    try:
+        yield
+    except (asyncio.CancelledError, KeyboardInterrupt):
+        message = printable(f"Interrupted. {_resume_advice(producer, names)}")
+        # Ctrl-C also ends a reader of stderr, such as tee. A failed buffered write would change the exit status.
+        with suppress(OSError):
+            os.write(sys.stderr.fileno(), os.fsencode(f"{message}\n"))
+        raise
+
+
+def _resume_advice(producer: Producer, names: Sequence[str]) -> str:
+    """Say how many records were sent, where to resume without a loss, and whether that can cause duplicates."""
+    first, last = producer.first_unacknowledged_line(), producer.last_possibly_stored_line()
+    records = "1 record was" if producer.sent == 1 else f"{producer.sent} records were"
+    unit = "file" if names else "line"
+    if first is None:
+        return (
+            f"{records} sent. With acks=0 nothing is acknowledged, so no safe {unit} to resume at is known."
+        )
+    if names and first > len(names):
+        return f"{records} acknowledged, and nothing is left to send."
+    if len(names) == 1:
+        return "The record was not acknowledged, but may be stored." if last else "The record was not stored."
+    if last < first:
+        stored = f"Neither that {unit} nor any later {unit} is stored."
+    elif last == first:
+        stored = f"That {unit} may already be stored, but no later {unit} is."
+    else:
+        stored = f"Some {unit}s from there to {_place(last, names)} may already be stored, so resuming can duplicate them."
+    return (
+        f"{records} acknowledged. Resume at {_place(first, names)}, the first unacknowledged {unit}. {stored}"
+    )
+
+
+def _place(line: int, names: Sequence[str]) -> str:
+    return names[line - 1] if names else f"line {line}"
 
 
 def _announce_retry(reason: str) -> None:
     click.echo(printable(f"retrying: {reason}"), err=True)
 
 
-def _were(count: int) -> str:
-    return "was" if count == 1 else "were"
+def _warn_of_possible_loss(address: Address) -> None:
+    warning = (
+        f"warning: records may be lost, because the connection to {address} was closed after a batch was sent. "
+        "With --acks 0, a broker closes the connection when it rejects a batch. Use --acks all to see the error."
+    )
+    click.echo(printable(warning), err=True)
 
 
 def random_turn() -> int:

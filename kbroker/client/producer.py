@@ -11,7 +11,13 @@ reported and no round trip saved, so batches are small and nothing is joined.
 Input is taken only while the queues hold less than the *read-ahead*, which grows with quick acknowledgements and shrinks
 with slow ones. Otherwise the batches of many partitions would wait behind each other on a slow link until they time out.
 No input is taken behind a record that is larger than a batch, or that was refused in a joined batch: other partitions
-would store later lines until its refusal is final.
+would store later lines until its refusal is final. For the same reason, no input is taken while a batch is being retried.
+
+Partitions advance independently, so the number of acknowledged records does not say where to resume after a failure.
+`first_unacknowledged_line` does, and `last_possibly_stored_line` bounds the lines that resuming could duplicate.
+
+With acks=0, a broker reports an error only by closing the connection. `flush` therefore ends with one request on each
+connection that carried a batch. A response shows that the broker has read those batches and kept the connection open.
 
 Invariants
 ----------
@@ -25,15 +31,17 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
-from itertools import islice
+from itertools import chain, islice
 from typing import TypeVar
 
 from kbroker.client.bodies import Body, halves, join_first
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import BadLine, Cause, TooOld, code_of
+from kbroker.client.connection import Address, Connection
+from kbroker.client.errors import BadLine, Cause, ClientError, TooOld, code_of
 from kbroker.client.partitioners import MURMUR2, Followed, partition_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
+from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.protocol.messages.produce import (
     PartitionProduceData,
     PartitionProduceResponse,
@@ -66,6 +74,8 @@ SEQUENCE_END = 1 << 31
 _COMING = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})  # a topic that was just created
 TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
 _BAD_RECORD = frozenset({ErrorCode.INVALID_RECORD, ErrorCode.INVALID_TIMESTAMP})
+# After any other error, the broker may have appended the batch.
+_NOT_STORED = TOO_LARGE | _BAD_RECORD | {ErrorCode.TOPIC_AUTHORIZATION_FAILED}
 
 
 class RecordRefused(KafkaError):
@@ -90,17 +100,18 @@ class Producer:
         partitioner: str = MURMUR2,
         on_other_hash: Callable[[Followed], None] | None = None,
         on_retry: Callable[[str], None] | None = None,
+        on_possible_loss: Callable[[Address], None] | None = None,
     ) -> None:
         """`turn` says after which partition those begin that get records without keys.
 
         `on_other_hash` is called before the first hashed key is sent, if the topic's newest keys follow the other hash.
         `on_retry` gets the first reason that a broker gives for refusing a batch for now.
+        `on_possible_loss` gets the address of the first connection that is lost after a batch with acks=0.
         """
         self.topic = topic
         self.partitioner = partitioner
         self.partitions = 0
         self.sent = 0  # records that are in
-        self.last_line = 0  # the last line of which one is in
         # what the records of one batch may have; less where the topic takes less
         self.batch_bytes = BATCH_BYTES if acks else ACKS_0_BATCH_BYTES
         self._cluster = cluster
@@ -111,11 +122,16 @@ class Producer:
         self._queued_bytes = 0  # the sum of `_memory_of` over all queues
         self._read_ahead_bytes = READ_AHEAD_BYTES_MIN
         self._expects_refusal = False  # of a queued record: no input is taken until the queues are empty
+        self._retrying: set[int] = set()  # partitions whose batch in flight has failed at least once
+        self._chunk_first_line = 1
+        self._chunk_queued_lines: list[Sequence[int]] = []  # of each body since `begin_chunk`
+        self._unconfirmed: set[Connection] = set()  # have carried a batch with acks=0 since the last flush
         self._dequeued = asyncio.Event()
         self._next = turn
         self._by_key: dict[bytes, int] = {}
         self._on_other_hash = on_other_hash  # None once the check has run
         self._on_retry = on_retry  # None once it was called
+        self._on_possible_loss = on_possible_loss  # None once it was called
 
     async def __aenter__(self) -> Producer:
         topic = await self._cluster.retry(lambda: self._cluster.topic(self.topic, create=True), also=_COMING)
@@ -164,6 +180,7 @@ class Producer:
         if queue.task.done():
             await queue.task  # raises
         queue.bodies.append(body)
+        self._chunk_queued_lines.append(body.lines)
         self._queued_bytes += _memory_of(body)
         self._expects_refusal |= body.records == 1 and len(body.encoded) > self.batch_bytes
         queue.filled.set()
@@ -193,6 +210,7 @@ class Producer:
         failures = self.failures()
         if failures:
             raise failures[0]
+        await self._confirm_connections()
 
     async def settle(self) -> None:
         """Wait until nothing more is under way."""
@@ -201,6 +219,24 @@ class Producer:
     def sent_to(self, partition: int) -> int:
         """Return the number of records that a partition has acknowledged. They are the first that it was handed."""
         return self._queues[partition].sent if partition in self._queues else 0
+
+    def begin_chunk(self, first_line: int) -> None:
+        """Note that each earlier input line has been passed to `send`, or has no record."""
+        self._chunk_first_line, self._chunk_queued_lines = first_line, []
+
+    def first_unacknowledged_line(self) -> int | None:
+        """Return the first input line that is queued, has failed, or was never queued. None with acks=0."""
+        if not self._acks:
+            return None
+        line, queued = self._chunk_first_line, set(chain.from_iterable(self._chunk_queued_lines))
+        while line in queued:
+            line += 1
+        pending = (queue.first_unacknowledged_line for queue in self._queues.values())
+        return min([line, *(each for each in pending if each is not None)])
+
+    def last_possibly_stored_line(self) -> int:
+        """Return the last input line that was sent and not clearly rejected, or 0 if there is none."""
+        return max((queue.last_possibly_stored_line for queue in self._queues.values()), default=0)
 
     def failures(self) -> list[BaseException]:
         """Return the errors that stopped sending to partitions, in the order of the input lines that caused them."""
@@ -223,7 +259,10 @@ class Producer:
             lambda: self._queued_bytes <= (0 if self._expects_refusal else self._read_ahead_bytes)
         )
         self._expects_refusal = False
-        return await anext(chunks, None)
+        chunk = await anext(chunks, None)
+        # Checked after the read, because a retry can begin while the input is idle.
+        await self._until(lambda: not self._retrying)
+        return chunk
 
     async def _until(self, holds: Callable[[], bool]) -> None:
         while not holds():
@@ -241,6 +280,7 @@ class Producer:
             self._failed.set()
             raise
         finally:
+            queue.first_dropped_line = queue.first_unacknowledged_line
             self._dequeue(queue, len(queue.bodies))
 
     async def _deliver_next(self, queue: _PartitionQueue) -> None:
@@ -276,36 +316,74 @@ class Producer:
         """Send one batch until it is acknowledged."""
         with_identity = self._producer[0] != NO_PRODUCER_ID
         batch = body.sealed(self._codec, self._producer, queue.sequence if with_identity else NO_SEQUENCE)
+
+        async def attempt() -> None:
+            try:
+                await self._send_one(queue, batch, body)
+            except (KafkaError, ClientError):
+                self._retrying.add(queue.partition)
+                raise
+
         now = asyncio.get_running_loop().time
         began = now()
-        await self._cluster.retry(lambda: self._send_one(queue.partition, batch, body), also=_COMING)
+        try:
+            await self._cluster.retry(attempt, also=_COMING)
+        finally:
+            self._retrying.discard(queue.partition)
         self._read_ahead_bytes = _next_read_ahead(
             self._read_ahead_bytes, batch_bytes=len(body.encoded), seconds=now() - began
         )
         queue.sequence = (queue.sequence + body.records) % SEQUENCE_END
         queue.sent += body.records
         self.sent += body.records
-        self.last_line = max(self.last_line, body.lines[-1])
 
-    async def _send_one(self, partition: int, batch: bytes, body: Body) -> None:
-        data = PartitionProduceData(index=partition, records=batch)
+    async def _send_one(self, queue: _PartitionQueue, batch: bytes, body: Body) -> None:
+        data = PartitionProduceData(index=queue.partition, records=batch)
         request = ProduceRequest(
             acks=self._acks,
             timeout_ms=TIMEOUT_MS,
             topic_data=[TopicProduceData(name=self.topic, partition_data=[data])],
         )
-        leader = await self._cluster.leader(self.topic, partition)
+        leader = await self._cluster.leader(self.topic, queue.partition)
+        before_attempt = queue.last_possibly_stored_line
+        queue.last_possibly_stored_line = max(before_attempt, body.lines[-1])
         if self._acks == 0:
+            self._report_lost_connections()
+            self._unconfirmed.add(leader)
             await leader.tell(request, newest=TOPIC_NAMES)
             return
         answer = await leader.ask(request, newest=TOPIC_NAMES)
         part = answer.responses[0].partition_responses[0]
         code = code_of(part.error_code)
+        if code in _NOT_STORED:
+            queue.last_possibly_stored_line = before_attempt
         if code not in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
             if code.retriable and part.error_message and self._on_retry is not None:
                 self._on_retry(part.error_message)
                 self._on_retry = None
             raise _refusal(code, part, body.lines)
+
+    async def _confirm_connections(self) -> None:
+        """Wait until the brokers have read all batches with acks=0, or have closed their connections."""
+
+        async def confirm(connection: Connection) -> None:
+            try:
+                await connection.ask(MetadataRequest(topics=[]), oldest=4)
+            except ClientError:
+                self._report_possible_loss(connection)
+
+        connections, self._unconfirmed = self._unconfirmed, set()
+        await asyncio.gather(*map(confirm, connections))
+
+    def _report_lost_connections(self) -> None:
+        for connection in [each for each in self._unconfirmed if not each.open]:
+            self._unconfirmed.remove(connection)
+            self._report_possible_loss(connection)
+
+    def _report_possible_loss(self, connection: Connection) -> None:
+        if self._on_possible_loss is not None:
+            self._on_possible_loss(connection.address)
+            self._on_possible_loss = None
 
     async def _identity(self) -> tuple[int, int]:
         request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=TIMEOUT_MS)
@@ -357,4 +435,10 @@ class _PartitionQueue:
         self.filled = asyncio.Event()
         self.sequence = 0
         self.sent = 0
+        self.first_dropped_line: int | None = None  # of the bodies that were left when the task ended
+        self.last_possibly_stored_line = 0
         self.task: asyncio.Task[None]
+
+    @property
+    def first_unacknowledged_line(self) -> int | None:
+        return self.bodies[0].lines[0] if self.bodies else self.first_dropped_line

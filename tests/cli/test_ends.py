@@ -50,7 +50,8 @@ def test_ctrl_c_ends_a_producer_that_waits_for_a_line(process, topic, broker):
     producer.send_signal(signal.SIGINT)
 
     assert 130 == producer.wait(LIMIT_S)
-    assert b"" == producer.stderr.read()
+    [message] = producer.stderr.read().splitlines()
+    assert message.startswith(b"Interrupted. ")
 
 
 def test_a_reader_that_goes_away_ends_it_without_a_word(process, cli, topic):

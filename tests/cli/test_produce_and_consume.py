@@ -114,7 +114,8 @@ def test_what_is_no_text_is_not_sent(cli, broker, topic, data, said):
 
     assert (
         f"Error: {said} (--input whole sends it as one record, --input raw cuts any bytes into lines)"
-        "; 0 records before it were sent\n" == failed.err
+        ". 0 records were acknowledged. Resume at line 1, the first unacknowledged line. "
+        "Neither that line nor any later line is stored.\n" == failed.err
     )
     assert [] == broker.records(topic)
 
@@ -150,7 +151,10 @@ def test_a_line_that_is_too_large_is_named_with_the_count_of_records_sent(cli, b
     failed = cli("produce", small, *options, stdin=b'{"value":"x"}\n' + big + b'{"value":"x"}\n', code=1)
 
     assert failed.err.startswith("Error: line 2 is too large: ")
-    assert failed.err.endswith("(MESSAGE_TOO_LARGE); 1 record before it was sent\n")
+    assert failed.err.endswith(
+        "(MESSAGE_TOO_LARGE). 1 record was acknowledged. Resume at line 2, the first unacknowledged line. "
+        "Neither that line nor any later line is stored.\n"
+    )
     assert 1 == len(broker.records(small))
 
 
@@ -180,7 +184,10 @@ def test_a_record_that_its_topic_refuses_is_named(cli, broker):
     failed = cli("produce", compacted, "-i", "json", stdin=b'{"key": "k"}\n{"value": "x"}\n', code=1)
 
     assert failed.err.startswith("Error: line 2 is refused: ")
-    assert failed.err.endswith(" (INVALID_RECORD); 0 records before it were sent\n")
+    assert failed.err.endswith(
+        " (INVALID_RECORD). 0 records were acknowledged. Resume at line 1, the first unacknowledged line. "
+        "Neither that line nor any later line is stored.\n"
+    )
 
 
 def test_an_empty_line_among_keys_and_values_is_no_record(cli, broker, topic):
@@ -218,7 +225,7 @@ def test_an_invalid_topic_name_is_refused(cli, verb):
 @pytest.mark.parametrize(
     ("args", "stdin", "said"),
     [
-        (["-K", ":"], b"a:b\nno key\n", "line 2 has no ':' after its key; 0 records before it were sent"),
+        (["-K", ":"], b"a:b\nno key\n", "line 2 has no ':' after its key. 0 records were acknowledged"),
         (
             ["-p", "3"],
             b"x\n",

@@ -112,7 +112,9 @@ def test_a_file_that_is_too_large_is_named(cli, topic, folder, monkeypatch):
     (folder / "large.bin").write_bytes(bytes(2 << 20))
 
     said = cli("produce", topic, "-p", 0, "order.json", "large.bin", code=1).err
-    assert re.search("large.bin is too large: .*max.message.bytes.*; 1 record before it was sent", said)
+    assert re.search("large.bin is too large: .*max.message.bytes.* 1 record was acknowledged", said)
+    assert "Resume at large.bin, the first unacknowledged file." in said
+    assert cli("produce", topic, "large.bin", code=1).err.endswith("The record was not stored.\n")
 
     monkeypatch.setattr(lines, "LINE_BYTES_MAX", 1 << 20)
     assert "large.bin cannot be sent: it is larger than any" in cli("produce", topic, "large.bin", code=2).err

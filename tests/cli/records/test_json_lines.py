@@ -169,5 +169,6 @@ def test_what_came_before_a_bad_line_is_told(cli, broker, topic):
 
     failed = cli("produce", topic, "-i", "json", stdin=chunk + b"bad\n", code=1)
 
-    assert f"; {len(broker.records(topic))} records before it were sent\n" in failed.err
-    assert 0 < len(broker.records(topic)) < 50_000
+    stored = len(broker.records(topic))
+    assert f". {stored} records were acknowledged. Resume at line {stored + 1}," in failed.err
+    assert 0 < stored < 50_000
