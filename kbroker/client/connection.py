@@ -48,6 +48,11 @@ STREAM_BYTES = 1 << 20
 ANSWER_BYTES_MAX = 128 << 20
 # The share of a SASL session after which the next request renews it first (KIP-368).
 RENEW_AFTER = 0.8
+# A listener that only clients use stays closed until the broker serves.
+MAY_AWAIT_VOTERS = (
+    "A running broker may keep this port closed while it waits for a majority of its voters. "
+    "If its log says so, start the missing voters"
+)
 
 
 class Address(NamedTuple):
@@ -415,7 +420,9 @@ def _why_not(address: Address, error: Exception) -> str:
     if isinstance(error, ssl.SSLError):
         return f"no TLS with {address}: {(error.reason or str(error)).replace('_', ' ').lower()}"
     if isinstance(error, ConnectionRefusedError):
-        return f"nobody listens at {address}; is the broker running, and is this its address?"
+        return (
+            f"nobody listens at {address}; is the broker running, and is this its address? {MAY_AWAIT_VOTERS}"
+        )
     if isinstance(error, socket.gaierror):
         return f"the host {address.host!r} has no address ({error.strerror}); is this its name?"
     if isinstance(error, TimeoutError):

@@ -94,22 +94,23 @@ def test_json_is_one_document(cli):
 
 # -- what is wrong with the address
 
+CLOSED_PORT_CURE = (
+    "start the broker and wait until it serves, or give the port of its listener. A running broker may keep "
+    "this port closed while it waits for a majority of its voters. If its log says so, start the missing voters"
+)
+
 
 def test_an_address_without_a_listener_fails_the_check(cli, nobody):
     done = cli("doctor", "-b", nobody, code=1)
 
-    cure = "start the broker and wait until it serves, or give the port of its listener"
-    assert ["bootstrap: connection", f"nobody listens at {nobody}", cure] == failure(done)
+    assert ["bootstrap: connection", f"nobody listens at {nobody}", CLOSED_PORT_CURE] == failure(done)
 
 
 @pytest.mark.parametrize(
     ("port", "cure"),
     [
-        (
-            9092,
-            "start the broker and wait until it serves, or give the port of its listener (9092 where none is given)",
-        ),
-        (9093, "start the broker and wait until it serves, or give the port of its listener"),
+        (9092, CLOSED_PORT_CURE.replace("its listener", "its listener (9092 where none is given)")),
+        (9093, CLOSED_PORT_CURE),
     ],
 )
 def test_the_cure_for_a_refused_connection_depends_on_the_port(port, cure, monkeypatch):

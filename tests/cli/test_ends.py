@@ -120,11 +120,14 @@ def test_a_record_that_is_refused_is_told_before_the_next_line_comes(process, br
     assert producer.stderr.read().startswith(b"Error: line 1 is too large: ")
 
 
-def test_an_address_without_a_listener_is_an_error(cli, nobody):
-    failed = cli("topic", "list", "-b", nobody, code=1)
+@pytest.mark.parametrize("command", ["topic list", "cluster status"])
+def test_an_address_without_a_listener_is_an_error(cli, nobody, command):
+    failed = cli(*command.split(), "-b", nobody, code=1)
 
     assert (
-        f"Error: nobody listens at {nobody}; is the broker running, and is this its address?\n" == failed.err
+        f"Error: nobody listens at {nobody}; is the broker running, and is this its address? A running broker may keep "
+        "this port closed while it waits for a majority of its voters. If its log says so, start the missing voters\n"
+        == failed.err
     )
 
 

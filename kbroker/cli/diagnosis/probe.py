@@ -15,7 +15,7 @@ from kbroker.bootstrap import DEFAULT_PORT
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 from kbroker.cli.fixes import ADD_NAME, FIXES
 from kbroker.client import alerts
-from kbroker.client.connection import CLIENT_ID, Address, words
+from kbroker.client.connection import CLIENT_ID, MAY_AWAIT_VOTERS, Address, words
 from kbroker.client.errors import Cause
 from kbroker.client.options import VERIFICATION
 from kbroker.client.trust import why_not_accepted
@@ -142,11 +142,14 @@ def _why_no_connection(address: Address, source: AddressSource, error: OSError) 
     if isinstance(error, ConnectionRefusedError):
         if source.advertised:
             elsewhere = source.cure("an address and port where clients reach it")
-            return f"nobody listens at {address}", f"start {source.name} if it is down, or {elsewhere}"
+            return (
+                f"nobody listens at {address}",
+                f"start {source.name} if it is down, or {elsewhere}. {MAY_AWAIT_VOTERS}",
+            )
         assumed = f" ({DEFAULT_PORT} where none is given)" if address.port == DEFAULT_PORT else ""
         return (
             f"nobody listens at {address}",
-            f"start the broker and wait until it serves, or give the port of its listener{assumed}",
+            f"start the broker and wait until it serves, or give the port of its listener{assumed}. {MAY_AWAIT_VOTERS}",
         )
     if isinstance(error, TimeoutError):
         return (
