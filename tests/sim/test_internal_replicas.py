@@ -3,6 +3,8 @@
 import pytest
 
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages.cluster import UnregisterBrokerRequest
 from kbroker.protocol.messages.own import AlterMovesRequest
 from tests.sim.cluster import SimCluster
 from tests.sim.replicated import create
@@ -55,3 +57,24 @@ def test_the_cluster_shrinks_to_two_brokers_and_grows_again(sim):
     sim.wait(sim.client.ask_controller(AlterMovesRequest(remove=[2], cancel=True)))
 
     sim.until(lambda: holders(sim) == {(0, 1, 2)})
+
+
+@pytest.mark.parametrize("advice", ["second reassignment", "start the broker again"])
+def test_removing_an_unregistered_broker_with_replicas_explains_how_to_finish_shrinking(sim, advice):
+    sim.stop(sim[2])
+    sim.until(lambda: 2 not in sim[0].state.unfenced)
+    sim.wait(sim.client.ask_controller(UnregisterBrokerRequest(broker_id=2)))
+
+    with pytest.raises(KafkaError, match=f"replicas of {GROUPS_TOPIC},{TRANSACTIONS_TOPIC}.*{advice}"):
+        sim.wait(sim.client.ask_controller(AlterMovesRequest(remove=[2])))
+
+    if advice == "second reassignment":
+        for topic in GROUPS_TOPIC, TRANSACTIONS_TOPIC:
+            for partition in range(3):
+                sim.wait(sim.client.reassign(topic, partition, [0, 1]))
+    else:
+        sim.start()
+        sim.wait(sim.client.ask_controller(AlterMovesRequest(remove=[2])))
+    sim.until(lambda: holders(sim) == {(0, 1)})
+    sim.run(5)
+    assert ({(0, 1)}, {1}) == (holders(sim), committed(sim))

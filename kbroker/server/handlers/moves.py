@@ -123,7 +123,7 @@ def handle_alter_moves(
     try:
         mover = yield from _mover(services, () if request.cancel else request.remove)
         if request.cancel:
-            _check_registered(services, request.remove)
+            yield from _check_registered(services, request.remove)
         elif request.remove:
             yield from _plan(services, mover, balance=False, remove=request.remove)
         for command in _commands(services, request) if mover is not None else ():
@@ -177,7 +177,7 @@ def _mover(services: Services, ignored: Collection[int]) -> Steps[Mover | None]:
 def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Sequence[int]) -> Steps[Plan]:
     """Plan with these further aims. KafkaError if one of the removals could not end."""
     state, now = services.cluster.state, services.clock.monotonic()
-    _check_registered(services, remove)
+    yield from _check_registered(services, remove)
     if mover is None or services.seat is None:
         if remove:
             raise KafkaError(
@@ -196,16 +196,30 @@ def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Seq
     return planned
 
 
-def _check_registered(services: Services, brokers: Sequence[int]) -> None:
+def _check_registered(services: Services, brokers: Sequence[int]) -> Work[None]:
     if len(brokers) > BROKERS_MAX:
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"A request may name {BROKERS_MAX} brokers.")
     known = services.cluster.state.brokers
     for broker in brokers:
         if broker not in known:
-            choices = ", ".join(map(str, known))
-            raise KafkaError(
-                ErrorCode.BROKER_ID_NOT_REGISTERED, f"There is no broker {broker}: the cluster has {choices}."
-            )
+            message = f"There is no broker {broker}: the cluster has {', '.join(map(str, known))}."
+            if topics := (yield from _topics_with_replicas_on(services, broker)):
+                message = (
+                    f"Broker {broker} is unregistered, but still has replicas of {some(topics)}. "
+                    "Reassign them with kafka-reassign-partitions. When you shrink to two brokers, the internal topics "
+                    "need this second reassignment after `unregister`. Alternatively, start the broker again and run "
+                    f"`kbroker cluster remove {broker}`."
+                )
+            raise KafkaError(ErrorCode.BROKER_ID_NOT_REGISTERED, message)
+
+
+def _topics_with_replicas_on(services: Services, broker: int) -> Work[list[str]]:
+    names = []
+    for topic in list(services.cluster.state.topics.values()):
+        if any(broker in each.replicas for each in topic.partitions):
+            names.append(topic.name)
+        yield len(topic.partitions)
+    return sorted(names)
 
 
 def _check_can_leave(planned: Plan, brokers: set[int]) -> None:
