@@ -3,6 +3,11 @@
 Pipes do not tell them apart: a person pipes a plan into a pager, and a script may run on a terminal. Job control does. An
 interactive shell puts each command line into a process group of its own, and gives that group the terminal. A script or
 a program leaves its children in its own group, or does not give them the terminal.
+
+Two kinds of unattended jobs use job control too: CI agents that run their steps in a shell on a terminal, and the init
+process of a container. They are recognized by the variable CI and by the parent's name. The parent's process id would
+not do, because a person's shell in a container is often process 1. Neither exception applies if stdin is redirected, so
+that a typed `echo n | kbroker topic delete` never deletes.
 """
 
 from __future__ import annotations
@@ -10,11 +15,28 @@ from __future__ import annotations
 import os
 import sys
 
+_INIT_NAMES = (b"tini", b"docker-init")
+
 
 def is_typed_at_prompt() -> bool:
-    """Tell whether this process is in its terminal's foreground, and its parent in another group of that terminal."""
+    """Tell whether a person has typed this command at a shell's prompt."""
     if sys.stdin is not sys.__stdin__:  # a program, such as pytest, runs the command in its own process
         return False
+    return _is_foreground_job() and not (os.isatty(0) and _is_unattended())
+
+
+def _is_unattended() -> bool:
+    if os.environ.get("CI", "").lower() in ("true", "1", "yes"):
+        return True
+    try:
+        with open(f"/proc/{os.getppid()}/comm", "rb") as name:
+            return name.read().strip() in _INIT_NAMES
+    except OSError:  # not Linux, or the parent has exited
+        return False
+
+
+def _is_foreground_job() -> bool:
+    """Tell whether this process is in its terminal's foreground, and its parent in another group of that terminal."""
     try:
         terminal = os.open("/dev/tty", os.O_RDONLY | os.O_NOCTTY)
     except OSError:  # there is no controlling terminal

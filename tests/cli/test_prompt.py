@@ -1,8 +1,9 @@
-"""`kbroker apply` with a pipe on a terminal: typed at a shell's prompt, and in a script."""
+"""Commands with a pipe on a terminal: typed at a shell's prompt, in a script, and in unattended jobs."""
 
 import fcntl
 import os
 import shlex
+import shutil
 import subprocess
 import sys
 import termios
@@ -13,24 +14,23 @@ pytestmark = pytest.mark.slow
 
 LIMIT_S = 60
 PROMPT, SCRIPT = ("bash", "--norc", "-i"), ("bash",)
+KBROKER = shlex.join([sys.executable, "-P", "-m", "kbroker"])
 
 
 @pytest.fixture
-def piped(environment, tmp_path):
-    """Let a shell on a terminal apply a file with a pipe. Return the output, which ends with the exit status."""
+def in_shell(environment, tmp_path):
+    """Run a command line in a shell on a terminal. Return the text that it writes to the file `shown`."""
 
-    def run(shell, text, *options):
-        (tmp_path / "kafka.yaml").write_text(text)
-        command = shlex.join([sys.executable, "-P", "-m", "kbroker", "apply", "kafka.yaml", *options])
+    def run(shell, line, ci=""):
         ours, its = os.openpty()
         with open(ours, "rb"), open(its, "rb"):
             subprocess.run(
-                [*shell, "-c", f"{command} 2>&1 | cat > shown; echo $PIPESTATUS >> shown"],
+                [*shell, "-c", line],
                 stdin=its,
                 stdout=its,
                 stderr=its,
                 cwd=tmp_path,
-                env=environment | {"HISTFILE": os.devnull},
+                env=environment | {"HISTFILE": os.devnull, "CI": ci},
                 start_new_session=True,
                 preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),
                 timeout=LIMIT_S,
@@ -38,6 +38,43 @@ def piped(environment, tmp_path):
         return (tmp_path / "shown").read_text()
 
     return run
+
+
+@pytest.fixture
+def piped(in_shell, tmp_path):
+    """Let a shell on a terminal apply a file with a pipe. Return the output, which ends with the exit status."""
+
+    def run(shell, text, *options):
+        (tmp_path / "kafka.yaml").write_text(text)
+        command = f"{KBROKER} apply kafka.yaml {shlex.join(options)}"
+        return in_shell(shell, f"{command} 2>&1 | cat > shown; echo $PIPESTATUS >> shown")
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("parent", "ci", "pipe", "is_deleted"),
+    [
+        ("bash", "true", "", True),
+        ("tini", "", "", True),
+        ("docker-init", "", "", True),
+        ("bash", "false", "", False),
+        ("bash", "", "echo n |", False),
+        ("bash", "true", "echo n |", False),
+    ],
+)
+def test_an_unattended_job_proceeds_but_a_piped_answer_is_refused(
+    in_shell, broker, topic, tmp_path, parent, ci, pipe, is_deleted
+):
+    if parent != "bash" and sys.platform != "linux":
+        pytest.skip("the init process of a container exists only on Linux")
+    (tmp_path / parent).symlink_to(shutil.which("bash"))
+    line = f"{pipe} {KBROKER} topic delete {topic} > shown 2>&1; echo $? >> shown"
+
+    shown = in_shell((tmp_path / parent, *PROMPT[1:]), line, ci)
+
+    assert (("0", False) if is_deleted else ("1", True)) == (shown.split()[-1], "give --yes" in shown)
+    assert is_deleted == (topic not in broker.topics())
 
 
 @pytest.mark.parametrize("then", [(SCRIPT,), (PROMPT, "--yes")], ids=["script", "yes"])
