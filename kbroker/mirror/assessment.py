@@ -47,7 +47,7 @@ class Assessment(NamedTuple):
         return [
             f"the deletion of {some_names(self.history.reopened)} has rewound these groups: {some_names(readers)}. If "
             f"they wrote to a topic that stays ({some_names(written)}), they write those results twice: repeat the "
-            "move of that topic too, before you start them"
+            "move of that topic too, before you start them, unless it is in production at the target"
         ]
 
 
@@ -102,7 +102,5 @@ async def assess(
     refused = {each.topic for each in topics if each.reason}
     outside = OutsideReader(source, target, mirror.topics.selection, earlier, refused)
     judgements = await mirror.groups.compare(scope, outside, is_final=is_final)
-    is_counted = earlier.records.keys() <= counts.keys()
-    total = sum(counts[name] for name in earlier.records) if is_counted else None
-    report = Report(topics, offsets.reports_of(judgements), earlier.reopened, total, earlier.obstacles())
+    report = Report(topics, offsets.reports_of(judgements), earlier.reopened, counts, earlier.obstacles())
     return Assessment(report, scope, judgements, earlier)

@@ -91,8 +91,8 @@ def misses_deleted(found: Finding) -> str:
     return (
         f"{found.partition} begins at offset {extent.copy_start} at the target, so it misses "
         f"{counted(count, 'offset')} that it has yet to read at the source. Accept that with "
-        f"{option_for(KEEP_GROUP, group)}, or delete the target's topic to copy it anew, "
-        f"{loss_of_deletion(scope.own_records.get(place[0]))}"
+        f"{option_for(KEEP_GROUP, group)}. Or, unless {place[0]} is in production at the target, delete it there "
+        f"to copy it again, {loss_of_deletion(scope.own_records.get(place[0]))}"
     )
 
 

@@ -174,7 +174,8 @@ async def copy_and_open(mirror: Mirror) -> Promotion:
     names = sorted(closed - {each.name for each in copies})
     counts = await mirror.comparison.own_records([survey.copies[at] for at in names])
     earlier = [
-        f"the topic {name} is an earlier copy: delete it to copy it anew, {loss_of_deletion(counts.get(name))}"
+        f"the topic {name} is an earlier copy: delete it to copy it anew, "
+        f"{loss_of_deletion(counts.get(name))}. If it is in production at the target, pass --exclude instead"
         for name in names
     ]
     target = mirror.topics.target

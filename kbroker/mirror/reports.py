@@ -116,7 +116,7 @@ class Report(NamedTuple):
     topics: list[TopicReport]
     groups: list[GroupReport]
     reopened: Sequence[str] = ()  # the topics that are promoted for a second time
-    own_records: int | None = None  # of all promoted topics together
+    own_records: Mapping[str, int] = {}  # by topic, where they could be counted
     history_errors: Sequence[str] = ()  # see `History.obstacles`
 
     def problems(self) -> list[str]:
@@ -165,23 +165,14 @@ class Report(NamedTuple):
         return [*lines, *self._advice(), *self.history_errors]
 
     def _advice(self) -> list[str]:
-        """Return the advice for the summaries and the undecided groups. No record tells which topics form a move."""
+        """Return the advice for the summaries and the undecided groups."""
         lines = []
-        has_changed_topics = any(each.summary for each in self.topics)
-        if has_undecided := any(each.state == UNDECIDED for each in self.groups):
+        if any(each.state == UNDECIDED for each in self.groups):
             lines.append(
                 f"This is a second promotion of {some_names(self.reopened)}, so the results that groups wrote there "
                 "are deleted."
             )
-        if has_changed_topics or has_undecided:
-            lines.append(
-                "The simple way is to start over: stop the clients in both clusters, and delete all topics of the move "
-                f"at the target, also the unchanged ones, {loss_of_deletion(self.own_records)}."
-            )
-        if has_changed_topics:
-            lines.append(
-                "Or keep a changed topic with --exclude, which leaves its new records at the source."
-            )
+        lines += self._advice_for_changed_topics()
         if groups := [each.group for each in self.groups if each.summary or each.state == UNDECIDED]:
             rewind, keep = (
                 option_for(each, groups[0]) if len(groups) == 1 else each
@@ -192,6 +183,34 @@ class Report(NamedTuple):
                 f"so that it writes them again; else with {keep}."
             )
         return lines
+
+    def _advice_for_changed_topics(self) -> list[str]:
+        """Offer to start over, but only if a promoted topic has changed at the source.
+
+        No record tells which topics form a stage, or which are in production. So the advice names only topics that the
+        command selects, keeps the unchanged ones apart, and states when a deletion is right.
+        """
+        changed = [each.topic for each in self.topics if each.summary]
+        if not changed:
+            return []
+        start_over = (
+            "If you have gone back to the source, the simple way is to start over: stop the clients of this attempt in "
+            f"both clusters, and delete {', '.join(changed)} at the target, {self._loss_of(changed)}."
+        )
+        promoted = TopicState.PROMOTED.value
+        if unchanged := [each.topic for each in self.topics if each.state == promoted and not each.summary]:
+            start_over += (
+                f" Of the unchanged topics ({', '.join(unchanged)}), delete only those that belong to the same attempt, "
+                f"{self._loss_of(unchanged)}."
+            )
+        return [
+            f"{start_over} Never delete a topic that is in production at the target, such as one of an earlier stage.",
+            "Or keep a changed topic with --exclude, which leaves its new records at the source.",
+        ]
+
+    def _loss_of(self, topics: Sequence[str]) -> str:
+        is_counted = all(name in self.own_records for name in topics)
+        return loss_of_deletion(sum(self.own_records[name] for name in topics) if is_counted else None)
 
 
 def loss_of_deletion(count: int | None) -> str:
@@ -289,8 +308,9 @@ def _after_promotion(name: str, facts: TopicFacts, extents: Sequence[Extent]) ->
 
     def changed(lag: int | None, change: str, count: int | None) -> TopicReport:
         reason = (
-            f"{change}: stop its producers there, and delete it at the target, {loss_of_deletion(count)}. Save and "
-            "delete the move's other topics too. Or leave it out with --exclude"
+            f"{change}: stop its producers there. If {name} is in production at the target, leave it out with --exclude. "
+            f"Otherwise delete {name} at the target, {loss_of_deletion(count)}. Before you do, run "
+            "`kbroker mirror promote --dry-run` for advice on the topics that moved with it"
         )
         own = f"; only the target has up to {counted(count, 'record')}" if count else ""
         return TopicReport(name, state, lag, reason, summary=change + own)

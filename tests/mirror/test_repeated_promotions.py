@@ -65,7 +65,7 @@ def test_a_refusal_for_one_group_rewinds_no_other_and_stays_short(old, new, mirr
 
     refusal = mirror("promote", "--rewind-group", "g", code=1).stderr
 
-    assert (8, 9) == (offset_of(new), refusal.count("\n  "))
+    assert (8, 8) == (offset_of(new), refusal.count("\n  "))
     assert "and 3 more groups" in refusal
     assert "--exclude-group" not in refusal
     mirror("promote", "--rewind-group", "g", "--keep-group", "other-*", "--exclude-group", "other-1")
@@ -159,10 +159,26 @@ def test_each_advice_to_delete_counts_the_records_that_only_the_target_has(old, 
     new.produce("t", *"xyz")
     old.produce("results", "late")
 
-    for verb, count in ("promote", 7 + 3), ("copy", 7):
-        assert f"saved up to {count} records that only the target has" in mirror(verb, code=1).stderr
+    assert "saved up to 7 records that only the target has" in mirror("copy", code=1).stderr
+    said = mirror("promote", code=1).stderr
+    assert "delete results at the target, after you have saved up to 7 records" in said
+    assert re.search(
+        r"unchanged topics \(t\), delete only .* saved up to 3 records .* Never .* earlier stage", said
+    )
+
+
+def test_a_rehearsed_stage_gets_no_advice_to_delete_the_earlier_stage(old, new, mirror):
+    move(old, new, mirror, "t", "results")
+    new.produce("t", *"xyz")
+    old.produce("results", "late")
+
+    said = mirror("promote", "--topic", "results", code=1).stderr
+    assert (True, False) == ("delete results at the target" in said, "unchanged topics" in said)
+
     new.delete_topic("results")
-    assert "saved up to 3 records that only the target has" in mirror("promote", code=1).stderr
+    for selection in [], ["--topic", "results"]:
+        said = mirror("promote", *selection, code=1).stderr
+        assert (True, False) == ("--keep-group g" in said, "delete " in said)
 
 
 def test_a_refusal_has_a_line_of_facts_for_each_and_every_advice_once_with_the_simple_way_first(
@@ -179,11 +195,11 @@ def test_a_refusal_has_a_line_of_facts_for_each_and_every_advice_once_with_the_s
 
         assert ["results", "t", "g:", "h:"] == [line.split()[2] for line in facts]
         assert [] == [line for line in facts if "--" in line or len(line) > 120]
-        assert "delete all topics of the move" in simple
+        assert "delete results, t at the target" in simple
         assert ("--exclude" in exclusion, "--rewind-group" in choice) == (True, True)
 
 
-def test_a_second_promotion_counts_an_output_that_stays_and_warns_of_the_readers_of_a_deleted_topic(
+def test_a_second_promotion_names_an_output_that_stays_and_warns_of_the_readers_of_a_deleted_topic(
     old, new, mirror
 ):
     old.produce("ledger", "a")
@@ -193,7 +209,7 @@ def test_a_second_promotion_counts_an_output_that_stays_and_warns_of_the_readers
     new.produce("ledger", *"bcde")
     new.delete_topic("results")
 
-    assert re.search("delete all topics of the move.* up to 4 records", mirror("promote", code=1).stderr)
+    assert "delete " not in mirror("promote", code=1).stderr
     for options in ["--dry-run"], []:
         said = mirror("promote", "--rewind-group", "g", *options).stderr
         assert "has rewound these groups: books. If they wrote to a topic that stays (ledger)" in said
