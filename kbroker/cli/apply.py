@@ -246,6 +246,7 @@ async def provisioning(
             os.environ,
             may_lock_out=choices.only_adds,
             registry_origin=origin,
+            search_tiered=not session.yes,
         )
 
 

@@ -242,7 +242,7 @@ async def change(
     left_out = await left_out_warnings(cluster, changes) if resource == admin.TOPIC else []
     undone = await mirror_warnings(cluster, name, changes[name]) if resource == admin.TOPIC else []
     try:
-        if losses := await losses_of(cluster, resource, changes):
+        if losses := await losses_of(cluster, resource, changes, search_tiered=not session.yes):
             await alter(validate_only=True)  # a change that the broker refuses deletes nothing
             confirm_losses(session, losses)
         await alter()

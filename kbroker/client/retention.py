@@ -10,6 +10,7 @@ module works it out with ordinary requests, which Apache Kafka answers too:
 3. Count the records beyond the new limits: by ListOffsets for an age, and in proportion to the log's size for bytes.
 
 The size of a tiered partition includes its remote part. Switching tiering off deletes the records below the local start.
+A search by time in a tiered partition can wait for an unreachable bucket, so a caller may skip that search.
 
 The counts are estimates. Brokers delete whole segments, so some records stay longer, and compaction and transaction
 markers leave offsets without a record. Compaction's share is unknown without reading every key: it gets an upper bound.
@@ -65,7 +66,7 @@ _DISK_PERCENT, _DISK_MIN_AGE = "kbroker.retention.disk.percent", "kbroker.retent
 _BROKER_KEYS = (*_DEFAULT_KEYS, _DISK_PERCENT, _DISK_MIN_AGE)
 
 Values = Mapping[str, str | None]  # the new values by config; None unsets one
-_Policy = dict[str, Any]  # the parsed values of _TOPIC_KEYS
+_Policy = dict[str, Any]  # the parsed values of _TOPIC_KEYS, and of a described topic's REMOTE_STORAGE_ENABLE
 _Layers = dict[str, dict[int, str]]  # a broker's values by config and source; the lowest source wins
 
 
@@ -85,6 +86,7 @@ class _Cut(NamedTuple):
     places: list[Place]
     changes: str  # the old and new values, in words
     limits: _Limits  # infinite where a limit does not fall
+    is_tiered: bool
 
     @property
     def compacted_age_ms(self) -> float:
@@ -97,6 +99,7 @@ class _Count(NamedTuple):
     total: int
     deleted: int
     compacted: int  # at most
+    unsearched: int  # records of the total whose age was not looked up
     unknown_partitions: int
 
 
@@ -107,15 +110,20 @@ class Losses(NamedTuple):
     topics: set[str]  # among those whose own configs change, the ones that may lose records
 
 
-async def losses_of(cluster: Cluster, kind: int, changes: Mapping[str, Values]) -> list[str]:
+async def losses_of(
+    cluster: Cluster, kind: int, changes: Mapping[str, Values], *, search_tiered: bool = True
+) -> list[str]:
     """Return a sentence for each topic whose records the changes would delete, now or sooner than before.
 
-    `changes` has the new values by topic, or by broker id, where "" stands for all brokers.
+    `changes` has the new values by topic, or by broker id, where "" stands for all brokers. Without `search_tiered`,
+    the records of tiered topics are not counted by age. The same topics are reported either way.
     """
-    return (await find_losses(cluster, kind, changes)).sentences
+    return (await find_losses(cluster, kind, changes, search_tiered=search_tiered)).sentences
 
 
-async def find_losses(cluster: Cluster, kind: int, changes: Mapping[str, Values]) -> Losses:
+async def find_losses(
+    cluster: Cluster, kind: int, changes: Mapping[str, Values], *, search_tiered: bool = True
+) -> Losses:
     """Return the sentences of `losses_of`, and the changed topics that they are about."""
     keys = {admin.TOPIC: (*_TOPIC_KEYS, REMOTE_STORAGE_ENABLE), admin.BROKER: _BROKER_KEYS}.get(kind, ())
     changes = {name: values for name, values in changes.items() if values.keys() & keys}
@@ -123,13 +131,16 @@ async def find_losses(cluster: Cluster, kind: int, changes: Mapping[str, Values]
         return Losses([], set())
     try:
         if kind == admin.TOPIC:
-            found = await _with_records(cluster, await _cuts_by_topics(cluster, changes))
+            cuts = await _cuts_by_topics(cluster, changes)
+            found = await _with_records(cluster, cuts, search_tiered=search_tiered)
             untiered = await _by_untiering(cluster, changes)
             return Losses(
                 [*_in_words(found), *untiered.values()], {cut.topic for cut, _ in found} | set(untiered)
             )
         lines = [
-            line for name, values in changes.items() for line in await _by_brokers(cluster, name, values)
+            line
+            for name, values in changes.items()
+            for line in await _by_brokers(cluster, name, values, search_tiered=search_tiered)
         ]
         return Losses(lines, set())
     except BadValue:
@@ -179,7 +190,7 @@ async def _by_untiering(cluster: Cluster, changes: Mapping[str, Values]) -> dict
     return sentences
 
 
-async def _by_brokers(cluster: Cluster, name: str, values: Values) -> list[str]:
+async def _by_brokers(cluster: Cluster, name: str, values: Values, *, search_tiered: bool) -> list[str]:
     topics = (await cluster.metadata(None)).topics
     source = OF_THE_BROKER if name else OF_ALL_BROKERS
     before = await _layers_of_brokers(cluster, [int(name)] if name else None)
@@ -190,7 +201,7 @@ async def _by_brokers(cluster: Cluster, name: str, values: Values) -> list[str]:
     policies = {node: (old, new) for node, (old, new) in policies.items() if old != new}
     described = await _describe(cluster, [topic.name or "" for topic in topics] if policies else [])
     cuts = [_cut_by_defaults(topic, described.get(topic.name or "", []), policies) for topic in topics]
-    found = await _with_records(cluster, list(filter(None, cuts)))
+    found = await _with_records(cluster, list(filter(None, cuts)), search_tiered=search_tiered)
     return _in_words(found) + await _by_full_disks(cluster, before, after)
 
 
@@ -248,7 +259,9 @@ async def _describe(
     for at in range(0, len(topics), TOPICS_PER_REQUEST):
         resources = [
             DescribeConfigsResource(
-                resource_type=admin.TOPIC, resource_name=name, configuration_keys=list(_TOPIC_KEYS)
+                resource_type=admin.TOPIC,
+                resource_name=name,
+                configuration_keys=[*_TOPIC_KEYS, REMOTE_STORAGE_ENABLE],
             )
             for name in topics[at : at + TOPICS_PER_REQUEST]
         ]
@@ -340,7 +353,7 @@ def _cut(places: list[Place], before: _Policy, after: _Policy) -> _Cut | None:
     for key, limit in (("retention.ms", limits.age_ms), ("retention.bytes", limits.size_bytes)):
         if limit < inf and before[key] == after[key]:
             changes += f", so {key} of {_value_in_words(key, after[key])} applies"
-    return _Cut(places[0][0], places, changes, limits)
+    return _Cut(places[0][0], places, changes, limits, is_tiered=before.get(REMOTE_STORAGE_ENABLE, False))
 
 
 def _fallen(before: _Policy, after: _Policy) -> _Limits | None:
@@ -368,13 +381,16 @@ def _limit(value: int) -> float:
 # Stage 3: the records beyond them.
 
 
-async def _count(cluster: Cluster, cuts: Sequence[_Cut]) -> list[_Count]:
+async def _count(cluster: Cluster, cuts: Sequence[_Cut], *, search_tiered: bool) -> list[_Count]:
     starts = await admin.known_offsets(
         cluster, [place for cut in cuts for place in cut.places], admin.EARLIEST
     )
     ends = await admin.known_offsets(cluster, starts, admin.LATEST)
-    by_age = await _older(cluster, [(cut, cut.limits.age_ms) for cut in cuts], starts, ends)
-    by_compaction = await _older(cluster, [(cut, cut.compacted_age_ms) for cut in cuts], starts, ends)
+    skipped = set() if search_tiered else _tiered_searches(cuts, starts, ends)
+    by_age = await _older(cluster, [(cut, cut.limits.age_ms) for cut in cuts], starts, ends, skipped)
+    by_compaction = await _older(
+        cluster, [(cut, cut.compacted_age_ms) for cut in cuts], starts, ends, skipped
+    )
     by_size = await _beyond_size(cluster, cuts, starts, ends)
     counts = []
     for cut in cuts:
@@ -386,10 +402,24 @@ async def _count(cluster: Cluster, cuts: Sequence[_Cut]) -> list[_Count]:
                 total=sum(ends[place] - starts[place] for place in known),
                 deleted=sum(max(by_age[place], by_size[place]) for place in known),
                 compacted=sum(by_compaction[place] for place in known),
+                unsearched=sum(ends[place] - starts[place] for place in known if place in skipped),
                 unknown_partitions=len(cut.places) - len(known),
             )
         )
     return counts
+
+
+def _tiered_searches(
+    cuts: Sequence[_Cut], starts: Mapping[Place, int], ends: Mapping[Place, int]
+) -> set[Place]:
+    """Return the tiered partitions that have records, and whose count needs a search by time."""
+    return {
+        place
+        for cut in cuts
+        if cut.is_tiered and min(cut.limits.age_ms, cut.compacted_age_ms) < inf
+        for place in cut.places
+        if place in ends and ends[place] > starts[place]
+    }
 
 
 async def _older(
@@ -397,12 +427,16 @@ async def _older(
     ages_ms: Sequence[tuple[_Cut, float]],
     starts: Mapping[Place, int],
     ends: Mapping[Place, int],
+    skipped: set[Place],
 ) -> dict[Place, int]:
-    """Return the number of records before the first that is younger than an age, in the partitions that tell it."""
+    """Return the number of records before the first that is younger than an age, in the partitions that tell it.
+
+    The `skipped` partitions are not searched, and count as 0.
+    """
     by_age: dict[float, list[Place]] = defaultdict(list)
     for cut, age_ms in ages_ms:
-        by_age[age_ms] += [place for place in cut.places if place in ends]
-    counts = dict.fromkeys(by_age.pop(inf, ()), 0)
+        by_age[age_ms] += [place for place in cut.places if place in ends and place not in skipped]
+    counts = dict.fromkeys([*by_age.pop(inf, ()), *skipped], 0)
     for age_ms, places in by_age.items():
         since_ms = max(time.time_ns() // 1_000_000 - int(age_ms), 0)
         for place, offset in (await admin.known_offsets(cluster, places, since_ms)).items():
@@ -432,14 +466,16 @@ async def _beyond_size(
     return counts
 
 
-async def _with_records(cluster: Cluster, cuts: Sequence[_Cut]) -> list[tuple[_Cut, _Count]]:
+async def _with_records(
+    cluster: Cluster, cuts: Sequence[_Cut], *, search_tiered: bool
+) -> list[tuple[_Cut, _Count]]:
     """Return the cuts of topics that have records or may have some, the largest loss first."""
     found = [
         (cut, count)
-        for cut, count in zip(cuts, await _count(cluster, cuts), strict=True)
+        for cut, count in zip(cuts, await _count(cluster, cuts, search_tiered=search_tiered), strict=True)
         if count.total or count.unknown_partitions
     ]
-    found.sort(key=lambda each: (-each[1].deleted, -each[1].compacted, each[0].topic))
+    found.sort(key=lambda each: (-each[1].deleted, -each[1].compacted, -each[1].unsearched, each[0].topic))
     return found
 
 
@@ -458,7 +494,12 @@ def _count_in_words(count: _Count) -> Iterator[str]:
         yield f"about {count.deleted:,} of {records} will be deleted"
     if count.compacted > count.deleted:
         yield f"compaction may delete up to {count.compacted:,} of {records}, and keeps only the latest value of each key"
-    if count.total and not (count.deleted or count.compacted):
+    if count.unsearched:
+        yield (
+            f"up to {counted(count.unsearched, 'record')} in tiered partitions may be deleted by age "
+            "(not counted, to avoid waiting for the bucket)"
+        )
+    elif count.total and not (count.deleted or count.compacted):
         yield f"nothing is deleted now, but {records} will be deleted sooner"
     if count.unknown_partitions:
         yield f"the loss in {counted(count.unknown_partitions, 'partition')} cannot be counted"

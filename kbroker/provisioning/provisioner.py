@@ -65,6 +65,7 @@ class Provisioner:
 
     Without a `registry` the schemas are skipped. `may_lock_out` is for a client whose rights do not depend on the result.
     With `registry_origin`, a plan is refused that would change the registry of another cluster.
+    `search_tiered` is passed to `find_losses`.
     """
 
     def __init__(
@@ -77,7 +78,9 @@ class Provisioner:
         *,
         may_lock_out: bool = False,
         registry_origin: registry_check.Origin | None = None,
+        search_tiered: bool = True,
     ) -> None:
+        self._search_tiered = search_tiered
         self._registry, self._registry_origin = registry, registry_origin
         self._files, self._cluster, self._may_lock_out = files, cluster, may_lock_out
         self._passwords = files.passwords(environment)
@@ -252,7 +255,7 @@ class Provisioner:
 
     async def _add_losses(self, plan: Plan) -> None:
         configured = {each.name: each.values for each in plan.changes if each.step is Step.CONFIGURE_TOPIC}
-        losses = await find_losses(self._cluster, admin.TOPIC, configured)
+        losses = await find_losses(self._cluster, admin.TOPIC, configured, search_tiered=self._search_tiered)
         plan.warnings.extend(await left_out_warnings(self._cluster, configured))
         given_up = await dead_letters.losses(self._cluster, plan.changes)
         plan.losses.extend([*losses.sentences, *given_up.values()])

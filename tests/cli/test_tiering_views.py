@@ -23,6 +23,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.slow
 
 BATCH_BYTES = 93  # of the two records below
+NOT_COUNTED = "up to 2 records in tiered partitions may be deleted by age (not counted"
 
 
 @pytest.fixture
@@ -140,6 +141,37 @@ def test_the_status_names_the_broker_whose_url_differs_whichever_is_the_controll
 )
 def test_the_warning_before_a_change_counts_remote_records(cli, configs, warning):
     assert warning in cli("config", "set", "topic", "events", *configs).err
+
+
+def test_yes_skips_only_the_search_by_time_in_a_tiered_topic(cli, broker, bucket_responds):
+    broker.produce("plain", b"record")
+
+    tiered = cli("config", "set", "topic", "events", "retention.ms=2d", "retention.bytes=1", "--yes").err
+    plain = cli("config", "set", "topic", "plain", "retention.ms=2d", "--yes").err
+
+    assert f"about 2 of 2 records will be deleted; {NOT_COUNTED}" in tiered
+    assert "nothing is deleted now, but 1 record will be deleted sooner" in plain
+
+
+def test_yes_skips_the_search_in_a_tiered_topic_that_inherits_a_shorter_retention(cli):
+    cli("config", "set", "topic", "events", "--unset", "retention.ms")
+
+    assert "nothing is deleted now" in cli("config", "set", "broker", "", "log.retention.ms=3d").err
+    assert NOT_COUNTED in cli("config", "set", "broker", "", "log.retention.ms=2d", "--yes").err
+
+
+def test_apply_with_yes_needs_allow_delete_only_for_a_tiered_topic_with_records(
+    cli, broker, bucket_responds, tmp_path
+):
+    def shorten(topic, code):
+        (tmp_path / "kafka.yaml").write_text(f"topics: [{{name: {topic}, configs: {{retention.ms: 2d}}}}]")
+        return cli("apply", tmp_path / "kafka.yaml", "--yes", code=code).err
+
+    broker.create_topic("empty", config=TIERED)
+
+    assert "not counted" not in shorten("empty", code=0)
+    refusal = shorten("events", code=1)
+    assert (True, True) == (NOT_COUNTED in refusal, "needs --allow-delete" in refusal)
 
 
 def test_consume_says_what_it_waits_for_and_skips_nothing(cli, bucket_responds, monkeypatch):
