@@ -180,7 +180,8 @@ class Connection:
 
     def _send(self, parts: list[Any]) -> None:
         for part in parts:
-            self._writer.write(part)
+            if not self._writer.is_closing():  # asyncio logs a warning for writes to a lost connection
+                self._writer.write(part)
 
     async def _drain(self) -> None:
         try:
