@@ -25,6 +25,7 @@ from kbroker.client.position_text import mistaken_end
 from kbroker.client.positions import BEGINNING, END, Position, offsets_of
 from kbroker.client.tasks import until_one_ends
 from kbroker.protocol.records import Record, RecordBatch
+from kbroker.sizes import counted
 
 if TYPE_CHECKING:
     from kbroker.cli.records.decoding import Decoding
@@ -152,9 +153,22 @@ class Reader:
                 "consume", topic, options=["-p", str(partition), "--from", str(after)]
             )
             raise ClientError(
-                f"{name_of(chunk.place)}: {damage}; {resuming} reads on "
-                "after it, and kbroker group reset-offsets moves a group there"
+                f"{name_of(chunk.place)}: {damage}; {resuming} reads on after it. "
+                + _advice_for_groups(f"{topic}:{partition}", batch, after)
             )
+
+
+def _advice_for_groups(partition: str, batch: RecordBatch, after: int) -> str:
+    """Return how to move a group past damage that ends before the offset `after`."""
+    advice = f"To move a group there, use kbroker group reset-offsets with --topic {partition} --to {after}."
+    if after >= batch.next_offset:
+        return advice
+    # The records are counted, because compaction leaves gaps between their offsets.
+    skipped = sum(each.offset >= after for each in records_and_damage(batch, body_of(batch))[0])
+    return (
+        f"{advice} Java and some other consumers cannot read the rest of this batch. They need "
+        f"--to {batch.next_offset}, which skips {counted(skipped, 'readable record')}."
+    )
 
 
 def _until_damage(
