@@ -1105,9 +1105,10 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_produce_validation: str = option(
         "kbroker.produce.validation", STRING, "records", choices=("records", "batch"),
-        doc="`records` checks the lengths and count of a batch's records and finds their newest timestamp, as Kafka "
-        "does. `batch` checks only header and checksum, but still reads the records unless the header's newest "
-        "timestamp is within the last minute, so that retention never deletes new records.",
+        doc="`records` checks every field of every produced record, as Kafka does. `batch` checks only the batch's "
+        "header and checksum, so a faulty producer can store records that consumers cannot read. `batch` still checks "
+        "the records if a rule of the topic, such as compaction, depends on them, or if the header's newest timestamp is "
+        "more than a minute old, so that retention never deletes new records.",
     )  # fmt: skip
 
 

@@ -29,6 +29,7 @@ from kbroker.retention.disk_retention import DiskRetention
 from kbroker.seams import Clock
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.connections import Connections
+from kbroker.server.decompression_queue import DecompressionQueue
 from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.large_requests import Driver
 from kbroker.server.metadata_cache import MetadataCache
@@ -175,6 +176,7 @@ def build_services(
         unsupported_clients=UnsupportedClients(clock),
         turn=turn,
         background=BackgroundWorker(threads),
+        decompression=DecompressionQueue(),
         driver=driver,
         propose=partial(_propose, cluster),
         connections=connections,

@@ -4,6 +4,9 @@ Decompressed bytes are in a scratch buffer that is valid for a time: `with decom
 small and reused; a larger batch gets pages of its own, which go back to the system.
 `usual_frames` has quicker ways for most frames. This module decodes the rest, and raises all errors.
 cramjam is imported on first use: it takes 1 MB, and many brokers never see a compressed batch.
+
+cramjam decodes some frames that Kafka's decoders reject. *Strict* decompression rejects them too, and is used for a
+producer's new batch. All other callers are lenient, because older releases have stored such frames.
 """
 
 from __future__ import annotations
@@ -13,12 +16,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from mmap import mmap
 from struct import Struct
+from typing import Any
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import STORED_BATCH_BYTES_MAX
 from kbroker.protocol.usual_frames import GZIP as GZIP
-from kbroker.protocol.usual_frames import LZ4 as LZ4
 from kbroker.protocol.usual_frames import (
+    GZIP_START,
+    GZIP_WBITS,
     LZ4_BLOCK_CHECKSUM,
     LZ4_CONTENT_CHECKSUM,
     LZ4_HEADER_BYTES,
@@ -30,7 +35,10 @@ from kbroker.protocol.usual_frames import (
     XERIAL_HEADER,
     XERIAL_MAGIC,
     decompress_into,
+    has_only_standard_zstd_frames,
+    has_valid_snappy_length,
 )
+from kbroker.protocol.usual_frames import LZ4 as LZ4
 from kbroker.protocol.usual_frames import SNAPPY as SNAPPY
 from kbroker.protocol.usual_frames import ZSTD as ZSTD
 from kbroker.seams import Buffer
@@ -44,7 +52,11 @@ DECOMPRESSED_BYTES_MAX: int = STORED_BATCH_BYTES_MAX
 
 # Scratch buffers that stay: most batches fit, and bytes that are touched again and again stay in the CPU's cache.
 SCRATCH_BYTES = 1024 * 1024
-SCRATCHES_KEPT = 2  # the check in hand, and one that pauses between its slices
+SCRATCHES_KEPT = 2  # one for the event loop, and one for a thread
+
+# zlib-ng allocates its output and copies its unused input, so both are kept small.
+_GZIP_INPUT_BYTES = 16 * 1024
+_GZIP_OUTPUT_BYTES = 64 * 1024
 
 _XERIAL_BLOCK_BYTES = 32 * 1024
 _INT32 = Struct(">i")
@@ -90,14 +102,22 @@ def compress(codec: int, data: Buffer, level: int | None = None) -> bytes:
 
 @contextmanager
 def decompressed(
-    codec: int, data: Buffer, bytes_max: int = DECOMPRESSED_BYTES_MAX, option: str = ""
+    codec: int,
+    data: Buffer,
+    bytes_max: int = DECOMPRESSED_BYTES_MAX,
+    option: str = "",
+    *,
+    is_strict: bool = False,
+    is_large: bool = False,
 ) -> Iterator[memoryview]:
     """Decompress `data` into a view that is valid inside the `with` only.
 
     KafkaError MESSAGE_TOO_LARGE if that is more than `bytes_max`, INVALID_RECORD if `data` cannot be decompressed (not
     CORRUPT_MESSAGE: clients would send the same bytes again). The message names the `option` that sets `bytes_max`.
+    `is_large` skips the attempt with a scratch buffer, for a caller that knows that the content does not fit.
     """
-    buffer, size = _decompress(codec, memoryview(data), bytes_max, option)
+    decode = _into_pages if is_large else _decompress
+    buffer, size = decode(codec, memoryview(data), bytes_max, option, is_strict=is_strict)
     view = memoryview(buffer)
     part = view[:size].toreadonly()
     try:
@@ -114,11 +134,13 @@ def decompress(codec: int, data: Buffer, bytes_max: int = DECOMPRESSED_BYTES_MAX
         return bytes(view)
 
 
-def _decompress(codec: int, data: memoryview, bytes_max: int, option: str) -> tuple[bytearray | mmap, int]:
+def _decompress(
+    codec: int, data: memoryview, bytes_max: int, option: str, *, is_strict: bool
+) -> tuple[bytearray | mmap, int]:
     """Decompress into a scratch buffer. Return it, and the number of its bytes that are filled."""
     scratch = _scratches.pop() if _scratches else bytearray(SCRATCH_BYTES)
     try:
-        size = _into(codec, data, scratch)
+        size = _into(codec, data, scratch, is_strict=is_strict)
         if size > bytes_max:
             raise _too_large(bytes_max, option)
         return scratch, size
@@ -129,10 +151,16 @@ def _decompress(codec: int, data: memoryview, bytes_max: int, option: str) -> tu
     except BaseException:
         _give_back(scratch)
         raise
+    return _into_pages(codec, data, bytes_max, option, is_strict=is_strict)
+
+
+def _into_pages(
+    codec: int, data: memoryview, bytes_max: int, option: str, *, is_strict: bool
+) -> tuple[bytearray | mmap, int]:
     # Anonymous pages are zero until touched: a large bound costs only what the batch really fills.
     pages = mmap(-1, bytes_max)
     try:
-        return pages, _into(codec, data, pages)
+        return pages, _into(codec, data, pages, is_strict=is_strict)
     except _Overflow:
         pages.close()
         raise _too_large(bytes_max, option) from None
@@ -141,7 +169,7 @@ def _decompress(codec: int, data: memoryview, bytes_max: int, option: str) -> tu
         raise
 
 
-def _into(codec: int, data: memoryview, out: bytearray | mmap) -> int:
+def _into(codec: int, data: memoryview, out: bytearray | mmap, *, is_strict: bool) -> int:
     if codec in (GZIP, LZ4):  # for the other two, both modules make the same calls
         with memoryview(out) as target:
             if size := decompress_into(codec, data, target):
@@ -150,25 +178,60 @@ def _into(codec: int, data: memoryview, out: bytearray | mmap) -> int:
 
     try:
         if codec == LZ4:
-            _check_lz4(data)
+            _check_lz4(data, is_strict=is_strict)
             return cramjam.lz4.decompress_into(data, out)
         if codec == ZSTD:
+            if is_strict and not has_only_standard_zstd_frames(data):
+                raise _undecodable(ZSTD, "a frame is truncated or not in the format of RFC 8878")
             return cramjam.zstd.decompress_into(data, out)
         if codec == SNAPPY:
-            return _snappy_into(data, out)
+            return _snappy_into(data, out, is_strict=is_strict)
         if codec == GZIP:
-            return cramjam.gzip.decompress_into(data, out)
+            return _strict_gzip_into(data, out) if is_strict else cramjam.gzip.decompress_into(data, out)
     except cramjam.DecompressionError as error:
         # Rust's name for a writer that is full; nothing else distinguishes it.
         if "failed to write whole buffer" in str(error):
             raise _Overflow from None
-        raise KafkaError(
-            ErrorCode.INVALID_RECORD, f"{CODEC_NAMES[codec]} cannot be decompressed: {error}"
-        ) from None
+        raise _undecodable(codec, str(error)) from None
     raise KafkaError(ErrorCode.INVALID_RECORD, f"unknown compression codec {codec}")
 
 
-def _check_lz4(data: memoryview) -> None:
+def _strict_gzip_into(data: memoryview, out: bytearray | mmap) -> int:
+    """Decompress gzip with zlib-ng. Unlike cramjam, it rejects a distance that points before the start of the output."""
+    import cramjam
+
+    position, filled = _gzip_member_into(data, 0, out, 0)
+    if position == len(data) and data[:4] == GZIP_START:
+        return filled
+    while position < len(data):
+        position, filled = _gzip_member_into(data, position, out, filled)
+    # cramjam will read the stored batch, and it has its own limits for the optional fields of a member.
+    return cramjam.gzip.decompress_into(data, out)
+
+
+def _gzip_member_into(data: memoryview, position: int, out: bytearray | mmap, filled: int) -> tuple[int, int]:
+    """Decompress the member at `position` into `out`, starting at `filled`. Return the new values of both."""
+    from zlib_ng import zlib_ng
+
+    stream = zlib_ng.decompressobj(GZIP_WBITS)
+    zlib_error: Any = zlib_ng.error  # its stub declares an instance instead of a class
+    while not stream.eof:
+        end = min(position + _GZIP_INPUT_BYTES, len(data))
+        try:
+            content = stream.decompress(data[position:end], _GZIP_OUTPUT_BYTES)
+        except zlib_error as error:
+            raise _undecodable(GZIP, str(error)) from None
+        if position == end and not content and not stream.eof:
+            raise _undecodable(GZIP, "the data is truncated")
+        if filled + len(content) > len(out):
+            raise _Overflow
+        out[filled : filled + len(content)] = content
+        filled += len(content)
+        position = end - len(stream.unused_data if stream.eof else stream.unconsumed_tail)
+    return position, filled
+
+
+def _check_lz4(data: memoryview, *, is_strict: bool) -> None:
     """Raise KafkaError for what Java's reader refuses (KIP-57): more than one frame, linked blocks, a dictionary."""
     size = len(data)
     if size < LZ4_HEADER_BYTES:
@@ -191,16 +254,19 @@ def _check_lz4(data: memoryview) -> None:
         if block == LZ4_STORED:
             raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: a block of no bytes")
         position += (block & ~LZ4_STORED) + behind
+        # A block of one byte decodes to nothing, which Java mistakes for the end of the data.
+        if is_strict and block == 1 and any(data[position : position + 4]):
+            raise _undecodable(LZ4, "a block other than the last is empty")
     else:
         raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: the frame is cut off")
     if position != size:
         raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: the data does not end with its frame")
 
 
-def _snappy_into(data: memoryview, out: bytearray | mmap) -> int:
+def _snappy_into(data: memoryview, out: bytearray | mmap, *, is_strict: bool) -> int:
     """Decompress snappy in either framing: librdkafka and Go send it raw, Java in blocks."""
     if data[:8] != XERIAL_MAGIC:
-        return _raw_snappy_into(data, out)
+        return _raw_snappy_into(data, out, is_strict=is_strict)
     if len(data) < len(XERIAL_HEADER):
         raise KafkaError(ErrorCode.INVALID_RECORD, "snappy: framing header cut off")
     filled, position, end = 0, len(XERIAL_HEADER), len(data)
@@ -215,14 +281,16 @@ def _snappy_into(data: memoryview, out: bytearray | mmap) -> int:
                     ErrorCode.INVALID_RECORD, f"snappy: block of {size} bytes, {end - position} left"
                 )
             with target[filled:] as rest:
-                filled += _raw_snappy_into(data[position : position + size], rest)
+                filled += _raw_snappy_into(data[position : position + size], rest, is_strict=is_strict)
             position += size
     return filled
 
 
-def _raw_snappy_into(data: memoryview, out: bytearray | mmap | memoryview) -> int:
+def _raw_snappy_into(data: memoryview, out: bytearray | mmap | memoryview, *, is_strict: bool) -> int:
     import cramjam
 
+    if is_strict and not has_valid_snappy_length(data):
+        raise _undecodable(SNAPPY, "a block does not start with a valid length")
     if cramjam.snappy.decompress_raw_len(data) > len(out):
         raise _Overflow
     return cramjam.snappy.decompress_raw_into(data, out)
@@ -243,6 +311,10 @@ def _give_back(buffer: bytearray | mmap) -> None:
         buffer.close()
     elif len(_scratches) < SCRATCHES_KEPT:
         _scratches.append(buffer)
+
+
+def _undecodable(codec: int, reason: str) -> KafkaError:
+    return KafkaError(ErrorCode.INVALID_RECORD, f"{CODEC_NAMES[codec]} cannot be decompressed: {reason}")
 
 
 def _too_large(bytes_max: int, option: str) -> KafkaError:

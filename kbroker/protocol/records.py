@@ -10,7 +10,7 @@ To write, `encode_records` makes a body and `seal_batch` puts the header with th
 To read, `split_batches` finds the batches in a buffer, and `decode_body` returns their records; `decode_records`
 decompresses first. `fast_records` has quicker variants for special cases, which must give the same results.
 
-A broker checks a produced record's length, but not the fields inside it (`validation`), so any log may hold a record
+Releases before 0.22.0 did not check the fields inside a produced record, so any log may contain a record
 whose fields do not fit its length. Invariant: a decoded record has only bytes from within its own length.
 """
 

@@ -8,7 +8,7 @@ is compiled and has no generators. It only accepts: a frame that is unusual, dam
     gzip     one member without optional fields, and nothing behind it
     snappy   raw, or Java's blocks
     lz4      one frame of independent blocks, with or without size and checksums
-    zstd     all that fits the buffer
+    zstd     frames in the format of RFC 8878
 
 lz4 is decoded block by block because the decoder of frames allocates twice the size that a frame announces for its blocks:
 8 MiB for each batch of Go's clients.
@@ -52,9 +52,18 @@ LZ4_STORED: Final = 0x80000000  # of a block's length: it is not compressed
 _LZ4_BLOCK_BYTES: Final = {0x40: 64 << 10, 0x50: 256 << 10, 0x60: 1 << 20, 0x70: 4 << 20}  # by descriptor
 _Block = tuple[memoryview, bool]  # its bytes, and whether they are stored as they are
 
-_GZIP_START: Final[bytes] = b"\x1f\x8b\x08\x00"  # magic, deflate, no optional fields
-_GZIP_WBITS: Final = 31
+GZIP_START: Final[bytes] = b"\x1f\x8b\x08\x00"  # magic, deflate, no optional fields
+GZIP_WBITS: Final = 31
 _HEAD_BYTES: Final = 19  # the longest lz4 header, with the first block's length; a gzip member is longer
+
+_SNAPPY_LENGTH_BYTES_MAX: Final = 5
+
+_ZSTD_MAGIC: Final = 0xFD2FB528
+_ZSTD_SKIPPABLE_MAGIC: Final = 0x184D2A50  # the last four bits can have any value
+_ZSTD_FRAME_BYTES_MIN: Final = 8
+_ZSTD_SINGLE_SEGMENT: Final = 0x20  # in the frame header descriptor
+_ZSTD_CHECKSUM: Final = 0x04
+_ZSTD_RLE_BLOCK: Final = 1
 
 _read_little: Final = Struct("<I").unpack_from
 _read_big: Final = Struct(">I").unpack_from
@@ -97,6 +106,46 @@ def decompress_into(codec: int, data: memoryview, out: memoryview) -> int:
     return decoder.into(data, out)
 
 
+def has_valid_snappy_length(block: memoryview) -> bool:
+    """Return whether a raw snappy block starts with a varint of at most five bytes. cramjam 2.14 allows longer ones."""
+    for at in range(min(len(block), _SNAPPY_LENGTH_BYTES_MAX)):  # noqa: SIM110 - a generator is slower
+        if block[at] < 0x80:
+            return True
+    return False
+
+
+def has_only_standard_zstd_frames(data: memoryview) -> bool:
+    """Return whether `data` consists of RFC 8878 frames. cramjam also decodes older formats, but Java does not."""
+    at, end = 0, len(data)
+    while at + _ZSTD_FRAME_BYTES_MIN <= end:
+        magic: int = _read_little(data, at)[0]
+        if magic == _ZSTD_MAGIC:
+            at = _end_of_zstd_frame(data, at + 4)
+        elif magic & ~0xF == _ZSTD_SKIPPABLE_MAGIC:
+            at += 8 + _read_little(data, at + 4)[0]
+        else:
+            return False
+    return at == end
+
+
+def _end_of_zstd_frame(data: memoryview, at: int) -> int:
+    """Return the end of the frame whose header is at `at`. The end of a truncated frame is beyond the data."""
+    descriptor = data[at]
+    size_flag, dictionary_flag = descriptor >> 6, descriptor & 3
+    at += 1 + (1 << dictionary_flag >> 1)
+    if descriptor & _ZSTD_SINGLE_SEGMENT:
+        at += 1 << size_flag
+    else:  # there is a window descriptor, and the content size is optional
+        at += 1 + (1 << size_flag if size_flag else 0)
+    while at + 3 <= len(data):
+        word: int = _read_little(data, at - 1)[0]  # a block header has only three bytes
+        is_last, block_type, size = word >> 8 & 1, word >> 9 & 3, word >> 11
+        at += 3 + (1 if block_type == _ZSTD_RLE_BLOCK else size)
+        if is_last:
+            return at + (4 if descriptor & _ZSTD_CHECKSUM else 0)
+    return len(data) + 1
+
+
 class _Gzip(_Decoder):
     def __init__(self) -> None:
         from zlib_ng import zlib_ng
@@ -105,12 +154,12 @@ class _Gzip(_Decoder):
         self._error: Any = zlib_ng.error  # its stub calls it an instance
 
     def into(self, data: memoryview, out: memoryview) -> int:
-        if not _HEAD_BYTES <= len(data) <= CONTENT_BYTES_MAX or data[:4] != _GZIP_START:
+        if not _HEAD_BYTES <= len(data) <= CONTENT_BYTES_MAX or data[:4] != GZIP_START:
             return 0
         size: int = _read_little(data, len(data) - 4)[0]  # the library compares it with the content
         if size > min(len(out), CONTENT_BYTES_MAX):
             return 0
-        stream = self._new_stream(_GZIP_WBITS)
+        stream = self._new_stream(GZIP_WBITS)
         try:
             content = stream.decompress(data, size + 1)  # a limit of 0 would be none
         except self._error:
@@ -132,7 +181,7 @@ class _Snappy(_Decoder):
         try:
             if len(data) and data[0] == XERIAL_MAGIC[0] and data[:8] == XERIAL_MAGIC:
                 return self._blocks_into(data, out)
-            return self._block_into(data, out)
+            return self._block_into(data, out) if has_valid_snappy_length(data) else 0
         except self._error:
             return 0
 
@@ -141,7 +190,10 @@ class _Snappy(_Decoder):
         while end + 4 < len(data):
             length: int = _read_big(data, end)[0]
             start, end = end + 4, end + 4 + length
-            size += self._block_into(data[start:end], out[size:] if size else out)
+            block = data[start:end]
+            if not has_valid_snappy_length(block):
+                return 0
+            size += self._block_into(block, out[size:] if size else out)
         return size if end == len(data) else 0
 
 
@@ -218,7 +270,7 @@ class _Zstd(_Decoder):
 
     def into(self, data: memoryview, out: memoryview) -> int:
         try:
-            return self._frames_into(data, out)
+            return self._frames_into(data, out) if has_only_standard_zstd_frames(data) else 0
         except self._error:
             return 0
 

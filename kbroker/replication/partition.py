@@ -42,7 +42,7 @@ from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker
 from kbroker.protocol.records import HEADER_BYTES, TRANSACTIONAL, RecordBatch
-from kbroker.protocol.validation import BatchRules, check_header, check_produced, check_slices, is_big
+from kbroker.protocol.validation import BatchRules, InTurn, check_header, check_produced, check_slices, is_big
 from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended, AppendWaiters, Waiter
 from kbroker.replication.deletion_limits import Limits, Replica, deletion_limits
 from kbroker.replication.producer_checks import check_sequence, check_transaction, lacks_earlier_batches
@@ -302,6 +302,7 @@ class Partition(Observer, Settler):
         A batch that is already in the log (idempotent producer) is not appended again: its first place is returned,
         and the caller waits for that like for a new one (rule 19b). A transactional batch needs a `permit`.
         `now_ms`: the time, if the caller has read it for many batches.
+        Raises NeedsPauses if the batch needs `check_in_slices` although `is_slow` was false.
         """
         if not self.is_leader or self.leading is not None or not self.is_writable:
             self._check_may_append(acks)
@@ -311,7 +312,7 @@ class Partition(Observer, Settler):
         return self._append_produced(batch, acks, now_ms, permit)
 
     def is_slow(self, records: memoryview) -> bool:
-        """Tell whether a batch takes too long for one step of the loop, so that it needs `append_in_slices`."""
+        """Tell whether a batch takes too long for one step of the loop, so that `append` must not be used."""
         if len(records) > RECOMPRESSED_ON_LOOP_BYTES_MAX and self.config.compression_type != "producer":
             return True
         return is_big(records)
@@ -329,18 +330,30 @@ class Partition(Observer, Settler):
         else:
             log.when_room(partial(waiter, ErrorCode.NONE))
 
-    def append_in_slices(
-        self, records: memoryview, acks: int, threads: Threads, permit: Permit | None = None
-    ) -> Steps[Appended]:
-        """Append a batch as `append` does, with pauses. One of `threads` gives a large batch the topic's codec."""
-        config, rules = self._check_may_append(acks), self._batch_rules()
-        now_ms = self.clock.wall_ms()
-        batch = check_header(records, config)
-        yield from check_slices(batch, config, now_ms, self.tp, rules.decompressed_max, rules.walk)
-        if config.compression_type != "producer" and len(records) > RECOMPRESSED_ON_LOOP_BYTES_MAX:
-            batch = yield in_thread(threads, recompressed, batch, config, rules.decompressed_max)
+    def check(self, records: memoryview, acks: int) -> RecordBatch:
+        """Check a producer's batch for `append_in_slices`, without a pause. Raises KafkaError or NeedsPauses."""
         self._check_may_append(acks)
-        return self._append_produced(batch, acks, now_ms, permit)
+        return check_produced(records, self._batch_rules(), self.clock.wall_ms(), self.tp)
+
+    def check_in_slices(
+        self, records: memoryview, acks: int, in_turn: InTurn | None = None
+    ) -> Steps[RecordBatch]:
+        """Check a producer's batch for `append_in_slices`, with pauses. Raises KafkaError."""
+        batch = check_header(records, self._check_may_append(acks))
+        yield from check_slices(batch, self._batch_rules(), self.clock.wall_ms(), self.tp, in_turn)
+        return batch
+
+    def append_in_slices(
+        self, batch: RecordBatch, acks: int, threads: Threads, permit: Permit | None = None
+    ) -> Steps[Appended]:
+        """Append a batch that has passed its check. One of `threads` gives a large batch the topic's codec."""
+        config = self._check_may_append(acks)
+        if config.compression_type != "producer" and batch.size > RECOMPRESSED_ON_LOOP_BYTES_MAX:
+            batch = yield in_thread(
+                threads, recompressed, batch, config, self._batch_rules().decompressed_max
+            )
+            self._check_may_append(acks)
+        return self._append_produced(batch, acks, self.clock.wall_ms(), permit)
 
     def _append_produced(self, batch: RecordBatch, acks: int, now_ms: int, permit: Permit | None) -> Appended:
         if batch.producer_id >= 0 and self._refused_batches.refused:

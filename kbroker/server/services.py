@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from kbroker.server.authentication.authenticator import Authenticator
     from kbroker.server.authorization.authorizer import Authorizer
     from kbroker.server.background import BackgroundWorker
+    from kbroker.server.decompression_queue import DecompressionQueue
     from kbroker.server.fetch_sessions import FetchSessions
     from kbroker.server.large_requests import Driver
     from kbroker.server.metadata_cache import MetadataCache
@@ -67,6 +68,7 @@ class Services:
     unsupported_clients: UnsupportedClients
     turn: Turn
     background: BackgroundWorker
+    decompression: DecompressionQueue
     driver: Driver
     # gives a command to the cluster's log; the wait ends with its result once the command is durable and applied
     propose: Callable[[Any], Awaited[Any]]

@@ -1,12 +1,19 @@
-"""A record whose fields do not fit its length, which brokers accept: readers name its offset, and can read on."""
+"""A record whose fields do not fit its length, which older brokers accepted: readers name its offset, and can read on."""
 
 import pytest
 
 from kbroker.cli import kafka_tools
+from kbroker.testing import Broker
 from tests.support.batches import with_overlong_value
-from tests.support.raw_client import RawClient, address_of, produce_request
+from tests.support.odd_batches import UNCHECKED, store_unchecked
 
 DAMAGE = "the record at offset 2 is damaged: value of 5 bytes, 4 left"
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with Broker(UNCHECKED) as running:
+        yield running
 
 
 @pytest.fixture
@@ -14,8 +21,7 @@ def topic(broker, topic):
     """Partition 0 has a sound batch, and one whose second record, at offset 2, is damaged."""
     broker.produce(topic, b"zero", key=b"k", partition=0)
     batch = with_overlong_value((b"k", b"one"), (b"k", b"abc"), (b"k", b"three"))
-    with RawClient(address_of(broker.bootstrap_servers)) as client:
-        client.ask(produce_request(topic, batch), 9)
+    store_unchecked(broker, topic, batch)
     return topic
 
 
@@ -51,6 +57,19 @@ def test_a_group_stops_at_the_damaged_record_until_it_is_moved(cli, topic):
     cli("group", "reset-offsets", topic, "--topic", f"{topic}:0", "--to", "3", "--execute")
 
     assert "three\n" == cli("consume", topic, "-e", "-g", topic).out
+
+
+def test_consume_names_the_offset_after_the_batch_for_java_consumers(cli, topic):
+    advice = cli("consume", topic, "-e", code=1).err
+
+    assert f"kbroker group reset-offsets with --topic {topic}:0 --to 3." in advice
+    assert "They need --to 4, which skips 1 readable record." in advice
+
+
+def test_all_consumers_get_the_same_offset_after_the_last_record_of_a_batch(broker, cli, topic):
+    store_unchecked(broker, topic, with_overlong_value((b"k", b"four"), (b"k", b"abc")))
+
+    assert cli("consume", topic, "-e", "-p", "0", "--from", "4", code=1).err.endswith(f"{topic}:0 --to 6.\n")
 
 
 def test_kafkas_console_consumer_names_the_damaged_record(broker, topic, capsys):

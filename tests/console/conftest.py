@@ -7,6 +7,7 @@ from confluent_kafka import Producer
 
 from kbroker.testing import Broker
 from tests.support.console import LIMIT_S, Visitor, console
+from tests.support.odd_batches import UNCHECKED
 
 _numbers = itertools.count(1)
 
@@ -14,7 +15,7 @@ _numbers = itertools.count(1)
 @pytest.fixture(scope="package")
 def broker():
     with Broker(
-        {"message.max.bytes": 11_000_000, "group.share.min.record.lock.duration.ms": 1000}
+        {"message.max.bytes": 11_000_000, "group.share.min.record.lock.duration.ms": 1000} | UNCHECKED
     ) as running:
         yield running
 

@@ -12,7 +12,7 @@ from confluent_kafka.admin import AdminClient
 from kbroker.console.pages.forwarding import ROUND_RECORDS_MAX
 from tests.support.batches import with_overlong_value
 from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console, run_command_of
-from tests.support.raw_client import RawClient, address_of, produce_request
+from tests.support.odd_batches import store_unchecked
 from tests.support.serialized import JAVA
 
 NEW_YEAR_MS = 1_577_836_800_000
@@ -148,10 +148,7 @@ def test_the_gap_of_a_tail_leads_to_the_skipped_records(visitor, topic, send, qu
 
 
 def test_a_damaged_record_is_marked_among_the_others_of_its_batch_and_is_not_sent(broker, visitor, topic):
-    with RawClient(address_of(broker.bootstrap_servers)) as client:
-        client.ask(
-            produce_request(topic, with_overlong_value((b"k", b"one"), (b"k", b"abc"), (b"k", b"two"))), 9
-        )
+    store_unchecked(broker, topic, with_overlong_value((b"k", b"one"), (b"k", b"abc"), (b"k", b"two")))
     damage = "record at offset 1 is damaged: value of 5 bytes, 4 left"
 
     page = visitor.get(f"/topics/{topic}")

@@ -12,7 +12,6 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kbroker.client.batches import Damaged, body_of, records_and_damage, records_of, values_of
-from kbroker.cooperative import run_now
 from kbroker.coordination import record_building
 from kbroker.coordination.newest_records import KeyRules, NewestRecords
 from kbroker.coordination.plain_batches import take_plain
@@ -30,7 +29,7 @@ from kbroker.protocol.records import (
     seal_batch,
     varint,
 )
-from kbroker.protocol.validation import walk_slices
+from kbroker.protocol.walking import check_lengths
 from kbroker.storage.compaction.records import index_keys
 from tests.support.batches import NOW, OVERLONG_VALUE, headers, payloads, view_of
 from tests.support.encoded import seeded
@@ -215,7 +214,7 @@ def compare_readers(body, count, codec):
             expected.take(each.key, each.value, -1)
         assert list(expected.drain()) == list(scanned.drain())
     if records is not None and [each.offset for each in records] == list(range(40, 40 + count)) and count:
-        run_now(walk_slices(batch))
+        check_lengths(batch, compression.DECOMPRESSED_BYTES_MAX)
         latest = {}
         index_keys(body, 0, count, 40, count - 1, latest)
         newest = {each.key: each.offset for each in records if each.key is not None}

@@ -16,13 +16,13 @@ from struct import pack
 import cramjam
 import pytest
 
+from kbroker.cooperative import run_now
 from kbroker.errors import KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.compression import GZIP, LZ4, SNAPPY, ZSTD, compress, decompress
 from kbroker.protocol.records import HEADER_BYTES, build_batch, record
 from kbroker.protocol.usual_frames import CONTENT_BYTES_MAX, decompress_small
-from kbroker.protocol.validation import BatchRules, check_header, check_produced, check_records
-from kbroker.protocol.walking import FEW_RECORDS
+from kbroker.protocol.validation import BatchRules, check_header, check_produced, check_slices
 from tests.support.batches import HOUR, NOW, topic_config, view_of, with_fields, with_records, writable
 from tests.support.fuzzing import ROUNDS, SEED, mutated
 
@@ -120,7 +120,7 @@ def random_case(chance):
     def mostly(usual, *others):
         return usual if chance.random() < 0.85 else chance.choice(others)
 
-    count = mostly(chance.randrange(1, 5), FEW_RECORDS, FEW_RECORDS + 1)
+    count = mostly(chance.randrange(1, 5), 64, 65)
     late_ms = mostly(63, 64, 8191, 8192, 2 * HOUR)
     large = mostly(200, 8185, 70_000)
     plain = build_batch(
@@ -155,9 +155,9 @@ def random_case(chance):
     return with_records(header, frame), BatchRules(config, decompressed_max, mostly(True, False))
 
 
-def check_plainly(view, rules, now_ms):
+def check_generally(view, rules, now_ms):
     batch = check_header(view, rules.config)
-    check_records(batch, rules.config, now_ms, "", rules.decompressed_max, rules.walk)
+    run_now(check_slices(batch, rules, now_ms))
 
 
 def verdict(check, batch, rules):
@@ -169,14 +169,14 @@ def verdict(check, batch, rules):
     return ("accepted" if view == batch else "corrected"), bytes(view)
 
 
-def test_every_batch_gets_the_verdict_of_the_general_decoder_and_the_general_walk(monkeypatch):
+def test_every_batch_gets_the_verdict_of_the_general_decoder(monkeypatch):
     chance, verdicts = random.Random(SEED), Counter()
 
     for _ in range(3 * ROUNDS):
         batch, rules = random_case(chance)
         with monkeypatch.context() as patch:
             patch.setattr(compression, "decompress_into", lambda codec, data, out: 0)
-            expected = verdict(check_plainly, batch, rules)
+            expected = verdict(check_generally, batch, rules)
         verdicts[expected[0]] += 1
 
         assert expected == verdict(check_produced, batch, rules), (SEED, batch[:400].hex())

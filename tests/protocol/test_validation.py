@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from io import BytesIO
 
 import cramjam
 import pytest
@@ -12,20 +13,10 @@ from hypothesis import strategies as st
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression, validation
 from kbroker.protocol.compression import CODECS, LZ4, compress
+from kbroker.protocol.fast_walk import STEP_RECORDS
+from kbroker.protocol.plain_walk import RECORD_ERRORS_MAX, STEP_ITEMS, RecordsRejected
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
-from kbroker.protocol.validation import (
-    BELIEVED_AGE_MS,
-    CAREFUL_SLICE_RECORDS,
-    RECORD_ERRORS_MAX,
-    SLICE_RECORDS,
-    BatchRules,
-    RecordsRejected,
-    check_header,
-    check_records,
-    check_slices,
-    is_big,
-    walk_slices,
-)
+from kbroker.protocol.validation import BELIEVED_AGE_MS, BatchRules, NeedsPauses, check_header, is_big
 from tests.support import foreign_records
 from tests.support.batches import (
     HOUR,
@@ -41,6 +32,7 @@ from tests.support.batches import (
 )
 from tests.support.clients import imported
 from tests.support.long import more_examples
+from tests.support.odd_batches import random_records, sealed
 
 CONFIG = topic_config()
 COMPACTED = topic_config(cleanup_policy=frozenset({"compact", "delete"}))
@@ -50,7 +42,17 @@ REAL_CODECS = ALL_CODECS[1:]
 
 
 def check_produced(view: memoryview, config, now_ms: int, topic_partition="", **limits) -> RecordBatch:
-    return validation.check_produced(view, BatchRules(config, **limits), now_ms, topic_partition)
+    """Check a batch as the handler does: without pauses if possible."""
+    try:
+        return validation.check_produced(view, BatchRules(config, **limits), now_ms, topic_partition)
+    except NeedsPauses:
+        batch = check_header(view, config)
+        list(check_slices(batch, config, now_ms, topic_partition, **limits))
+        return batch
+
+
+def check_slices(batch: RecordBatch, config, now_ms: int, topic_partition="", **limits):
+    return validation.check_slices(batch, BatchRules(config, **limits), now_ms, topic_partition)
 
 
 def refusal(batch: bytes, config=CONFIG, **options) -> KafkaError:
@@ -298,23 +300,54 @@ def test_record_lengths_of_any_varint_width_are_read(size):
 
 
 def one_by_one(body: bytes, count: int) -> bool:
-    """Whether `count` records fill `body`, found the plain way."""
-    at = 0
-    for _ in range(count):
-        length, bits = 0, 0
-        while True:
-            if at >= len(body):
-                return False
-            byte = body[at]
-            at += 1
-            length |= (byte & 0x7F) << bits
-            bits += 7
+    """Whether `count` well-formed records fill `body`, according to a reader that shares no code with the broker."""
+
+    def take(stream, size):
+        if len(content := stream.read(max(size, 0))) != size:
+            raise ValueError
+        return content
+
+    def number(stream, bits=32):
+        zigzag = 0
+        for shift in range(0, bits, 7):
+            [byte] = take(stream, 1)
+            zigzag |= (byte & 0x7F) << shift
+            if byte < 0x80 and zigzag < 1 << bits:
+                return -(zigzag + 1) // 2 if zigzag % 2 else zigzag // 2
             if byte < 0x80:
                 break
-        if length & 1 or length >> 1 < 6:
-            return False
-        at += length >> 1
-    return at == len(body)
+        raise ValueError
+
+    def is_record(fields):
+        take(fields, 1)
+        number(fields, 70)
+        number(fields)
+        for _ in "key", "value":
+            take(fields, max(number(fields), 0))
+        for _ in range(headers := number(fields)):
+            take(fields, number(fields))
+            take(fields, max(number(fields), 0))
+        return headers >= 0 and not fields.read()
+
+    records = BytesIO(body)
+    try:
+        return (
+            all(is_record(BytesIO(take(records, number(records)))) for _ in range(count))
+            and not records.read()
+        )
+    except ValueError:
+        return False
+
+
+@pytest.mark.slow
+@more_examples(5)
+@given(st.randoms(use_true_random=True))
+def test_exactly_the_well_formed_records_are_accepted(chance):
+    body, count = random_records(chance)
+
+    expected = None if one_by_one(body, count) else ErrorCode.INVALID_RECORD
+
+    assert expected == code_of(sealed(body, count), APPEND_TIME)
 
 
 @more_examples(5)
@@ -325,8 +358,7 @@ def one_by_one(body: bytes, count: int) -> bool:
     st.lists(st.tuples(st.floats(0, 0.999), st.integers(0, 255)), max_size=3),
     st.integers(-2, 2),
 )
-def test_runs_of_equal_records_are_walked_as_if_one_by_one(runs, damage, miscounted):
-    """Records of one size are stepped over many at a time; what is accepted does not depend on that."""
+def test_damaged_bytes_are_rejected_unless_the_records_stay_well_formed(runs, damage, miscounted):
     records = [record(b"x" * size, timestamp=NOW) for size, number in runs for _ in range(number)]
     batch = bytearray(build_batch(records))
     for where, value in damage:
@@ -375,8 +407,8 @@ def test_batch_level_validation_still_checks_keys_and_timestamp_bounds():
     keyless = build_batch([record(b"v", timestamp=NOW)])
 
     assert ErrorCode.INVALID_RECORD == code_of(keyless, COMPACTED, walk=False)
-    assert [] == list(check_slices(view_of(many(2 * SLICE_RECORDS)), CONFIG, NOW, walk=False))
-    assert [] != list(check_slices(view_of(many(2 * SLICE_RECORDS)), COMPACTED, NOW, walk=False))
+    assert [] == list(check_slices(view_of(many(2 * STEP_RECORDS)), CONFIG, NOW, walk=False))
+    assert [] != list(check_slices(view_of(many(2 * STEP_RECORDS)), COMPACTED, NOW, walk=False))
     assert ErrorCode.INVALID_TIMESTAMP == code_of(at(NOW + 2 * HOUR), walk=False)
 
 
@@ -531,7 +563,7 @@ def test_the_newest_time_is_that_of_the_records_whatever_the_header_claims(codec
 
 @pytest.mark.parametrize("codec", ALL_CODECS)
 def test_the_newest_time_of_a_big_batch_is_that_of_the_records(codec):
-    times = [NOW] * SLICE_RECORDS + [NOW + 70] + [NOW + 3] * SLICE_RECORDS
+    times = [NOW] * STEP_RECORDS + [NOW + 70] + [NOW + 3] * STEP_RECORDS
     for claimed in (-1, NOW, NOW + HOUR):
         batch = view_of(with_fields(at(*times, codec=codec), max_timestamp=claimed))
         list(check_slices(batch, CONFIG, NOW))
@@ -605,12 +637,11 @@ def many(number: int, **options) -> bytes:
 
 @pytest.mark.parametrize("codec", ALL_CODECS)
 def test_a_big_batch_is_checked_with_pauses(codec):
-    batch = check_header(writable(many(3 * SLICE_RECORDS, codec=codec)), CONFIG)
+    batch = check_header(writable(many(3 * STEP_RECORDS, codec=codec)), CONFIG)
 
     assert is_big(batch.view)
     assert 2 == len(list(check_slices(batch, CONFIG, NOW)))
-    assert 2 == len(list(walk_slices(batch)))
-    assert 3 * SLICE_RECORDS // CAREFUL_SLICE_RECORDS - 1 == len(list(check_slices(batch, COMPACTED, NOW)))
+    assert 2 == len(list(check_slices(batch, COMPACTED, NOW)))
 
 
 def test_a_batch_is_big_by_bytes_or_by_records():
@@ -618,20 +649,20 @@ def test_a_batch_is_big_by_bytes_or_by_records():
     assert not is_big(memoryview(b""))
     assert not is_big(writable(three()))
     assert is_big(writable(build_batch([record(b"x" * validation.BIG_BYTES)])))
-    assert not is_big(writable(many(validation.BIG_RECORDS)))
-    assert is_big(writable(many(validation.BIG_RECORDS + 1)))
+    assert not is_big(writable(many(STEP_RECORDS)))
+    assert is_big(writable(many(STEP_RECORDS + 1)))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("config", [CONFIG, COMPACTED])
 @pytest.mark.parametrize("codec", ALL_CODECS)
 def test_sliced_and_unsliced_validation_give_the_same_result(codec, config):
-    whole = many(2 * SLICE_RECORDS + 7)[61:]
+    whole = many(2 * STEP_RECORDS + 7)[61:]
     for body in (whole, whole[:-1], whole + b"x", whole[: len(whole) // 2]):
-        batch = view_of(with_records(many(2 * SLICE_RECORDS + 7, codec=codec), compress(codec, body)))
+        batch = view_of(with_records(many(2 * STEP_RECORDS + 7, codec=codec), compress(codec, body)))
         expected = None if body is whole else ErrorCode.INVALID_RECORD
 
-        assert expected is outcome(lambda batch=batch: check_records(batch, config, NOW))
+        assert expected is outcome(lambda batch=batch: check_produced(batch.view, config, NOW))
         assert expected is outcome(lambda batch=batch: list(check_slices(batch, config, NOW)))
 
 
@@ -644,30 +675,23 @@ def outcome(check) -> ErrorCode | None:
 
 
 def test_errors_are_collected_over_all_slices():
-    keys = [b"k"] * (3 * CAREFUL_SLICE_RECORDS)
-    keys[0] = keys[CAREFUL_SLICE_RECORDS] = keys[-1] = None
+    keys = [b"k"] * (3 * STEP_ITEMS)
+    keys[0] = keys[STEP_ITEMS] = keys[-1] = None
     batch = view_of(build_batch([record(b"v", key=key, timestamp=NOW) for key in keys]))
 
     with pytest.raises(RecordsRejected) as refused:
         list(check_slices(batch, COMPACTED, NOW))
 
-    assert [0, CAREFUL_SLICE_RECORDS, 3 * CAREFUL_SLICE_RECORDS - 1] == [
-        i for i, _ in refused.value.record_errors
-    ]
+    assert [0, STEP_ITEMS, 3 * STEP_ITEMS - 1] == [i for i, _ in refused.value.record_errors]
 
 
-def test_an_abandoned_validation_releases_its_buffer():
-    slices = check_slices(view_of(many(2 * SLICE_RECORDS, codec=compression.ZSTD)), CONFIG, NOW)
+def test_a_paused_check_holds_no_scratch_buffer(monkeypatch):
+    monkeypatch.setattr(compression, "_scratches", [])
+    slices = check_slices(view_of(many(2 * STEP_RECORDS, codec=compression.ZSTD)), CONFIG, NOW)
+
     next(slices)
-    held = len(compression._scratches)
 
-    slices.close()
-
-    assert min(held + 1, compression.SCRATCHES_KEPT) == len(compression._scratches)
-
-
-def test_a_batch_that_compaction_emptied_can_be_walked():
-    assert [] == list(walk_slices(view_of(build_batch([], codec=compression.GZIP, last_offset_delta=3))))
+    assert 1 == len(compression._scratches)
 
 
 # --- by hand
@@ -694,4 +718,4 @@ def test_max_decompressed_message_bytes_bounds_each_record_of_a_compressed_batch
 
     assert None is code(993, 993, 993)  # a record's other fields take 7 bytes
     refused = ErrorCode.INVALID_RECORD if codec else None
-    assert [refused] * 3 == [code(994), code(994, 1), code(*[1] * CAREFUL_SLICE_RECORDS, 994)]
+    assert [refused] * 3 == [code(994), code(994, 1), code(*[1] * STEP_ITEMS, 994)]

@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.errors import KafkaError
+from kbroker.protocol.compression import GZIP
 from kbroker.protocol.records import build_batch, record
-from kbroker.protocol.walking import PIECE_BYTES, RUN_MIN, walk_records
-from tests.support.batches import NOW
+from kbroker.protocol.walking import check_lengths, walk_records
+from tests.support.batches import NOW, three, view_of, with_records
 from tests.support.long import more_examples
 
 # one byte of time, two, three, five; before the base timestamp, and around the bounds between the widths
@@ -48,7 +49,7 @@ def test_the_newest_time_is_found_wherever_the_walk_begins(times, sizes, start):
 @pytest.mark.parametrize("spread_ms", [0, 5, 63, 64, 200, 20_000, 10_000_000])
 @pytest.mark.parametrize("sizes", [[100], [1000], [100, 101, 140], [20, 9000]])
 def test_many_records_with_rising_times_are_walked_to_the_end(spread_ms, sizes):
-    count = 3 * PIECE_BYTES // max(sizes)
+    count = 300_000 // max(sizes)
     times = [number * spread_ms // (count - 1) for number in range(count)]
     data = body(times, [sizes[number % len(sizes)] for number in range(count)])
 
@@ -77,8 +78,18 @@ def test_a_time_that_reaches_into_the_next_record_is_refused():
         walk_records(memoryview(record_of_six + b"\x0c" + bytes(6)), 0, 2, 0)
 
 
-def test_fewer_records_than_a_run_are_walked_too():
-    for count in range(1, RUN_MIN + 2):
-        data = body([7] * count, [100] * count)
+def test_a_batch_that_compaction_emptied_can_be_walked():
+    check_lengths(view_of(build_batch([], codec=GZIP, last_offset_delta=3)), 1000)
 
-        assert (len(data), 7) == walk_records(data, 0, count, 6)
+
+@pytest.mark.parametrize(
+    "records, reason",
+    [
+        (three()[61:70], "ends before"),
+        (three()[61:-1], "1 bytes beyond"),
+        (three()[61:] + b"xy", "2 bytes after"),
+    ],
+)
+def test_stored_records_must_fill_their_batch(records, reason):
+    with pytest.raises(KafkaError, match=reason):
+        check_lengths(view_of(with_records(three(), records)), 1000)

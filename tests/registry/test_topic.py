@@ -3,10 +3,12 @@
 import json
 
 import pytest
+from click.testing import CliRunner
 
-from kbroker.testing import SchemaRegistry, StartError
+from kbroker.cli import main
+from kbroker.testing import Broker, SchemaRegistry, StartError
 from tests.support.batches import with_overlong_value
-from tests.support.raw_client import RawClient, address_of, produce_request
+from tests.support.odd_batches import UNCHECKED, store_unchecked
 from tests.support.registry import Api, RegistryProcess, optional, record
 from tests.support.waiting import eventually
 
@@ -205,15 +207,17 @@ def test_records_that_cannot_be_read_or_parsed_stop_nothing(broker, topic):
         assert "another kind of registry" not in registry.log()
 
 
-def test_a_damaged_record_is_skipped_and_named_by_its_offset(broker, topic):
+def test_a_damaged_record_is_skipped_and_named_by_its_offset():
     key, value = schema(confluent, "after", 1, 1, '"int"')
     batch = with_overlong_value((b"torn", b"abc"), (key.encode(), json.dumps(value).encode()))
-    with RawClient(address_of(broker.bootstrap_servers)) as client:
-        client.ask(produce_request(topic, batch), 9)
+    with Broker(UNCHECKED) as broker:
+        store_unchecked(broker, broker.create_topic("schemas"), batch)
+        command = f"config set topic schemas cleanup.policy=compact --yes -b {broker.bootstrap_servers}"
+        assert 0 == CliRunner().invoke(main, command).exit_code
 
-    with RegistryProcess(broker.bootstrap_servers, "--topic", topic) as registry:
-        assert ["after"] == registry.api.get("/subjects")
-        assert "the record at offset 0 is damaged" in registry.log()
+        with RegistryProcess(broker.bootstrap_servers, "--topic", "schemas") as registry:
+            assert ["after"] == registry.api.get("/subjects")
+            assert "the record at offset 0 is damaged" in registry.log()
 
 
 def test_a_foreign_writer_is_read_and_warned_of(broker, topic):

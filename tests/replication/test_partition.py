@@ -12,6 +12,7 @@ from kbroker import is_compiled
 from kbroker.cooperative import Job
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
+from kbroker.protocol.fast_walk import STEP_RECORDS
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
 from kbroker.replication import record_deletion
 from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended
@@ -636,8 +637,12 @@ def test_a_batch_must_fit_a_segment_as_it_is_stored(stand):
 
 def in_slices(stand: Stand, records: memoryview, between=lambda: None) -> Appended:
     ended, broker = [], stand.broker
-    steps = stand.partition.append_in_slices(records, COMMITTED, broker.threads)
-    job = Job(steps, broker.scheduler.requests, ended.append, expected=(KafkaError,))
+
+    def steps():
+        checked = yield from stand.partition.check_in_slices(records, COMMITTED)
+        return (yield from stand.partition.append_in_slices(checked, COMMITTED, broker.threads))
+
+    job = Job(steps(), broker.scheduler.requests, ended.append, expected=(KafkaError,))
     job.start()
     while not ended:
         between()
@@ -649,17 +654,17 @@ def in_slices(stand: Stand, records: memoryview, between=lambda: None) -> Append
 
 
 def test_a_batch_validated_in_slices_is_stored_like_any_other(stand):
-    values = [b"%d" % number for number in range(9000)]
+    values = [b"%d" % number for number in range(STEP_RECORDS + 1)]
     appended = in_slices(stand, stand.batch(*values))
     stand.wait("big", appended)
     stand.settle()
 
-    assert (0, 9000) == (appended.base, appended.end)
+    assert (0, STEP_RECORDS + 1) == (appended.base, appended.end)
     assert ({"big": NONE}, values) == (stand.answers, stand.values())
 
 
 def test_a_partition_dropped_between_two_slices_stores_nothing(stand):
-    records = stand.batch(*[b"%d" % number for number in range(9000)])
+    records = stand.batch(*[b"%d" % number for number in range(STEP_RECORDS + 1)])
 
     assert GONE == refused(in_slices, stand, records, lambda: stand.partition.drop(GONE))
     assert 0 == stand.log.end

@@ -22,6 +22,7 @@ from kbroker.protocol.records import build_batch, record
 from tests.support.batches import with_fields, with_records
 from tests.support.broker_process import BrokerProcess
 from tests.support.fake_net import frame
+from tests.support.odd_batches import MALFORMED_RECORDS, with_odd_record
 from tests.support.peers import Certificates
 from tests.support.raw_client import LIMIT_S, RawClient, address_of, fetch_request, produce_request, stored
 
@@ -176,6 +177,17 @@ def test_records_that_are_not_compressed_as_they_say_are_refused(client, topic, 
         ErrorCode.CORRUPT_MESSAGE,
         ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
     )
+    assert [] == stored(client, topic)
+
+
+@pytest.mark.parametrize("codec", [0, 1])
+def test_no_record_with_a_malformed_field_is_stored(client, topic, codec):
+    client.create(topic)
+
+    for name, (fields, _) in MALFORMED_RECORDS.items():
+        answer = client.ask(produce_request(topic, with_odd_record(fields, 1, 3, codec)), 9)
+
+        assert ErrorCode.INVALID_RECORD == answer.responses[0].partition_responses[0].error_code, name
     assert [] == stored(client, topic)
 
 

@@ -17,13 +17,12 @@ from kbroker.protocol.messages.produce import (
     ProduceResponse,
 )
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
-from kbroker.protocol.validation import BIG_RECORDS
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.raw_client import produce_request
 from tests.support.served import LIMIT, Stand, pieces
 from tests.support.storage import region_bytes
 
-RECORDS = BIG_RECORDS + 1
+RECORDS = 20_001  # at least three steps in both builds
 
 
 @pytest.fixture
@@ -33,7 +32,7 @@ def stand() -> Stand:
     return Stand(house)
 
 
-def big(value: bytes, size: int = 85) -> ProduceRequest:
+def big(value: bytes, size: int = 39) -> ProduceRequest:
     """A batch that is checked in slices."""
     records = build_batch([record(value * size, timestamp=1) for _ in range(RECORDS)])
     return produce_request("t", records, acks=1, timeout_ms=5_000)

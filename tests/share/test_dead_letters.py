@@ -20,6 +20,7 @@ from kbroker.testing import Broker
 from tests.support import acls
 from tests.support.batches import with_crc
 from tests.support.inside import Broker as InsideBroker
+from tests.support.odd_batches import UNCHECKED, store_unchecked
 from tests.support.peers import Endpoint, free_ports
 from tests.support.raw_client import LIMIT_S, produce_request
 from tests.support.raw_share import ACCEPT, REJECT, TAKES_LETTERS, Queue, configure, letters_to
@@ -42,11 +43,11 @@ class Scene(ExitStack):
             self.broker.create_topic(name, config=topic)
         self.queue = self.enter_context(Queue(self.at, "jobs", **letters_to(name) | options))
 
-    def produce(self, *values, keys=None, codec=compression.NONE, change=bytes):
+    def produce(self, *values, keys=None, codec=compression.NONE):
         records = [
             record(value, key=key) for value, key in zip(values, keys or [None] * len(values), strict=True)
         ]
-        request = produce_request("jobs", change(build_batch(records, codec=codec)))
+        request = produce_request("jobs", build_batch(records, codec=codec))
         assert 0 == self.queue.producer.ask(request, 9).responses[0].partition_responses[0].error_code
 
     def reject(self, *offsets):
@@ -284,8 +285,9 @@ def test_a_record_that_retention_deletes_while_it_waits_has_a_letter_of_headers_
 
 
 def test_a_malformed_record_has_a_letter_of_headers_alone_and_its_neighbours_keep_theirs(scene):
-    scene.start()
-    scene.produce(b"a", b"bad", b"c", change=lambda batch: with_crc(batch.replace(b"\x06bad", b"\x7ebad")))
+    scene.start(UNCHECKED)
+    batch = build_batch([record(b"a"), record(b"bad"), record(b"c")])
+    store_unchecked(scene.broker, "jobs", with_crc(batch.replace(b"\x06bad", b"\x7ebad")))
 
     scene.reject()
 

@@ -30,7 +30,7 @@ FIELDS = {
     "count": (">i", 57),
 }
 
-# A record whose value `abc` claims 5 bytes. Its own length is right, so a broker accepts it.
+# A record whose value `abc` claims 5 bytes. Its own length is right, so releases before 0.22.0 accepted it.
 OVERLONG_VALUE = b"\x12\x00\x00\x00\x01\x0aabc\x00"
 
 

@@ -15,12 +15,11 @@ from kbroker.cli.dumps.common import (
     size_of,
     time_text,
 )
-from kbroker.cooperative import run_now
 from kbroker.errors import KafkaError
 from kbroker.protocol.compression import CODEC_NAMES
 from kbroker.protocol.crc import crc32c
 from kbroker.protocol.records import CRC_START, HEADER_BYTES, Record, RecordBatch, decode_records
-from kbroker.protocol.validation import walk_slices
+from kbroker.protocol.walking import check_lengths
 
 # A batch is read whole, and decompressed whole when its records are looked at. Brokers take requests of 100 MiB.
 BATCH_BYTES_MAX = 256 * 1024 * 1024
@@ -109,7 +108,7 @@ def _check_batch(batch: RecordBatch, next_offset: int, depth: Depth) -> Iterator
             for record in decode_records(batch, decompressed_max=BATCH_BYTES_MAX):
                 yield "  " + _describe_record(record, batch, depth)
         elif depth.verify:
-            run_now(walk_slices(batch, decompressed_max=BATCH_BYTES_MAX))
+            check_lengths(batch, BATCH_BYTES_MAX)
     except KafkaError as error:
         yield Damage(error.message or str(error))
 

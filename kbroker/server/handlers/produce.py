@@ -6,6 +6,7 @@ The handler takes the batches from a decoded request, and the fast path from the
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, Protocol, cast
 
 from kbroker.cooperative import (
@@ -14,6 +15,7 @@ from kbroker.cooperative import (
     Awaited,
     Steps,
     Work,
+    as_long_as,
     is_large,
     run_now,
     wait_for_value,
@@ -28,7 +30,9 @@ from kbroker.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceResponse,
 )
-from kbroker.protocol.validation import RecordsRejected
+from kbroker.protocol.plain_walk import RecordsRejected
+from kbroker.protocol.records import RecordBatch
+from kbroker.protocol.validation import NeedsPauses, has_many_records
 from kbroker.protocol.wire import compile_builder
 from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended
 from kbroker.replication.partition import Partition
@@ -107,7 +111,17 @@ class Topic:
 class Batch:
     """One batch of a request, and its outcome. Its partition calls it when the wait for it has ended."""
 
-    __slots__ = ("appended", "failure", "index", "log_start", "partition", "records", "request", "topic")
+    __slots__ = (
+        "appended",
+        "failure",
+        "index",
+        "log_start",
+        "needs_pauses",
+        "partition",
+        "records",
+        "request",
+        "topic",
+    )
 
     # set by the append
     partition: Partition
@@ -117,6 +131,7 @@ class Batch:
         self.topic = topic
         self.index = index
         self.records = records  # a view of the frame, until the batch is appended or refused
+        self.needs_pauses = False  # a check without pauses has given up
         self.log_start = -1
         self.failure: PartitionProduceResponse | None = None
         self.request: Produce | None = None  # while it waits
@@ -224,7 +239,7 @@ class Produce:
         self._durable: Awaited[None] | None = None  # a large request waits here, and has no slot
         self._step_bytes = 0
         self._noted_topic: object = None  # the key that the batches of the last written topic share
-        self._congestion_deadline = 0.0  # from the first wait for the disk on
+        self._congestion_deadline = 0.0  # from the first wait for the disk or for decompression on
 
     def serve(self) -> Answer | Steps[Answer | Filler]:
         """Append the batches, and return what a handler returns. A usual request needs no pause."""
@@ -306,12 +321,17 @@ class Produce:
             self._step_bytes += size + WRITE_BYTES
             try:
                 partition = self._partition_of(batch, True)
-                is_slow = partition.is_slow(batch.records) or partition.is_congested(size)
+                is_slow = (
+                    batch.needs_pauses or partition.is_slow(batch.records) or partition.is_congested(size)
+                )
                 if is_slow or (context.admission.is_contended and not self._is_admitted(size)):
                     self._slow = partition
                     return
                 permit = self._begin_append(batch, partition)
                 self._accept(batch, partition, partition.append(batch.records, self.acks, permit, now_ms))
+            except NeedsPauses:
+                batch.needs_pauses = True
+                return
             except KafkaError as error:
                 self._refuse(batch, error)
             if self._done < len(batches) and context.monotonic() > until:
@@ -321,23 +341,80 @@ class Produce:
         return self._done < self._admitted or self._context.admission.try_admit(self._call.connection, size)
 
     def _append_slowly(self, batch: Batch, partition: Partition) -> Steps[None]:
-        """Append the batch that has suspended the loop: the disk or its log is behind, or its check needs pauses."""
+        """Append the batch that has suspended the loop: the disk or its log is behind, or its check needs pauses.
+
+        A check with pauses comes before the wait for the disk, so that it holds no ticket while it waits for its turn.
+        If the batch is neither appended nor refused here, the loop tries it again.
+        """
         self._slow = None
-        ticket = self._ask_for_room() if self._done >= self._admitted else None
+        ticket: Ticket | None = None
+        checked: RecordBatch | None = None
+        config = partition.config
         try:
+            if batch.needs_pauses or has_many_records(batch.records):
+                in_turn = partial(self._check_in_turn, partition)
+                checked = yield from partition.check_in_slices(batch.records, self.acks, in_turn)
+            if self._done >= self._admitted:
+                ticket = self._ask_for_room()
             yield from self._until_room(partition, len(batch.records), ticket)
             partition = self._partition_of(batch, True)  # ACLs and leaders may have changed meanwhile
+            if checked is not None and partition.config is not config:  # the check is outdated
+                return
             permit, threads = self._begin_append(batch, partition), self._context.services.background
-            if partition.is_slow(batch.records):
-                appended = yield from partition.append_in_slices(batch.records, self.acks, threads, permit)
-            else:
-                appended = partition.append(batch.records, self.acks, permit)
+            if checked is None:
+                checked = partition.check(batch.records, self.acks)
+            appended = yield from partition.append_in_slices(checked, self.acks, threads, permit)
             self._accept(batch, partition, appended)
+        except NeedsPauses:
+            batch.needs_pauses = True
+            if ticket is not None:  # it is closed unused, so the next try needs a new one
+                self._admitted = 0
         except KafkaError as error:
             self._refuse(batch, error)
         finally:
             if ticket is not None:
                 ticket.close()
+
+    def _check_in_turn(self, partition: Partition, check: Work[None]) -> Steps[None]:
+        """Run a check that holds a large decompressed batch while it pauses, after all earlier checks of that kind."""
+        ticket = self._context.services.decompression.ask()
+        try:
+            is_checked = yield from as_long_as(
+                self._is_wanted, self._check_when_granted(ticket, partition, check)
+            )
+        finally:
+            ticket.close()
+        if not is_checked:
+            why = f"The batch for {partition.tp} timed out behind other large compressed batches. Send it again."
+            self._refusal = KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
+            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
+
+    def _check_when_granted(self, ticket: Ticket, partition: Partition, check: Work[None]) -> Steps[bool]:
+        """Wait for the ticket, and then run the check. Return False if the request times out first."""
+        if not ticket.is_granted:
+            self._admitted = 0  # room that the disk had earlier may be gone after this wait
+            if not (
+                yield from until_granted(ticket, partition, self._context.services.clock, self._deadline())
+            ):
+                return False
+            if not ticket.is_granted:
+                raise KafkaError(partition.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            yield PAUSE  # other clients are served between two decompressions
+        yield from check
+        return True
+
+    def _is_wanted(self) -> bool:
+        """Tell whether the producer still relies on this request. With acks=0, it may disconnect right after sending."""
+        connection = self._call.connection
+        return connection is None or connection.open or self.acks == ACKS_NONE
+
+    def _deadline(self) -> float:
+        """Return the time until which the request's batches may wait before their append."""
+        if not self._congestion_deadline:
+            self._congestion_deadline = (
+                self._context.monotonic() + max(self.timeout_ms, CONGESTED_MS_MIN) / 1000
+            )
+        return self._congestion_deadline
 
     def _ask_for_room(self) -> Ticket:
         """Ask once for the batches of a whole step: a producer with keys sends hundreds of small ones."""
@@ -352,9 +429,7 @@ class Produce:
     def _until_room(self, partition: Partition, size: int, ticket: Ticket | None) -> Steps[None]:
         """Wait for the ticket, and while the log is congested. When the request's time is over, the rest is refused."""
         clock, timeout_ms = self._context.services.clock, max(self.timeout_ms, CONGESTED_MS_MIN)
-        deadline = self._congestion_deadline = (
-            self._congestion_deadline or clock.monotonic() + timeout_ms / 1000
-        )
+        deadline = self._deadline()
         if ticket is not None and not ticket.is_granted:
             if not (yield from until_granted(ticket, partition, clock, deadline)):
                 self._refusal = disk_is_behind(partition)

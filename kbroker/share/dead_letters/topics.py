@@ -131,6 +131,7 @@ class LetterTopics:
         partition = self._partitions.hosted(request.topic_id, request.partition)
         if partition.internal:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
-        batch = memoryview(bytearray(request.batch))
+        # This needs no turn: a batch that exceeds the scratch buffer has one letter, so its check never pauses.
+        batch = yield from partition.check_in_slices(memoryview(bytearray(request.batch)), COMMITTED)
         appended = yield from partition.append_in_slices(batch, COMMITTED, self._threads)
         yield wait_for_code(partition.when, appended, COMMITTED, COMMIT_MS)
