@@ -31,7 +31,9 @@ def walk_records(data: bytes | memoryview, position: int, count: int, newest: in
             length, start = length_at(data, position)
         position = start + length
         zigzag = data[start + 1]
-        time = _time(data, start + 1, position) if zigzag & 0x81 else zigzag >> 1
+        if zigzag >= 0x80:
+            zigzag += (data[start + 2] - 1) * 0x80
+        time = _time(data, start + 1, position) if zigzag & 1 or zigzag >= 0x4000 else zigzag >> 1
         if time > newest:
             newest = time
     return position, newest
