@@ -204,8 +204,10 @@ class Report(NamedTuple):
                 f"{self._loss_of(unchanged)}."
             )
         return [
-            f"{start_over} Never delete a topic that is in production at the target, such as one of an earlier stage.",
-            "Or keep a changed topic with --exclude, which leaves its new records at the source.",
+            "Never delete a topic that is in production at the target, such as one of an earlier stage. "
+            "Keep it with --exclude, which leaves its new records at the source.",
+            f"{start_over} If the attempt included topics that this command does not select, select them too "
+            "and repeat it with --dry-run first.",
         ]
 
     def _loss_of(self, topics: Sequence[str]) -> str:

@@ -163,7 +163,8 @@ def test_each_advice_to_delete_counts_the_records_that_only_the_target_has(old, 
     said = mirror("promote", code=1).stderr
     assert "delete results at the target, after you have saved up to 7 records" in said
     assert re.search(
-        r"unchanged topics \(t\), delete only .* saved up to 3 records .* Never .* earlier stage", said
+        r"(?s)Never .* earlier stage.*--exclude.*unchanged topics \(t\), delete only .* saved up to 3 records",
+        said,
     )
 
 
@@ -174,6 +175,7 @@ def test_a_rehearsed_stage_gets_no_advice_to_delete_the_earlier_stage(old, new, 
 
     said = mirror("promote", "--topic", "results", code=1).stderr
     assert (True, False) == ("delete results at the target" in said, "unchanged topics" in said)
+    assert "topics that this command does not select" in said
 
     new.delete_topic("results")
     for selection in [], ["--topic", "results"]:
@@ -181,7 +183,7 @@ def test_a_rehearsed_stage_gets_no_advice_to_delete_the_earlier_stage(old, new, 
         assert (True, False) == ("--keep-group g" in said, "delete " in said)
 
 
-def test_a_refusal_has_a_line_of_facts_for_each_and_every_advice_once_with_the_simple_way_first(
+def test_a_refusal_has_a_line_of_facts_for_each_and_every_advice_once_with_the_safe_way_first(
     old, new, mirror
 ):
     move(old, new, mirror)
@@ -191,7 +193,7 @@ def test_a_refusal_has_a_line_of_facts_for_each_and_every_advice_once_with_the_s
         commit(old, group, 3)
 
     for command in ["promote"], ["status", "--check"]:
-        *facts, simple, exclusion, choice = re.findall("\n  (.*)", mirror(*command, code=1).stderr)
+        *facts, exclusion, simple, choice = re.findall("\n  (.*)", mirror(*command, code=1).stderr)
 
         assert ["results", "t", "g:", "h:"] == [line.split()[2] for line in facts]
         assert [] == [line for line in facts if "--" in line or len(line) > 120]
