@@ -464,8 +464,8 @@ def _announce_retry(reason: str) -> None:
 
 def _warn_of_possible_loss(address: Address) -> None:
     warning = (
-        f"warning: records may be lost, because the connection to {address} was closed after a batch was sent. "
-        "With --acks 0, a broker closes the connection when it rejects a batch. Use --acks all to see the error."
+        f"warning: records may be lost, because {address} closed the connection or stopped responding after a batch "
+        "was sent. The broker may have rejected the batch, or may have stopped. Use --acks all to see such errors."
     )
     click.echo(printable(warning), err=True)
 

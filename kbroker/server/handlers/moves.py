@@ -207,8 +207,8 @@ def _check_registered(services: Services, brokers: Sequence[int]) -> Work[None]:
                 message = (
                     f"Broker {broker} is unregistered, but still has replicas of {some(topics)}. "
                     "Reassign them with kafka-reassign-partitions. When you shrink to two brokers, the internal topics "
-                    "need this second reassignment after `unregister`. Alternatively, start the broker again and run "
-                    f"`kbroker cluster remove {broker}`."
+                    "need this second reassignment after `unregister`. Alternatively, start the broker again, "
+                    "and then repeat this command."
                 )
             raise KafkaError(ErrorCode.BROKER_ID_NOT_REGISTERED, message)
 
