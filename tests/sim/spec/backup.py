@@ -30,13 +30,13 @@ LOG_RULES = {
         "wait, the point is partial."
     ),
     "B4": (
-        "The leader uploads a log anew if compaction has removed records that the backup lacks, since one may "
-        "have been the tombstone of an uploaded value. If compaction removed only uploaded records, the backup "
-        "keeps them, even when it merges its small objects."
+        "The leader uploads a log again if compaction has removed records that are not in the backup, since "
+        "one may have been the tombstone of an uploaded value. If compaction removed only uploaded records, "
+        "the backup keeps them, even when it merges its small objects."
     ),
     "B5": (
-        "The leader uploads a log anew if the last uploaded offset now has another leader epoch, as after "
-        "an unclean election, because the backup then holds records that the log has replaced."
+        "The leader uploads a log again if the last uploaded offset now has a different leader epoch, as "
+        "after an unclean election, because the backup then holds records that the log has replaced."
     ),
 }
 POINT_RULES = {
@@ -50,12 +50,13 @@ POINT_RULES = {
     ),
     "B7a": "A point is created only if its number is free.",
     "B7b": (
-        "Point n uses only objects that point n-1 uses, and new objects, which carry the number n. After a return to "
-        "a prefix the numbers have a gap, and the sweep also keeps what the first point behind it uses."
+        "Point n uses only objects that point n-1 uses, and new objects, which carry the number n. After a "
+        "return to a prefix the numbers have a gap, and the sweep also keeps what the first point after the "
+        "gap uses."
     ),
     "B8a": (
-        "Before a sweep deletes anything, the metadata log records its *cutoff*: the number from which on all "
-        "points stay. The cutoff never falls."
+        "Before a sweep deletes anything, the metadata log records its *cutoff*. All points with that number "
+        "or a higher one are kept. The cutoff never decreases."
     ),
     "B8b": "A sweep deletes no object with a higher number than the cutoff.",
     "B8c": "The newest whole point at or below the cutoff stays too, however old.",

@@ -12,8 +12,14 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 RULES = {
-    "H1": "A leader sends only entries that it has synced. So an Append waits for no sync but that of its term.",
-    "H2": "A follower acknowledges only entries that it has synced, and answers each Append at once with those.",
+    "H1": (
+        "A leader sends only entries that it has synced. An Append therefore waits only for its term to be "
+        "synced."
+    ),
+    "H2": (
+        "A follower acknowledges only entries that it has synced, and responds to each Append immediately, "
+        "acknowledging what it has synced so far."
+    ),
     "H3": (
         "A lease grant counts once its broker has applied the last entry that changed a broker or a leader, or "
         "deleted a topic. It waits for no later entry."

@@ -23,7 +23,10 @@ RULES = {
         "When two brokers connect, their lineages alone decide which history wins. Majorities, terms, "
         "clocks and the order of starts do not count."
     ),
-    "L4": "A broker that learns of a history that replaces its own answers no client from then on, also after a restart.",
+    "L4": (
+        "A broker that learns of a history that replaces its own no longer responds to clients, even after a "
+        "restart."
+    ),
     "L5": "Before that broker exits, it tells its peers about the later history.",
     "L6": (
         "A broker without data that meets both a history and its replacement refuses the former's brokers, and "

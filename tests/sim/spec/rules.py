@@ -4,12 +4,12 @@ A member is a replica in the in-sync set. A position is how far the leader count
 """
 
 RULES = {
-    "1a": "A follower's position is its flushed end, which it sends beside the fetch offset.",
+    "1a": "A follower's position is its flushed end, which it sends together with the fetch offset.",
     "1b": "The leader's own position is its flushed end too.",
     "2": "The high watermark is the lowest position of all members, because any member may be elected.",
     "3": "While a proposal is undecided, the high watermark also waits for the members of the proposed set.",
     "4a": "No proposal and no fencing takes the in-sync set below a majority of the replicas.",
-    "4b": "While the set is below a majority after a disk loss (7a), the high watermark stands still.",
+    "4b": "While the set is below a majority after a disk loss (7a), the high watermark does not advance.",
     "5a": "A follower joins the set only at or beyond the leader's high watermark.",
     "5b": "A follower joins the set only at or beyond the offset at which the leader's epoch began.",
     "6": "A proposal names the partition epoch that it was based on, and is refused if that has changed.",
@@ -31,8 +31,10 @@ RULES = {
     "16": "A starting broker reads epochs from the batches wherever `leader-epoch-checkpoint` may lag behind the log.",
     "17": "A starting broker fsyncs each log before its end counts as flushed.",
     "18": "A produce request that waits for the high watermark fails when the leader's epoch ends.",
-    "19a": "Producer state is a function of the log: truncated with it, rebuilt at a start, kept by followers.",
-    "19b": "A duplicate batch is answered only when the high watermark has passed the original.",
+    "19a": (
+        "Producer state is a function of the log: truncated with it, rebuilt at startup, kept by followers."
+    ),
+    "19b": "A duplicate batch is acknowledged only when the high watermark has passed the original.",
     "20": "ListOffsets(latest) is refused until the high watermark has reached the start of the leader's epoch.",
     "21": "An undecided proposal is sent again, or withdrawn by proposing the unchanged set.",
     "22": (
@@ -40,20 +42,23 @@ RULES = {
         "meanwhile."
     ),
     "23": "A follower's high watermark is the lower of its leader's and its own flushed end.",
-    "24": "A leader whose lease (F1) has expired may have been replaced, so it tells no client where its log ends.",
+    "24": (
+        "A leader whose lease (F1) has expired may have been replaced, so it does not tell clients where its "
+        "log ends."
+    ),
     "25a": (
         "A member that restarts after a crash may have lost records. It reports its log end, and the "
         "controller moves it from the set to a list of *unproven* replicas and raises the leader epoch."
     ),
     "25b": (
-        "The high watermark stands still until a proposal of the leader has cleared the list of unproven "
+        "The high watermark does not advance until a proposal of the leader has cleared the list of unproven "
         "replicas."
     ),
     "25c": (
-        "Once a majority of the replicas is unproven, the one with the longest log returns to the set, because "
-        "one bad disk cannot have shortened them all. Of logs that end at 90 and 100, the second returns. If the "
-        "set is empty or all members have known damage, the longest undamaged log returns without waiting for a "
-        "majority."
+        "Once a majority of the replicas is unproven, the one with the longest log returns to the set, "
+        "because one bad disk cannot have shortened them all. For example, if two logs end at 90 and 100, "
+        "the replica whose log ends at 100 returns. If the set is empty or all members have known damage, "
+        "the longest undamaged log returns without waiting for a majority."
     ),
     "26a": "A replica with known damage is not elected while another member is undamaged.",
     "26b": "A damaged replica drops its log only after leaving the set. The drop raises the leader epoch.",
@@ -74,8 +79,8 @@ TOMBSTONE_RULES = {
     ),
     "31c": (
         "A leader lets a follower replicate (*admits* it) if its log is empty or reaches the bound. Any "
-        "other may have missed tombstones, and is copied anew."
+        "other follower may have missed tombstones, so it copies the log again."
     ),
-    "31d": "A leader drops no tombstone that an admitted follower lacks.",
+    "31d": "A leader does not drop a tombstone that an admitted follower is missing.",
     "31e": "An admission ends with the leader's epoch: the next leader may have dropped more.",
 }

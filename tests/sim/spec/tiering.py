@@ -25,8 +25,8 @@ DATA_RULES = {
         "records can still be sealed."
     ),
     "T2c": (
-        "No other read error counts as a loss, because it does not show that anything is wrong with the "
-        "object."
+        "During a seal, a read error counts as a loss only if it shows that the object is missing or "
+        "damaged. After any other error, the object may still be intact."
     ),
     "T3a": (
         "A seal ends at or below the last stable offset, so that the outcome of every sealed transaction is "
@@ -187,18 +187,19 @@ READING_RULES = {
         "One memory budget covers all blocks that are being loaded, cached or sent, so that their memory "
         "does not grow with the number of readers."
     ),
-    "T15e": "Users take turns at the memory budget, so that one user cannot starve the others.",
+    "T15e": (
+        "Users take turns loading blocks within the memory budget, so that one user cannot starve the others."
+    ),
     "T15f": (
-        "Read-ahead uses only the memory that waiting loads leave free, because no reader is waiting for "
-        "those blocks yet."
+        "Read-ahead has the lowest priority for memory, because no reader is waiting for those blocks yet."
     ),
     "T16a": (
         "A failed load is retried and never skipped, because a consumer would otherwise silently miss "
         "records."
     ),
     "T16b": (
-        "A Fetch that needs a missing or damaged object gets KAFKA_STORAGE_ERROR once its wait is over, so "
-        "that the client can tell a loss from a slow load."
+        "A Fetch that needs a missing or damaged object gets KAFKA_STORAGE_ERROR once its wait is over. A "
+        "load that is only slow, or that fails for another reason, causes no error in a Fetch."
     ),
     "T16c": (
         "The sweep and `kbroker backup now` report the offsets of lost objects, so that an operator learns "
@@ -251,14 +252,13 @@ OPERATING_RULES = {
         "keeps the original chunk, so a new upload would save no space."
     ),
     "T21b": (
-        "An upload skips a damaged local batch only if an operator has given that batch up, because skipping "
-        "it loses records. Otherwise the upload takes the batch from the bucket, or waits for its repair "
-        "from a replica."
+        "An upload skips a damaged local batch only if an operator has chosen to discard that batch, because "
+        "skipping it loses records. Otherwise the upload takes the batch from the bucket, or waits for its "
+        "repair from a replica."
     ),
     "T22": (
-        "A follower that restarts its log gets the leader's state of the producers that wrote below the "
-        "local start. Otherwise, after becoming leader, it would store a producer's late retry as a new "
-        "batch."
+        "A follower that restarts its log gets the producer state below the local start from its leader. "
+        "Otherwise, after becoming leader, it would store a producer's late retry as a new batch."
     ),
     "T25a": (
         "Tiering requires its feature level on every broker, because an older version's sweep would delete "
@@ -272,12 +272,12 @@ OPERATING_RULES = {
         "would restore only the local logs."
     ),
     "T25d": (
-        "Any live broker can forbid new tiered topics, except restored ones, so that the ban applies "
-        "whichever broker receives the request."
+        "Any live broker can forbid new tiered topics. Restored topics are exempt, because they may not fit "
+        "on the disks."
     ),
     "T25e": (
-        "A broker without a bucket imports no module for tiering, so that it does not pay for an unused "
-        "feature."
+        "A broker without a bucket does not import the tiering modules, so that it does not pay for an "
+        "unused feature."
     ),
     "T25f": (
         "Tiering adds no bucket request for an untiered topic, so that the topic's backup costs no more than "
@@ -290,8 +290,9 @@ MISTAKE_RULES = {
         "controller may be the one broker with a typo."
     ),
     "T27b": (
-        "A cluster may return to a prefix only if it left that prefix after its last restore or recovery, "
-        "and wrote the newest restore point there. Otherwise the prefix may belong to another cluster."
+        "A cluster may return to a prefix that it has left since its last restore or recovery, if it wrote "
+        "the newest restore point there. A newer point from another writer means that another cluster, or a "
+        "copy of this one, has used the prefix."
     ),
     "T28a": (
         "A cluster with a tiered topic writes nothing to a prefix that has lost the last restore point and "
@@ -310,8 +311,8 @@ MISTAKE_RULES = {
         "newest point. Otherwise the prefix may have been emptied, or taken over by another cluster."
     ),
     "T31c": (
-        "During a bucket outage, a disk above its share offloads all sealed segments except those with known "
-        "losses, because a disk that is filling up cannot wait for the outage to end."
+        "During a bucket outage, a disk above its share may offload any sealed segment that has no known "
+        "loss, because a disk that is filling up cannot wait for the outage to end."
     ),
     "T32a": (
         "After a recovery, the loss of a partition's only replica or a log restart, the leader continues "
