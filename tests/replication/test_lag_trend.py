@@ -58,6 +58,14 @@ def test_a_lag_is_stuck_after_twenty_seconds_or_once_a_leader_has_slowed_its_pro
     assert [7, 8] == seconds_of("is_stuck", [5000] * 9, slowed=[7, 8])
 
 
+@pytest.mark.parametrize(("gain", "is_stuck"), [(40, True), (80, True), (120, False)])
+def test_a_lag_that_falls_very_slowly_is_stuck_but_causes_no_warning(gain, is_stuck):
+    lags = [50_000 - gain * second for second in range(60)]
+
+    assert (list(range(20, 60)) if is_stuck else []) == seconds_of("is_stuck", lags)
+    assert [] == seconds_of("warns", lags)
+
+
 @pytest.mark.parametrize("jumps_at", [1, 10, 19, 30])
 def test_a_falling_lag_is_not_stuck_although_it_jumps_when_another_leader_connects(jumps_at):
     lags = [50_000 - 300 * second + 50_000 * (second >= jumps_at) for second in range(60)]

@@ -45,6 +45,14 @@ def test_overload_alone_causes_no_election_fencing_demotion_or_disconnection(see
     assert overload.run_seed(seed).failure is None
 
 
+@pytest.mark.parametrize("seed", long_except([11, 59, 95], 11))
+def test_a_follower_whose_disk_is_only_slightly_faster_than_the_load_gets_a_slowdown(seed):
+    outcome = overload.run_seed(seed)
+
+    assert outcome.failure is None
+    assert outcome.counts["producers slowed"] == 2
+
+
 def test_without_the_admission_overload_is_taken_for_a_failure():
     with patch.object(Admission, "is_full", property(lambda _: False, lambda _, value: None)):
         assert any("taken for a failure" in overload.run_seed(seed).failure for seed in (1, 0, 2))

@@ -3,8 +3,9 @@
 `lag_watch.py` has the table of cases. The measure is the *copied share*: the bytes that the follower copies for each
 byte by which its partitions grow. Above 1, the lag falls.
 
-A lag is *stuck* if it has fallen in neither half of a trial's time, nor in the recent samples. Its first and last sample
-alone would mislead, because the lag jumps when a leader connects or further partitions open.
+A lag is *stuck* if it has fallen too slowly, or not at all, in both halves of a trial's time and in the recent samples.
+Its first and last sample alone would mislead, because the lag jumps when a leader connects or further partitions open.
+Only a lag that does not fall causes a warning.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ RECENT_SAMPLES = 5
 # Below this share the follower has not gained. A trial, with a slowdown or without, has so many samples.
 GAINING_SHARE_MIN = 1.02
 TRIAL_SAMPLES = 20
+# Below this share the lag is stuck: catching up would take over ten times as long as the follower was away.
+STUCK_SHARE_MAX = 1.1
 # Above this share, in as many samples, it would gain well without a slowdown.
 COPIED_SHARE_MAX = 1.7
 # The time after a slowdown without gain in which the follower does not ask, and the time between two warnings.
@@ -72,11 +75,12 @@ class LagTrend:
 
         parts = self._copied_share(0, last // 2), self._copied_share(last // 2, last), recent
         # Once one leader slows its producers, the others must not take up that room for the whole trial.
-        is_stuck = (last == TRIAL_SAMPLES or is_slowed) and lag_bytes > 0 and max(parts) < GAINING_SHARE_MIN
+        is_stuck = (last == TRIAL_SAMPLES or is_slowed) and lag_bytes > 0 and max(parts) < STUCK_SHARE_MAX
+        has_no_gain = is_stuck and max(parts) < GAINING_SHARE_MIN
         is_helped = is_slowed or min(parts) >= GAINING_SHARE_MIN
-        self._stuck_samples = 0 if is_helped else self._stuck_samples + is_stuck
+        self._stuck_samples = 0 if is_helped else self._stuck_samples + has_no_gain
         # The leaders get a few samples to respond to a stuck lag.
-        warns = gives_up or (is_stuck and self._stuck_samples > RECENT_SAMPLES and now >= self._quiet_until)
+        warns = gives_up or (has_no_gain and self._stuck_samples > RECENT_SAMPLES and now >= self._quiet_until)
         if warns:
             self._quiet_until = now + REST_SECONDS
         return Verdict(asks, is_stuck, warns)

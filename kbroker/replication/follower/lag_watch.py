@@ -25,7 +25,7 @@ responds with the bytes that the follower lacks. `LagTrend` judges their sum. In
     has records for a follower whose lag is stuck   the same: with little in flight, they fill a disk unnoticed
     otherwise                                       nobody
 
-A lag that stays stuck is logged with its likely cause, whether the follower asks or not. A throttled move is meant to
+A lag that does not fall is logged with its likely cause, whether the follower asks or not. A throttled move is meant to
 be slow, so neither side counts it.
 """
 
