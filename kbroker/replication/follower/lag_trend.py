@@ -80,7 +80,9 @@ class LagTrend:
         is_helped = is_slowed or min(parts) >= GAINING_SHARE_MIN
         self._stuck_samples = 0 if is_helped else self._stuck_samples + has_no_gain
         # The leaders get a few samples to respond to a stuck lag.
-        warns = gives_up or (has_no_gain and self._stuck_samples > RECENT_SAMPLES and now >= self._quiet_until)
+        warns = gives_up or (
+            has_no_gain and self._stuck_samples > RECENT_SAMPLES and now >= self._quiet_until
+        )
         if warns:
             self._quiet_until = now + REST_SECONDS
         return Verdict(asks, is_stuck, warns)
