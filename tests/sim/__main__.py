@@ -46,6 +46,8 @@ def main() -> int:
     if given.seed is not None:
         outcomes.append(run(given.seed, show_log=True))
         print(f"digest of all traffic: {outcomes[0].digest}")
+        if outcomes[0].failure:
+            print(f"seed {given.seed}: {outcomes[0].failure}")
     else:
         with ProcessPoolExecutor(given.jobs, initializer=gc.freeze) as pool:
             for outcome in pool.map(
