@@ -18,7 +18,7 @@ PYTHON ?= $(shell for python in /usr/bin/python3 python3 python3.15 python3.14 p
 	command -v $$python >/dev/null && $$python -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 	&& echo $$python && break; done)
 
-# ARGS goes to `kbroker start` and to `make compat`/`make bench`; PYTEST_ARGS to every pytest run.
+# ARGS goes to `kbroker start` or to the tool that a target runs. PYTEST_ARGS goes to every pytest run.
 ARGS ?=
 PYTEST_ARGS ?=
 # PEER=cluster runs the compat scenarios against three kbrokers, PEER=kafka against Apache Kafka.
@@ -248,7 +248,7 @@ host-builds:
 real-clock:
 	@$(MAKE) -k -j1 integration-python integration-compiled integration-containers
 
-# Each of these four also runs by itself, as in the jobs of the hosted workflow.
+# Each of these four also runs by itself, as in the jobs of the hosted workflow. Run `make image` before the third.
 integration-python:
 	@$(MAKE) -k SHORT=yes jars slow-unit browser readme-old-libc oldest newest-python
 
