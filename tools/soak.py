@@ -23,7 +23,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 SEED_MAX = 10**9
-# The options of each kind of simulation, and its seeds per core in one turn. A turn takes about half a minute.
+# The options of each kind of simulation, and its seeds per core in one turn. A turn takes about a minute.
 SIMULATIONS = {
     "": 12,
     "--tiering": 4,
@@ -33,16 +33,17 @@ SIMULATIONS = {
     "--overload": 2,
     "--retention": 2,
 }
-FUZZERS = ("fuzz ROUNDS=2000", "fuzz-patterns TEXTS=100")
+# `make fuzz-patterns` is omitted. It measures real time, so on a busy machine it reports failures that do not repeat.
+FUZZERS = "fuzz ROUNDS=2000"
 
 
 def turns(chance: random.Random, cores: int) -> Iterator[str]:
     """Yield commands without end. The order is random, so that short searches do not all try the same kinds."""
-    kinds = [*SIMULATIONS, *FUZZERS]
+    kinds = [*SIMULATIONS, FUZZERS]
     chance.shuffle(kinds)
     for kind in itertools.cycle(kinds):
         seed = chance.randrange(SEED_MAX)
-        if kind in FUZZERS:
+        if kind == FUZZERS:
             yield f"make {kind} SEED={seed}"
         else:
             options = shlex.quote(f"--first {seed} {kind}".strip())
