@@ -322,11 +322,15 @@ everything-containers: jars image containers
 everything-kubernetes: jars kubernetes
 
 everything-sim:
-	@$(MAKE) -k aimed spec seeds SEEDS=500 SEED_OPTIONS="--first 1500"
+	@$(MAKE) -k aimed spec
 
-# From 1,500 seeds on, a run also checks that each kind of file was damaged.
+# Only a run of this size also checks that even the rarest faults occurred.
 everything-seeds:
-	@$(MAKE) seeds SEEDS=1500
+	@$(MAKE) seeds SEEDS=2000
+
+# The same seeds in quarters.
+everything-seeds-1 everything-seeds-2 everything-seeds-3 everything-seeds-4: everything-seeds-%:
+	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS="--first $$((($* - 1) * 500))"
 
 everything-histories:
 	@$(MAKE) seeds-histories SEEDS=1000
