@@ -17,7 +17,7 @@ import msgspec
 
 from kbroker.cluster import commands, journal
 from kbroker.cluster.commands import Command, FormCluster
-from kbroker.cluster.log import LogStatus, MemberStatus, Terms
+from kbroker.cluster.log import OUT_OF_MEMORY, LogStatus, MemberStatus, Terms
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.cooperative import Resume, run_now
 from kbroker.errors import ErrorCode, KafkaError, StartError
@@ -115,7 +115,7 @@ class LocalLog:
         self._listeners.append(call)
 
     def on_term(self, begin: Callable[[], None], end: Callable[[], None]) -> None:
-        """Call `begin` now and `end` at `close`: a single broker has one term."""
+        """Call `begin` now and `end` at `close` or after a MemoryError. A single broker has one term."""
         self._terms.listen(begin, end)
 
     def propose(self, command: Command, done: Resume) -> None:
@@ -252,15 +252,37 @@ class LocalLog:
     def _apply(self, group: list[_Pending]) -> list[Exception]:
         """Apply a group. Returns the errors that callbacks raised."""
         failures: list[Exception] = []
-        for pending in group:
-            result = None
-            if pending.command is not None:
-                result, change = self.state.apply(pending.command)
-                if not change.empty:
-                    for call in self._listeners:
-                        self._call(failures, call, change)
+        for position, pending in enumerate(group):
+            try:
+                result = None if pending.command is None else self._apply_command(pending.command, failures)
+            except MemoryError as error:
+                # Dropping the traceback frees the memory that its frames hold.
+                self._out_of_memory(group[position:], error.with_traceback(None))
+                break
             self._call(failures, pending.done, result, None)
         return failures
+
+    def _apply_command(self, command: Command, failures: list[Exception]) -> Any:
+        """Apply a command, pass its change to the listeners, and return its result."""
+        result, change = self.state.apply(command)
+        if not change.empty:
+            for call in self._listeners:
+                try:
+                    call(change)
+                except MemoryError:
+                    raise
+                except Exception as error:  # noqa: BLE001 - raised again when all have been called
+                    failures.append(error)
+        return result
+
+    def _out_of_memory(self, unapplied: list[_Pending], error: MemoryError) -> None:
+        refusal = KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, OUT_OF_MEMORY)
+        refusal.__cause__ = error
+        self._pending = unapplied + self._pending
+        try:
+            self._fail(refusal, error)
+        finally:  # reporting the failure can run out of memory too
+            self._terms.announce(leads=False)
 
     def _call(self, failures: list[Exception], call: Callable[..., None], *facts: Any) -> None:
         """Call one callback. If it fails, keep the error, so that the others are called."""

@@ -13,6 +13,8 @@ from kbroker.cluster.state import Change, ClusterState
 from kbroker.cooperative import Resume
 from kbroker.model import BrokerId
 
+OUT_OF_MEMORY = "the broker ran out of memory while applying the metadata log"
+
 
 class MemberStatus(Struct, frozen=True):
     """A broker's copy of the log, as the leader last saw it. -1 stands for unknown."""
@@ -44,7 +46,12 @@ class LogStatus(Struct, frozen=True):
 
 
 class ReplicatedLog(Protocol):
-    """A log of commands that every broker applies, in the same order, to its `ClusterState`."""
+    """A log of commands that every broker applies, in the same order, to its `ClusterState`.
+
+    A MemoryError while an entry is applied or passed to a change listener affects only this broker, and can leave the
+    entry partly applied. The log then fails permanently, as it does after a disk error. It applies no more entries,
+    takes no snapshot and ends its term, which cancels any backup. The entry is on disk, so a restart applies it.
+    """
 
     @property
     def state(self) -> ClusterState: ...

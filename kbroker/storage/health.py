@@ -250,13 +250,14 @@ class DirectoryHealth:
         """Refuse all writes until the next start. `tell`: call who asked for it by `when_failed`."""
         if self.failed is not None:
             return
-        logger.error("log directory failed", path=self._path, why=why, see=_MANUAL)
         self.failed = DiskFailed(
             f"log directory {self._path} failed: {why}; {cure_of(error)}, then start the broker again"
         )
         self.refusing = True
         if tell and self._on_failure is not None:
             self._on_failure(self.failed)
+        # Logging comes last, so that the broker also stops if there is no memory left for the log line.
+        logger.error("log directory failed", path=self._path, why=why, see=_MANUAL)
 
     def retry_flush(self, flush: Callable[[], None], error: BaseException) -> bool:
         """Call `flush` again soon if it lacked a descriptor, or room for a tail (rule J14). False for any other error."""

@@ -16,6 +16,7 @@ from kbroker.config import ConfigOp
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import BrokerId
 from tests.support.memory_disk import Crashed, MemoryDisk
+from tests.support.out_of_memory import fail_once, out_of_memory
 from tests.support.storage import ManualThreads
 
 FOLDER = "/data/cluster"
@@ -56,7 +57,7 @@ class Alone:
             disk=self.disk,
             threads=self.threads,
             new_cluster_id=lambda: "new-cluster-id",
-            on_failure=lambda why, error: self.failures.append((why, error.errno)),
+            on_failure=lambda why, error: self.failures.append((why, getattr(error, "errno", None))),
             fsync=fsync,
             journal_bytes_max=journal_bytes_max,
         )
@@ -655,3 +656,26 @@ def assert_goes_on(alone):
     assert [before, before + 10] == alone.do(ids(), ids())
     state = alone.log.state.snapshot()
     assert state == Alone(crashed(alone.disk)).log.state.snapshot()
+
+
+@pytest.mark.parametrize(("where", "applied"), [("command", []), ("listener", ["t1"])])
+def test_a_memory_error_stops_the_log_and_a_restart_applies_the_entry(where, applied):
+    alone, term = Alone(journal_bytes_max=300), []
+    alone.log.on_term(lambda: term.append("begun"), lambda: term.append("ended"))
+    if where == "command":
+        fail_once(alone.log.state, c.CreateTopics)
+    else:
+        alone.log.on_change(lambda change: alone.log.state.topics and out_of_memory())
+    names = [f"t{number}" for number in range(1, 10)]
+
+    alone.propose(ids())  # while this command is written, the topics form one group
+    for number, name in enumerate(names, 1):
+        alone.propose(topic(name, number))
+    alone.settle()
+    alone.do(topic("refused", 10))
+
+    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 10 == [error.code for error in alone.answers[1:]]
+    assert [("the broker ran out of memory while applying the metadata log", None)] == alone.failures
+    assert (applied, ["begun", "ended"]) == (list(alone.log.state.topics), term)
+    assert [journal_name(1)] == alone.disk.list(FOLDER)
+    assert names == list(Alone(crashed(alone.disk)).log.state.topics)

@@ -271,6 +271,8 @@ class Group:
         except Crashed:
             self.crash(process.node_id)
             return
+        if process.failed and "out of memory" in process.failed:  # its last entry may be partly applied
+            return
         state = process.log.state
         digest = len(state.topics), next(reversed(state.topics), None), state.next_producer_id
         assert self.states.setdefault(process.log._machine.index, digest) == digest, "two states at one index"

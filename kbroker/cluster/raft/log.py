@@ -15,7 +15,7 @@ from kbroker.cluster.commands import Command
 from kbroker.cluster.journal import is_local_file
 from kbroker.cluster.lineage import History, Lineage
 from kbroker.cluster.local import LocalLog
-from kbroker.cluster.log import LogStatus, MemberStatus, Terms
+from kbroker.cluster.log import OUT_OF_MEMORY, LogStatus, MemberStatus, Terms
 from kbroker.cluster.peers import Channel, Peers
 from kbroker.cluster.raft import machine
 from kbroker.cluster.raft import messages as m
@@ -60,7 +60,8 @@ class RaftLog:
     `may_form`: False where the directory has partitions and no log, so that an empty cluster would disown them.
     `witnesses`: the brokers that must have answered before this one founds a cluster.
     `on_joined(cluster_id)` is called once, when the disk holds a journal. `on_refused(error)`: this broker cannot be
-    part of the cluster. `on_failure(why, error)`: its disk has failed. After these two the log is closed.
+    part of the cluster. `on_failure(why, error)`: its disk has failed, or it ran out of memory while applying an entry.
+    After these two the log is closed.
     """
 
     def __init__(
@@ -520,6 +521,10 @@ class RaftLog:
                 )
             )
             return
+        except MemoryError as error:
+            # Dropping the traceback frees the memory that its frames hold.
+            self._fail(OUT_OF_MEMORY, error.with_traceback(None))
+            return
         if self.state.parts.ids.lineage != self._named_lineage:
             self._name_history()
         if self._on_joined is not None and self._machine.index:
@@ -548,7 +553,7 @@ class RaftLog:
     def _tell(self, change: Change) -> None:
         if not change.empty:
             for call in self._change_listeners:
-                call_back(call, change)
+                call_back(call, change, fatal=(MemoryError,))
 
     def _announce_voters(self) -> None:
         before, self._told_voters = self._told_voters, (self._journal.voter_set, self.committed_voters)
@@ -596,8 +601,10 @@ class RaftLog:
     def _fail(self, why: str, error: BaseException) -> None:
         refusal = KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, why)
         refusal.__cause__ = error
-        call_back(self._on_failure, why, error)
-        self._close(refusal)
+        try:
+            call_back(self._on_failure, why, error)
+        finally:  # reporting the failure can run out of memory too
+            self._close(refusal)
 
     def _close(self, refusal: KafkaError) -> None:
         if self._refusal is not None:

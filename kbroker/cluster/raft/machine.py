@@ -123,6 +123,8 @@ class StateMachine:
             return Outcome(proposal, None, None, Change())
         try:
             result, change = self.state.apply(command)
+        except MemoryError:  # the other brokers apply this entry, so it must not be skipped
+            raise
         except Exception as error:  # it fails alike on all brokers, and would stop all of them at every start
             logger.exception("command failed", error, command=type(command).__name__, index=self.index)
             return Outcome(proposal, None, KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR), Change())

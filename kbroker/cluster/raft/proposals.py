@@ -44,11 +44,13 @@ class _Waiting:
     term: int | None  # of a controller's decision: the term in which this broker led
 
 
-def call_back(call: Callable[..., None], *facts: Any) -> None:
-    """Call a listener. Its failure is logged, and keeps neither the log nor other listeners from going on."""
+def call_back(call: Callable[..., None], *facts: Any, fatal: tuple[type[Exception], ...] = ()) -> None:
+    """Call a listener. Errors other than the `fatal` ones are only logged, so the log and other listeners continue."""
     try:
         call(*facts)
     except Exception as error:  # one of the doors at which errors end
+        if isinstance(error, fatal):
+            raise
         logger.exception("listener of the cluster log failed", error)
 
 

@@ -33,6 +33,8 @@ def passes(error: BaseException) -> bool:
 def cure_of(error: BaseException | None) -> str:
     """Return what to do before the broker is started again."""
     code = error.errno if isinstance(error, OSError) else None
+    if isinstance(error, MemoryError):
+        return "make more memory available to the broker"
     if isinstance(error, FoldersNotSynced):
         return "keep the data on a local file system, or in a named volume of Docker"
     if code in _GONE:

@@ -9,6 +9,7 @@ from kbroker.cluster.raft import machine, proposals, transfer
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode, ProtocolError
+from tests.support.out_of_memory import fail_once, out_of_memory
 from tests.support.raft import PATH, Answer, Group, create
 
 
@@ -93,6 +94,57 @@ def test_a_command_that_raises_fails_alone(group, monkeypatch):
     group.commit(1, create("b"))
 
     assert (ErrorCode.UNKNOWN_SERVER_ERROR, ["b"]) == (answer.error.code, group.converge())
+
+
+@pytest.mark.parametrize("id", [0, 1], ids=["leader", "follower"])
+@pytest.mark.parametrize(("where", "applied"), [("command", []), ("listener", ["t0"])])
+def test_a_memory_error_stops_the_log_and_a_restart_applies_the_entry(
+    small_journal, group, id, where, applied
+):
+    names, snapshot = [f"t{number}" for number in range(10)], group.stored(id).snapshot
+    if where == "command":
+        fail_once(group[id].state, c.CreateTopics)
+    else:
+        group[id].on_change(out_of_memory)
+
+    for name in names:
+        group.propose(2, create(name))
+    group.run(5)
+
+    assert "ran out of memory" in group.processes[id].failed
+    assert applied == list(group[id].state.topics)
+    assert snapshot == group.stored(id).snapshot != group.stored(2).snapshot
+    group.crash(id)
+    assert names == group.start(id).converge()
+
+
+def test_a_memory_error_while_installing_a_snapshot_stops_the_log(small_journal, group, monkeypatch):
+    group.isolate(2)
+    for number in range(20):
+        group.commit(0, create(f"t{number}"))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ClusterState, "install", out_of_memory)
+        group.heal()
+        group.until(lambda: group.processes[2].failed)
+    group.commit(0, create("later"))
+
+    assert not group[2].state.topics
+    group.crash(2)
+    assert 21 == len(group.start(2).converge())
+
+
+def test_a_memory_error_while_replaying_the_journal_fails_the_startup(group, monkeypatch):
+    for name in "ab":
+        group.commit(0, create(name))
+    group.crash(1)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ClusterState, "apply", out_of_memory)
+        with pytest.raises(MemoryError):
+            group.start(1)
+
+    assert ["a", "b"] == group.start(1).converge()
 
 
 def test_a_committed_command_of_a_newer_version_is_not_skipped(group):
