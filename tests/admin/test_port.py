@@ -56,7 +56,17 @@ def test_ipv4_clients_of_a_dual_stack_port_are_judged_by_their_ipv4_address(addr
     assert status == pages.respond(Request("POST", "/drain", frozenset()), address).status
 
 
-@pytest.mark.parametrize("header", [b"Origin: https://example.org", b"X-Forwarded-For: 192.0.2.1"])
+@pytest.mark.parametrize(
+    "header",
+    [
+        b"Origin: https://example.org",
+        b"X-Forwarded-For: 192.0.2.1",
+        b"X-Forwarded-Proto: https",
+        b"X-Real-IP: 192.0.2.1",
+        b"Forwarded: for=192.0.2.1",
+        b"Via: 1.1 proxy",
+    ],
+)
 def test_a_web_page_or_a_proxy_on_the_same_machine_cannot_drain(port, ask, header):
     request = b"POST /drain HTTP/1.1\r\nHost: localhost\r\n%b\r\n\r\n" % header
 

@@ -1,6 +1,7 @@
 """Principals x operations x resources x APIs: the broker against a naive twin that reads the table of APIs.
 
 With `--peer=kafka` the same requests hold the table and the twin against Kafka's StandardAuthorizer.
+tests/server/test_authorization.py compares the permissions in the table with those in the manual.
 """
 
 import random
@@ -13,10 +14,9 @@ import pytest
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages import cluster, groups, metadata, offsets, producers, topics, transactions
-from kbroker.security.acls import CLUSTER_NAME, OPERATIONS_OF, Resource
+from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.security.acls import Operation as Op
 from kbroker.server.apis import APIS, CLUSTER, GROUP, TOPIC, TRANSACTIONAL_ID
-from kbroker.server.needs import DENIAL_CODES
 from tests.compat import group_requests, transaction_requests
 from tests.compat.acl_probes import (
     MISSING,
@@ -33,6 +33,17 @@ from tests.support.raw_client import RawClient, address_of, error_codes
 from tests.support.waiting import eventually
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+DENIAL_CODES = {TOPIC: 29, GROUP: 30, CLUSTER: 31, TRANSACTIONAL_ID: 53}
+# The operations that Kafka supports on each resource type, as bit fields (KIP-430).
+OPERATIONS_OF = {
+    resource: sum(1 << Op[name] for name in names.split())
+    for resource, names in {
+        TOPIC: "READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
+        GROUP: "READ DELETE DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
+        CLUSTER: "CREATE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE",
+        TRANSACTIONAL_ID: "WRITE DESCRIBE TWO_PHASE_COMMIT",
+    }.items()
+}
 NAMED = {resource.name: CLUSTER_NAME if resource is CLUSTER else "*" for resource in DENIAL_CODES}
 ALL = [allow("ALL", *each) for each in NAMED.items()]
 PATTERNS = ["*", "s", "shop.", NAME, MISSING, "other"]

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from kbroker.cli import main
 from kbroker.client.sasl import Credentials
 from kbroker.console import visitors
-from kbroker.console.app import HERE, PAGES, Use
+from kbroker.console.app import HERE, PAGES
 from kbroker.testing import Broker
 from tests.support.acls import PASSWORD
 from tests.support.console import Visitor, console
@@ -17,10 +17,24 @@ from tests.support.peers import Certificates, free_ports
 
 TOKEN = "+123456789+bcde/="
 PROXIED = ("--behind-proxy", "--url", "https://kafka.example.com")
-
-
-def paths(*uses):
-    return [path.format(name="t", partition=0, offset=0) for path, _, use in PAGES if use in uses]
+# Only the paths come from the console's table. The access that each page needs is stated here.
+PROTECTED_PATHS = [
+    path.format(name="t", partition=0, offset=0) for path, _, _ in PAGES if path not in ("/login", "/logout")
+]
+CHANGING_PATHS = [
+    "/new-topic",
+    "/topics/t/records/0/0/resend",
+    "/topics/t/records/0/0/edit",
+    "/topics/t/send",
+    "/topics/t/produce",
+    "/topics/t/add-partitions",
+    "/topics/t/configure",
+    "/topics/t/empty",
+    "/topics/t/delete",
+    "/groups/t/reset",
+    "/groups/t/resend",
+    "/groups/t/delete",
+]
 
 
 @pytest.fixture(scope="module")
@@ -39,11 +53,17 @@ def with_logins():
 def test_every_page_is_refused_without_the_token(running):
     stranger = Visitor(running.origin)
 
-    assert {401} == {stranger.get(path).status for path in [*paths(Use.READ, Use.CHANGE), "/unknown"]}
-    assert {401} == {stranger.post(path, confirmed=1).status for path in paths(Use.CHANGE)}
+    assert {401} == {stranger.get(path).status for path in [*PROTECTED_PATHS, "/unknown"]}
+    assert {401} == {stranger.post(path, confirmed=1).status for path in CHANGING_PATHS}
     assert 401 == stranger.get("/", token="ü" * 32).status
     assert "/" == stranger.post("/login", user="anne", password="x").headers["location"]
     assert {} == stranger.cookies
+
+
+def test_only_the_pages_that_make_changes_accept_a_post_and_each_needs_the_form_token(visitor):
+    expected = dict.fromkeys(PROTECTED_PATHS, 405) | dict.fromkeys(CHANGING_PATHS, 403)
+
+    assert expected == {path: visitor.post(path, form_token="guessed").status for path in PROTECTED_PATHS}
 
 
 def test_a_stranger_cannot_send_a_large_form(running):
@@ -113,7 +133,7 @@ def test_a_read_only_console_behind_a_proxy_wants_the_token_of_a_broker_without_
 
         assert "Produce Delete" not in (shown := visitor.get(f"/topics/{topic}", public)).text
         assert 200 == shown.status
-        for path in paths(Use.CHANGE):
+        for path in CHANGING_PATHS:
             assert "--read-only" in visitor.post(path, public, confirmed=1).text
 
 

@@ -24,7 +24,7 @@ def secured():
     options = AUTHORIZER | {
         "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
         "sasl.enabled.mechanisms": "SCRAM-SHA-512,PLAIN",
-        "kbroker.sasl.users": ",".join(f"{user}={PASSWORD}" for user in USERS),
+        "kbroker.sasl.users": ",".join(f"{user}={PASSWORD}" for user in (*USERS, "deleter")),
         "super.users": "User:admin",
         "connection.failed.authentication.delay.ms": 0,
         "kbroker.audit.log": "off",
@@ -37,6 +37,7 @@ def secured():
                 allow("WRITE", "TOPIC", "orders", user="writer"),
                 allow("READ", "TOPIC", "orders", user="reader"),
                 allow("ALL", "TOPIC", "orders", user="owner"),
+                allow("DELETE", "TOPIC", "orders", user="deleter"),
                 allow("ALTER", "CLUSTER", user="operator"),
                 allow("ALTER_CONFIGS", "CLUSTER", user="operator"),
             )
@@ -137,6 +138,7 @@ def test_only_health_and_metrics_are_served_without_a_right_password(as_user):
         ("DELETE", "/subjects/orders-value/versions/9", None, "owner"),
         ("DELETE", "/subjects/orders-key", None, "owner"),
         ("PUT", "/config/orders-value", {}, "owner"),
+        ("DELETE", "/config/orders-key", None, "owner"),
         ("DELETE", "/mode/orders-value", None, "owner"),
         ("GET", "/schemas/ids/2", None, "writer reader owner operator stranger"),
         ("GET", "/config", None, "writer reader owner operator stranger"),
@@ -162,6 +164,16 @@ def test_a_request_needs_its_right_on_the_topic_or_on_the_cluster(as_user, metho
     assert allowed.split() == [
         user for user in USERS[2:] if 403 != as_user(user).send(method, path, body).status
     ]
+
+
+def test_delete_on_a_topic_allows_deleting_its_schemas_and_no_other_change(as_user):
+    deleter = as_user("deleter")
+
+    assert 404 == deleter.send("DELETE", "/subjects/orders-key").status
+    assert 404 == deleter.send("DELETE", "/subjects/orders-value/versions/9").status
+    assert 403 == deleter.send("DELETE", "/config/orders-value").status
+    assert 403 == deleter.send("DELETE", "/mode/orders-value").status
+    assert 403 == deleter.send("POST", "/subjects/orders-value/versions", SCHEMA).status
 
 
 def test_lists_leave_out_what_a_user_may_not_read_and_a_refusal_names_the_right(as_user):

@@ -1,6 +1,7 @@
 """ACLs on open connections, the ACL APIs, quotas by user and the audit log. tests/compat has the matrix of all APIs."""
 
 import json
+import re
 from contextlib import ExitStack
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -8,13 +9,14 @@ from unittest.mock import Mock
 import pytest
 
 from kbroker.errors import ErrorCode, StartError
+from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages import configs, groups, quotas, security
 from kbroker.protocol.messages.fetch import FetchRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.own import ReplacedOffset, ReplaceOffsetsRequest
 from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.security.acl_index import AclIndex
-from kbroker.security.acls import ANY, MATCH, Pattern
+from kbroker.security.acls import ANY, MATCH, Pattern, Resource
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.authorization import authorizer
 from kbroker.server.authorization.changes import CHANGES
@@ -34,6 +36,7 @@ from tests.support.acls import (
     set_acls,
 )
 from tests.support.batches import three
+from tests.support.peers import ROOT
 from tests.support.raw_client import (
     RawClient,
     address_of,
@@ -393,3 +396,53 @@ def test_an_audit_log_needs_no_authorizer(tmp_path):
 def test_an_option_that_would_not_be_obeyed_stops_the_start(tmp_path, name, value, cure):
     with pytest.raises(StartError, match=cure):
         Broker(config=AUTHORIZER | {name: value.format(folder=tmp_path)}).start()
+
+
+NEEDS = {NAMES[key][1]: api.needs for key, api in (APIS | OWN_APIS).items()}
+MANUAL = ROOT / "docs/reference/authorization.md"
+# Only some requests of these APIs need the permission, so the handler checks it and the API table omits it.
+CHECKED_BY_HANDLERS = {
+    ("Produce", "TRANSACTIONAL_ID", "WRITE"),
+    ("InitProducerId", "TRANSACTIONAL_ID", "WRITE"),
+    ("ReplaceOffsets", "GROUP", "DELETE"),
+    ("DescribeTiers", "CLUSTER", "DESCRIBE"),
+}
+
+
+def apis_in(text):
+    return NEEDS.keys() & re.findall(r"\w+", text)
+
+
+def documented_permissions():
+    """Yield (API, resource type, operation) for each permission in the manual's table."""
+    rows = re.findall(r"(?m)^\| ([a-z, ]+) \| ([A-Z_]+) \| (.*)", MANUAL.read_text())
+    for resources, operation, requests in rows:
+        on_all, _, on_cluster = requests.partition("The cluster ACL")
+        for resource in resources.upper().split(", "):
+            yield from ((api, resource.replace(" ", "_"), operation) for api in apis_in(on_all))
+        yield from ((api, "CLUSTER", operation) for api in apis_in(on_cluster))
+
+
+def test_every_api_declares_exactly_the_permissions_that_the_manual_lists():
+    declared = {
+        (api, resource.name, operation.name)
+        for api, needs in NEEDS.items()
+        for resource, operation in [*needs.operations.items(), (Resource.CLUSTER, needs.or_cluster)]
+        if operation is not None
+    }
+
+    assert set(documented_permissions()) - CHECKED_BY_HANDLERS == declared
+
+
+def test_only_logins_and_the_apis_that_the_manual_lists_need_no_acl():
+    [sentence] = re.findall(r"No ACL is needed for [^.]+", MANUAL.read_text())
+
+    assert apis_in(sentence) | {"SaslHandshake", "SaslAuthenticate"} == {
+        api for api, needs in NEEDS.items() if not needs.operations
+    }
+
+
+def test_an_api_that_needs_only_a_cluster_permission_is_checked_before_its_handler_runs():
+    on_cluster = {api for api, needs in NEEDS.items() if set(needs.operations) == {Resource.CLUSTER}}
+
+    assert on_cluster == {api for api, needs in NEEDS.items() if needs.whole is Resource.CLUSTER}
