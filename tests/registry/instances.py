@@ -1,19 +1,25 @@
-"""Registries without HTTP, whose reads and writes a test takes step by step."""
+"""Registries in the test's process: with HTTP, or without it so that a test can step through reads and writes."""
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
+from kbroker.client.settings import ClientSettings
 from kbroker.net.loop import LoopClock
 from kbroker.registry import changes
 from kbroker.registry.audit import Auditor
 from kbroker.registry.model import Content
 from kbroker.registry.registration import Submission
+from kbroker.registry.server import serving
 from kbroker.registry.service import Registry
+from kbroker.registry.site import Site
 from kbroker.registry.store import Store
 from kbroker.registry.topic import SchemaTopic
 from kbroker.security.audit import AuditLog, writer_of
+from kbroker.web.listening import listen
+from tests.support.raw_client import address_of
+from tests.support.registry import Api
 
 TOPIC = "_schemas"
 AT_ONCE = {
@@ -94,3 +100,11 @@ async def instances(broker, topic=TOPIC):
             return instance
 
         yield start
+
+
+async def beside(broker, test, site=None, sasl=None, topic="_schemas"):
+    """Run `test(api)` on a thread, beside a registry in this process, where a test can change its limits."""
+    settings = ClientSettings((Address(*address_of(broker.bootstrap_servers)),), sasl=sasl)
+    with listen("127.0.0.1", 0, "the registry") as listener:
+        async with serving(site or Site(), settings, listener, topic=topic):
+            await asyncio.to_thread(test, Api(Site().url(listener.getsockname()[1])))

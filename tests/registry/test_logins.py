@@ -4,10 +4,15 @@ import json
 import subprocess
 import time
 from base64 import b64encode
+from types import SimpleNamespace
 
 import pytest
 
+from kbroker.client.sasl import Credentials
+from kbroker.registry import access
+from kbroker.registry.site import Site
 from kbroker.testing import Broker
+from tests.registry.instances import beside
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, logged_in, set_acls
 from tests.support.console import console
 from tests.support.identity_provider import IdentityProvider, new_key, token_of
@@ -63,6 +68,30 @@ def test_a_token_has_the_rights_of_its_subject(api, provider):
         status("ann", "other-value"),
         status("bob", "orders-value"),
     ]
+
+
+async def test_a_valid_token_loses_a_revoked_permission_after_a_minute(provider, monkeypatch):
+    options = {
+        "sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER",
+        "kbroker.sasl.users": f"admin={PASSWORD}",
+        "super.users": "User:admin",
+    }
+    ann = bearer(token_of(provider.key, "ann"))
+
+    def status_at(api, seconds):
+        monkeypatch.setattr(access, "time", SimpleNamespace(monotonic=lambda: seconds, time=time.time))
+        return api.send("POST", "/subjects/orders-value/versions", SCHEMA, ann).status
+
+    def test(api):
+        with logged_in(address_of(broker.bootstrap_servers), "admin") as admin:
+            set_acls(admin, allow("WRITE", "TOPIC", "orders", user="ann"))
+            assert 200 == status_at(api, 0)
+            set_acls(admin)
+
+        assert [200, 403] == [status_at(api, 59), status_at(api, 61)]
+
+    with Broker(SASL | AUTHORIZER | provider.options | options) as broker:
+        await beside(broker, test, Site(behind_proxy=True), Credentials("PLAIN", "admin", PASSWORD))
 
 
 def test_each_change_and_denial_leaves_one_audit_line_with_its_user(api, provider, audit_log):

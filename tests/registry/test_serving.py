@@ -1,6 +1,5 @@
 """A running registry: what it answers without brokers, beside a slow comparison, and beside a second instance."""
 
-import asyncio
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -8,29 +7,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from kbroker.client.connection import Address
 from kbroker.client.sasl import Credentials
-from kbroker.client.settings import ClientSettings
 from kbroker.registry import access, judging, service, store
-from kbroker.registry.server import serving
 from kbroker.registry.site import Site
 from kbroker.testing import Broker, SchemaRegistry
 from kbroker.web.attempts import Attempts
-from kbroker.web.listening import listen
+from tests.registry.instances import beside
 from tests.support.raw_client import address_of
 from tests.support.registry import LIMIT_S, Api, optional, record
 
 pytestmark = pytest.mark.slow
 
 ORDER = record("a")
-
-
-async def beside(broker, test, site=None, sasl=None, topic="_schemas"):
-    """Run `test(api)` on a thread, beside a registry in this process, where a test can change its limits."""
-    settings = ClientSettings((Address(*address_of(broker.bootstrap_servers)),), sasl=sasl)
-    with listen("127.0.0.1", 0, "the registry") as listener:
-        async with serving(site or Site(), settings, listener, topic=topic):
-            await asyncio.to_thread(test, Api(Site().url(listener.getsockname()[1])))
 
 
 async def test_known_ids_and_references_are_served_without_brokers_and_no_404_is_guessed(monkeypatch):
@@ -137,7 +125,7 @@ async def test_a_changed_password_ends_a_login_once_its_time_is_over(monkeypatch
         assert (ORDER, 50001) == (old.get("/schemas/ids/1")["schema"], new.code("GET", "/schemas/ids/1"))
 
         with broker_with("new-password", port):
-            later = time.monotonic() + access.SESSION_SECONDS
+            later = time.monotonic() + 60
             monkeypatch.setattr(access, "time", SimpleNamespace(monotonic=lambda: later))
             assert (40101, ORDER) == (old.code("GET", "/schemas/ids/1"), new.get("/schemas/ids/1")["schema"])
 
@@ -189,7 +177,7 @@ async def test_wrong_passwords_are_limited_and_hinder_no_password_that_was_accep
         monkeypatch.setattr(access, "REFUSAL_SECONDS", -1)
         assert [401] * 7 + [200] == [*map(status, ["own:stale-password"] * 7), status("own:own-password")]
 
-        later = time.monotonic() + access.SESSION_SECONDS + 1
+        later = time.monotonic() + 60 + 1
         monkeypatch.setattr(access, "time", SimpleNamespace(monotonic=lambda: later))
         assert (200, ("anne-password", True)) == (status("anne:anne-password"), logins[-1])
         assert 401 == status("anne:guess-6")

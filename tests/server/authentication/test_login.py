@@ -150,6 +150,18 @@ def test_a_changed_users_file_is_followed_unless_it_is_broken(listen, tmp_path, 
     assert 1 == caplog.text.count("users line 1 lacks a name or a password")
 
 
+def test_a_user_who_is_removed_from_the_users_file_can_no_longer_log_in(listen, tmp_path):
+    (tmp_path / "users").write_text("cy=first\ndi=second\n")
+    listener = listen({"kbroker.sasl.users.file": str(tmp_path / "users")})
+    assert 0 == log_in(listener.connect(), user="di", secret="second").error_code
+
+    (tmp_path / "users").write_text("cy=first\n")
+    listener.wait(6000)
+
+    assert 0 == log_in(listener.connect(), user="cy", secret="first").error_code
+    assert log_in(listener.connect(), user="di", secret="second") is None
+
+
 def test_a_configured_user_hides_a_stored_one(listen):
     listener = listen()
     stored = {1: scram.SHA_256.derive("stored", b"salt", 4096)}
