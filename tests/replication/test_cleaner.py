@@ -10,7 +10,7 @@ import pytest
 from kbroker.cluster.commands import DeleteTopics
 from kbroker.config import ResourceType
 from kbroker.cooperative import SLICE
-from kbroker.protocol.records import build_batch, decode_records, record, split_batches
+from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record, split_batches
 from kbroker.replication.append_waiters import COMMITTED
 from kbroker.replication.cleaner import CHECKPOINT_S, Cleaner
 from kbroker.replication.partition import Partition
@@ -18,7 +18,7 @@ from kbroker.storage import log_saving
 from kbroker.storage.checkpoints.compacted_offsets import CompactedOffsets
 from tests.support.in_memory_broker import InMemoryBroker
 from tests.support.storage import region_bytes
-from tests.support.transactions import Writer, tiny_pages
+from tests.support.transactions import Writer, shown, tiny_pages
 
 BACKOFF_MS = 1000
 MIB = 1 << 20
@@ -633,3 +633,22 @@ def test_a_page_that_a_truncation_takes_from_a_round_is_no_damage(hosted, with_a
     assert "it has changed meanwhile" in caplog.text
     assert "is missing or has changed" not in caplog.text
     assert not log.health.damaged
+
+
+def test_a_record_of_an_open_transaction_does_not_replace_the_committed_value(hosted):
+    hosted.create("orders", configs=COMPACTED)
+    partition, now = hosted.get("orders"), hosted.broker.clock.now_ms
+    writer = Writer(partition.log, partition.leader_epoch)
+    committed = build_batch([record(b"committed", key=b"k", timestamp=now)])
+    undecided = build_batch([record(b"aborted", key=b"k", timestamp=now)], **writer.transactional(1, 1))
+    partition.append(memoryview(bytearray(committed)), COMMITTED)
+    partition.log.append(RecordBatch(memoryview(bytearray(undecided))), partition.leader_epoch)
+    fill(hosted, partition, 3)
+    saved(hosted)
+    cleaner(hosted)
+
+    look(hosted)
+    writer.abort(1)
+    hosted.broker.settle()
+
+    assert 0 in shown(partition.log, 0)

@@ -59,6 +59,23 @@ def test_segments_expire_by_their_newest_record_and_readers_are_told(hosted):
     assert 1 == len(partition.log.segments)
 
 
+def test_a_segment_with_old_timestamps_does_not_expire_the_recent_segment_before_it(hosted):
+    day_ms = 86_400_000
+    hosted.create("orders", configs={"retention.ms": str(day_ms), "segment.bytes": str(MIB)})
+    partition, now = hosted.get("orders"), hosted.broker.clock.now_ms
+    for age_days in (2, 0, 2, 0):
+        raw = batch(bytes(MIB * 3 // 4), timestamp=now - age_days * day_ms)
+        partition.append(memoryview(bytearray(raw.view)), COMMITTED)
+    hosted.broker.settle()
+    assert 4 == len(partition.log.segments)
+
+    log_maintenance(hosted)
+    hosted.broker.clock.advance(CHECK_MS)
+    hosted.broker.settle()
+
+    assert (1, 4) == (partition.log.start, partition.log.end)
+
+
 def test_a_partition_shrinks_to_its_size_by_whole_segments(hosted):
     hosted.create("orders", configs={"retention.bytes": str(2 * MIB), "segment.bytes": str(MIB)})
     partition = hosted.get("orders")

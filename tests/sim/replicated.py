@@ -2,7 +2,7 @@
 
 import pytest
 
-from kbroker.cluster.commands import AlterConfigs, ConfigChange, NewReplicas, Reassign
+from kbroker.cluster.commands import AlterConfigs, ConfigChange, HandOver, NewReplicas, Reassign, Successor
 from kbroker.config import ResourceType
 from kbroker.config.alter import SET, ConfigOp
 from kbroker.errors import ErrorCode, KafkaError
@@ -76,3 +76,11 @@ def set_for_brokers(sim, name, value):
     sim.propose(
         sim[0], AlterConfigs([ConfigChange(ResourceType.BROKER, "", [ConfigOp(name, SET, str(value))])])
     )
+
+
+def move_leadership(sim, name, indexes, *, to):
+    """Make a broker the leader of these partitions of a topic, in one metadata change."""
+    topic = sim.controller().state.topics[name]
+    successors = [Successor(topic.id, each, topic.partitions[each].leader_epoch, to.id) for each in indexes]
+    assert not any(sim.propose(sim.controller(), HandOver(successors)))
+    sim.run(0.1)

@@ -11,6 +11,8 @@ from kbroker.replication.leader.reviews import Reviews
 from kbroker.replication.replicas import ROLE_WEIGHT
 from kbroker.replication.roles import RESIGNED
 from tests.sim.checks.replicas import ReplicaCheck
+from tests.sim.replicated import move_leadership
+from tests.sim.rules.scene import TOPIC, new_scene
 from tests.sim.runs.run import run_seed
 from tests.support.long import long_except
 
@@ -122,3 +124,17 @@ def test_a_leader_commits_without_a_lost_follower_and_reviews_its_return_in_step
 @pytest.mark.parametrize("seed", long_except(range(3), 0))
 def test_random_faults_do_no_harm_while_roles_are_put_off(seed):
     assert run_seed(seed).failure is None
+
+
+@pytest.mark.quick
+def test_a_leader_that_loses_many_partitions_does_not_acknowledge_a_truncated_record():
+    with new_scene() as scene:
+        a, b, c = scene.replicas
+        scene.sim.wait(scene.sim.client.produce(TOPIC, 1, b"opens a second partition"))
+        scene.cut(a, b, c)
+        scene.send(a, b"truncated")
+
+        move_leadership(scene.sim, TOPIC, [1, 0], to=b)
+        scene.send(b, b"takes the same offset")
+
+        scene.heal_and_verify()

@@ -18,7 +18,8 @@ from kbroker.protocol.messages.transactions import EndTxnRequest
 from kbroker.replication.transaction_rules import Guard
 from kbroker.transactions.marker_sender import MarkerSender
 from tests.sim.cluster import SimCluster
-from tests.sim.replicated import place
+from tests.sim.replicated import move_leadership, place
+from tests.sim.rules.scene import OPTIONS as NO_TIMEOUTS
 from tests.sim.transactional import Scene, SimProducer
 
 ONE_SHARD = {"transaction.state.log.num.partitions": "1", "offsets.topic.num.partitions": "1"}
@@ -424,3 +425,48 @@ def test_each_transaction_of_a_producer_has_its_whole_timeout(scene):
         scene.wait(producer.end(commit=True))
 
     assert [b"first", b"second", b"third"] == scene.committed()
+
+
+@pytest.fixture
+def separate_roles():
+    """The controller, the transaction coordinator and the replicas of "t" (3, 4 and 5) are all different brokers."""
+    with SimCluster(6, voters=3, options=ONE_SHARD | NO_TIMEOUTS) as sim:
+        sim.start()
+        controller_last = sorted(range(3), key=lambda id: id == sim.controller().id)
+        yield prepared(sim, controller_last, [3, 4, 5])
+
+
+def committed_after_next_transaction(scene, producer):
+    """Commit one more record. In transaction version 1, this also commits records whose abort marker was lost."""
+    scene.wait(producer.send("t", 0, b"kept"))
+    scene.wait(producer.end(commit=True))
+    return scene.committed()
+
+
+@pytest.mark.quick
+def test_a_marker_that_was_not_replicated_is_sent_again_to_the_next_leader(separate_roles):
+    sim, producer = separate_roles.sim, separate_roles.producer(version=1)
+    sim.wait(producer.send("t", 0, b"aborted"))
+    sim.cut(sim[3], sim[4])
+    sim.cut(sim[3], sim[5])
+
+    sim.wait(producer.end(commit=False))
+    sim.run(0.2)
+    move_leadership(sim, "t", [0], to=sim[4])
+    sim.heal()
+
+    assert [b"kept"] == committed_after_next_transaction(separate_roles, producer)
+
+
+@pytest.mark.quick
+def test_a_marker_is_sent_again_to_a_leader_that_learns_of_its_election_late(separate_roles):
+    sim, producer = separate_roles.sim, separate_roles.producer(version=1)
+    sim.wait(producer.send("t", 0, b"aborted"))
+    sim.cut(sim.controller(), sim[4])
+    move_leadership(sim, "t", [0], to=sim[4])
+
+    sim.wait(producer.end(commit=False))
+    sim.run(0.2)
+    sim.heal()
+
+    assert [b"kept"] == committed_after_next_transaction(separate_roles, producer)

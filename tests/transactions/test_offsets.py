@@ -59,6 +59,17 @@ def test_only_the_partition_with_a_pending_offset_is_unstable(scene, stable, exp
     ]
 
 
+def test_an_offset_is_already_unstable_while_it_waits_for_its_fsync(scene):
+    sim, producer = scene.sim, scene.producer()
+    scene.wait(sim.client.commit("g", "t", 0, 1))
+    scene.wait(producer.send_offset("g", "u", 5))  # adds the group to the transaction
+    sim[0].threads.pools["sync"].work.hold()
+
+    sending = sim.spawn(producer.send_offset("g", "t", 2))
+
+    assert (PENDING, False) == (scene.offset(), sending.done())
+
+
 @EVERY_RESTART
 def test_a_later_plain_commit_wins_over_the_transaction(scene, restarts):
     producer = scene.producer()

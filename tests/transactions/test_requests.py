@@ -1,5 +1,7 @@
 """Transactions on one broker, request by request."""
 
+from unittest.mock import patch
+
 import pytest
 
 from kbroker import is_compiled
@@ -481,3 +483,18 @@ def test_clients_are_told_of_transaction_version_2(scene):
     assert (
         2 == {each.name: each.max_version_level for each in found.finalized_features}["transaction.version"]
     )
+
+
+def test_a_producer_with_an_open_transaction_does_not_expire(scene):
+    sim, producer = scene.sim, scene.producer(timeout_ms=600_000)
+    two_days_ago = sim.client.now_ms - 2 * 86_400_000
+    with patch.object(type(sim.client), "now_ms", two_days_ago):
+        scene.wait(producer.send("t", 0, b"aborted"))
+    partition = sim[0].node.partitions.get("t", 0)
+
+    sim[0].process.inside(lambda: partition.retain(sim.client.now_ms))
+    scene.restart(clean=True)
+    scene.wait(producer.end(commit=False))
+    scene.wait(sim.client.produce("t", 0, b"kept"))
+
+    assert [b"kept"] == scene.committed()

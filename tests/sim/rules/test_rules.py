@@ -30,3 +30,33 @@ def test_the_promise_holds_when(rule):
 def test_without_the_rule_the_promise_breaks_when(rule):
     with new_scene() as scene, planted(rule), pytest.raises(Violation, match=SCHEDULES[rule][1]):
         play(scene, rule)
+
+
+def test_followers_that_reconnect_do_not_report_unsynced_records_as_flushed():
+    with new_scene() as scene:
+        a, b, c = scene.replicas
+        scene.fsyncs(b).work.hold()
+        scene.fsyncs(c).work.hold()
+        scene.send(a, b"x")
+
+        scene.sim.break_connections(a, b)
+        scene.sim.break_connections(a, c)
+        scene.sim.run(2)
+
+        assert 1 == scene.partition(a).high_watermark
+        scene.heal_and_verify()
+
+
+def test_logs_converge_after_two_leaders_in_a_row_wrote_unreplicated_records():
+    """The follower must truncate to where the last common epoch ends in both logs (KIP-279)."""
+    with new_scene() as scene:
+        a, b, c = scene.replicas
+        scene.cut(a, b, c)
+        scene.cut(b, a, c)
+        scene.send(a, b"x", acks=1)
+        scene.elect(b)
+        scene.send(b, b"y", acks=1)
+
+        scene.elect(a)
+
+        scene.heal_and_verify()
