@@ -207,7 +207,7 @@ updateStrategy:
 minReadySeconds: 0  # the pause between two pods of a rollout
 
 drainSeconds: 2  # a stopping broker serves this long after it has reported "not ready"
-terminationGracePeriodSeconds: 60  # with a bucket, a stop may wait 20 s of it for a last restore point
+terminationGracePeriodSeconds: 60  # a stopping broker may wait 6 s for its consumers, or 20 s for a last restore point
 
 startupProbe: {periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 1800}  # allows for 30 minutes of recovery and catching up
 readinessProbe: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 3}

@@ -209,6 +209,24 @@ def test_a_longer_grace_period_gives_a_stop_more_time(values, expected):
     ]
 
 
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ("terminationGracePeriodSeconds=18", []),
+        ("terminationGracePeriodSeconds=15", ["3000"]),
+        ("terminationGracePeriodSeconds=3", ["0"]),
+        ("drainSeconds=59", ["0"]),
+        (r"terminationGracePeriodSeconds=15,overrideConfiguration.kbroker\.stop\.notice\.ms=1000", []),
+    ],
+)
+def test_a_short_grace_period_shortens_the_wait_for_consumers_but_not_the_stop_timeout(values, expected):
+    variables = pod_specs(render(values))[BROKERS]["containers"][0]["env"]
+
+    assert [{"name": "KAFKA_KBROKER_STOP_NOTICE_MS", "value": each} for each in expected] == [
+        each for each in variables if each["name"].startswith("KAFKA_KBROKER_STOP_")
+    ]
+
+
 def test_each_hook_ignores_evictions_unless_its_restart_policy_forbids_that_rule():
     def ignoring(*values):
         objects = render(EVERY_POD, *values)

@@ -20,9 +20,20 @@ kbroker.admin.port: "9404"
 {{- if and (gt (int .Values.terminationGracePeriodSeconds) 60) (gt $stopSeconds 50) (not $ownStop) }}
 kbroker.stop.timeout.ms: {{ mul $stopSeconds 1000 | quote }}
 {{- end }}
+{{- /* These options become variables, so an older image ignores this one with a warning. */}}
+{{- $ownNotice := or (hasKey (.Values.overrideConfiguration | default dict) "kbroker.stop.notice.ms") (toJson .Values.extraEnvVars | contains "KBROKER_STOP_NOTICE_MS") }}
+{{- $noticeSeconds := include "kbroker.noticeSecondsMax" . | int }}
+{{- if and (lt $noticeSeconds 6) (not $ownNotice) }}
+kbroker.stop.notice.ms: {{ mul $noticeSeconds 1000 | quote }}
+{{- end }}
 {{- range list "cluster" "tls" "sasl" "auth" "bucket" }}
 {{ include (printf "kbroker.%sOptions" .) $ }}
 {{- end }}
+{{- end }}
+
+{{/* The longest wait for consumers that leaves 10 s for a clean stop. It is never added to the wait for a restore point. */}}
+{{- define "kbroker.noticeSecondsMax" -}}
+{{ sub (int .Values.terminationGracePeriodSeconds) (add (int .Values.drainSeconds) 10) | max 0 }}
 {{- end }}
 
 {{- define "kbroker.clusterOptions" -}}
