@@ -136,6 +136,7 @@ class Advice(Struct, array_like=True):
     problem: str  # why there is no whole last point, so far
     step: Step = Step.LEAVE
     point: int = 0  # the last one; 0 without a problem: the backup goes on without this broker
+    others_stay: bool = False  # other brokers are waiting for a last restore point
 
 
 class AskSaved(Struct, array_like=True):

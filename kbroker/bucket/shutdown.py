@@ -13,6 +13,9 @@ the job `_make_last_point`:
 3. Request the last backup. If another broker has begun to stay since, begin again at 1.
 4. Give each quiet broker the outcome, and let it go (LEAVE).
 
+A broker that may leave can still be waiting for its consumers. Stage 2 waits until that broker is gone, so
+`Advice.others_stay` tells it to end its wait.
+
 Invariants
 ----------
 - A broker is given a last point only if it was quiet before that backup was requested.
@@ -158,7 +161,8 @@ class ShutdownCoordinator:
         is_controller = broker == self._settings.node_id
         member.is_informed = True
         member.may_leave = all(each.may_leave if is_controller else each.is_informed for each in others)
-        return outcome if member.may_leave else replace(outcome, step=Step.WAIT)
+        step = outcome.step if member.may_leave else Step.WAIT
+        return replace(outcome, step=step, others_stay=bool(self._staying()))
 
     # -- the last point
 

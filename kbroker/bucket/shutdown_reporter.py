@@ -33,6 +33,7 @@ class ShutdownReporter:
         self._reporting: Job[None] | None = None
         self._in_flight: set[BrokerId] = set()  # the controllers that have not answered a report yet
         self.advice = Advice("no controller answers", Step.WAIT)
+        self.must_hurry = False  # a last restore point is due, so this broker must not wait for consumers
 
     @property
     def may_leave(self) -> bool:
@@ -65,7 +66,10 @@ class ShutdownReporter:
 
     def _advised(self, controller: BrokerId, phase: Phase, advice: Advice | None) -> None:
         self._in_flight.discard(controller)
-        if advice is not None and phase >= Phase.STOPPING and not self.may_leave:
+        if advice is None or phase < Phase.STOPPING:
+            return
+        self.must_hurry = advice.others_stay or advice.step is not Step.LEAVE
+        if not self.may_leave:
             # After the last point the controller may be gone, and no other need make one.
             self.advice = (
                 replace(self.advice, step=Step.LEAVE) if self.advice.point and not advice.point else advice

@@ -42,6 +42,7 @@ def cluster_options(node_id: int, voter_ports: Sequence[int]) -> dict[str, str]:
         "node.id": str(node_id),
         "kbroker.cluster.voters": voters,
         "default.replication.factor": str(min(REPLICAS, len(voter_ports))),
+        "kbroker.stop.notice.ms": "0",  # tests and Ctrl-C should not wait for consumers
     }
 
 

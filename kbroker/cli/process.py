@@ -22,6 +22,7 @@ from kbroker.model import Endpoint, host_port
 from kbroker.net.buffers import own_limit
 from kbroker.net.loop import LoopClock, new_loop
 from kbroker.net.threads import LoopThreads
+from kbroker.node import shutdown
 from kbroker.node.node import Node
 from kbroker.observe import logs, stderr
 from kbroker.seams import Disk
@@ -39,9 +40,6 @@ DESCRIPTORS_WANTED = 65_536
 # The arguments of `gc.set_threshold`. With Python's default of 700 new objects, the collector scans the objects of
 # batches in flight many times. A collection of 30,000 young objects takes a few milliseconds.
 COLLECTION_THRESHOLDS = (10_000, 2, 10)
-# The defaults of kbroker.stop.timeout.ms. They fit into the chart's grace period of 60 s.
-STOP_SECONDS = 50.0
-STOP_SECONDS_AFTER_BACKUP = 30.0
 # Linux's number. A Python that was built with an old C library lacks the name.
 _CLOCK_BOOTTIME = 7
 
@@ -57,11 +55,14 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
     open_files = open_files_of(descriptors)
     turn = Turn()
     loop, net = new_loop(turn)
+    signalled_again = asyncio.Event()
 
     async def serve() -> None:
         signalled, stopping = asyncio.Event(), asyncio.Event()
 
         def stop() -> None:
+            if signalled.is_set():
+                signalled_again.set()
             signalled.set()
             stopping.set()
 
@@ -103,8 +104,8 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
         gc.enable()
         on_ready(f"{_described(node.endpoints)}, data in {settings.log_dir}")
         await stopping.wait()
-        with _ending_within(_stop_seconds(settings)):
-            await node.stop()
+        with _ending_within(shutdown.timeout_seconds(settings)):
+            await node.stop(is_hurried=signalled_again.is_set)
             if node.failure is not None:
                 raise node.failure  # threads that a failed disk holds up end with the process
             threads.stop()
@@ -112,12 +113,6 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
 
     with stderr.buffered(_report_dropped), asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(serve())
-
-
-def _stop_seconds(settings: Settings) -> float:
-    if settings.kbroker_stop_timeout_ms is not None:
-        return settings.kbroker_stop_timeout_ms / 1000
-    return max(STOP_SECONDS, settings.kbroker_bucket_stop_timeout_ms / 1000 + STOP_SECONDS_AFTER_BACKUP)
 
 
 @contextmanager

@@ -53,8 +53,9 @@ DISK_RETENTION = MIRRORS  # retention by the disk's share, and its calls between
 TIERING = 17  # tiered topics, whose archives an older sweep would delete
 BUCKET_GUARDS = 18  # deletions and changes of the prefix need evidence, and lost archives are sealed anew
 PROMOTION_RECORDS = BUCKET_GUARDS  # a promoted topic keeps its record when all its configs are replaced
+STOP_NOTICE = 19  # stopping brokers wait for their consumers; nothing is stored, so the level is never in use
 
-LEVEL = BUCKET_GUARDS  # the highest that this version knows
+LEVEL = STOP_NOTICE  # the highest that this version knows
 
 
 class FirstUse(NamedTuple):

@@ -154,6 +154,11 @@ class BrokerOptions:
         doc="Move leaders away from a broker that is much slower than its peers, and back once a slow or "
         "silent one is healthy.",
     )  # fmt: skip
+    kbroker_stop_notice_ms: int = option(
+        "kbroker.stop.notice.ms", LONG, 6000, at_least=0,
+        doc="How long a stopping broker in a cluster keeps serving as a follower, so that its consumers can find the new "
+        "leaders and coordinators. Limited to a quarter of `kbroker.stop.timeout.ms`. 0 turns the wait off.",
+    )  # fmt: skip
     kbroker_stop_timeout_ms: int | None = option(
         "kbroker.stop.timeout.ms", LONG, None, at_least=1000,
         doc="Time after which a stopping process ends, also if its disk has not finished. The next start then checks "

@@ -71,9 +71,18 @@ class Shards(Generic[S]):
         """Whether some shards are still being loaded."""
         return any(shard.state_log.is_loading for shard in self._led.values())
 
+    def index_of(self, key: str) -> int:
+        """Return the partition that holds a key."""
+        return spread(key) % (self.count or 1)
+
+    def is_loading(self, index: int) -> bool:
+        """Tell whether this broker is loading the shard of a partition."""
+        shard = self._led.get(index)
+        return shard is not None and shard.state_log.is_loading
+
     def serving(self, key: str) -> S:
         """Return the shard that serves a key. KafkaError for the client if there is none here, or not yet."""
-        return self.at(spread(key) % (self.count or 1))
+        return self.at(self.index_of(key))
 
     def at(self, index: int) -> S:
         """Return the shard of a partition, as `serving` does."""

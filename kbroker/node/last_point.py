@@ -29,8 +29,11 @@ async def await_last_point(
     *,
     turn_clients_away: Callable[[], None],
     obstacle: Callable[[], str],  # why no point can be made any more; empty while one can
-) -> None:
-    """Do as the controller advises, for at most `kbroker.bucket.stop.timeout.ms`, and log the outcome."""
+) -> bool:
+    """Do as the controller advises, for at most `kbroker.bucket.stop.timeout.ms`, and log the outcome.
+
+    Return whether the backup needed this broker. If not, the broker still has its clients.
+    """
     clock, seconds = services.clock, services.settings.kbroker_bucket_stop_timeout_ms * 0.001
     began = clock.monotonic()
 
@@ -41,13 +44,15 @@ async def await_last_point(
         return not services.driver.running and waiting.all_committed(services.partitions)
 
     if not seconds:
-        return
+        reporter.stop()  # the backup must not count on this broker any longer
+        return False
     notice = clock.call_at(
         began + NOTICE_SECONDS,
         lambda: logger.info("stop waits for a last restore point", seconds_max=seconds),
     )
     reporter.enter(Phase.STOPPING)
     await waiting.until(clock, lambda: reporter.advice.step is Step.DROP_CLIENTS or is_over())
+    is_needed = not reporter.may_leave
     if not is_over():
         turn_clients_away()
         connections.pause_all()
@@ -69,3 +74,4 @@ async def await_last_point(
         logger.info(
             "last restore point is whole", point=advice.point, seconds=round(clock.monotonic() - began, 3)
         )
+    return is_needed

@@ -1,6 +1,7 @@
 """`Membership`: a broker's place in a cluster of several: its links, its Raft log, its registration, its heartbeats.
 
-`Node` calls the steps in order: `open_log`, `recover`, `unfence`, `end_transactions`, `watch_isolation`, `leave`, `close`.
+`Node` calls the steps in order: `open_log`, `recover`, `unfence`, `end_transactions`, `watch_isolation`, `close`.
+A clean stop calls `leave` before `close`.
 A single broker has a `Standalone` in its place, and never imports this.
 """
 
@@ -411,6 +412,16 @@ class Membership:
 
     # -- stop
 
+    def move_leaders(self, done: Resume) -> None:
+        """Propose that other brokers lead this broker's partitions. This broker stays unfenced and in sync."""
+        self._bypass_demoted_successors()
+        self.log.propose(c.MoveLeaders([self._settings.node_id]), done)
+
+    def _bypass_demoted_successors(self) -> None:
+        if successors := successors_past_demoted(self.log.state, self._settings.node_id):
+            # Proposals are applied in order, so the next one does not have to wait for this one.
+            self.log.propose(c.HandOver(successors), lambda result, error: None)
+
     async def leave(self, services: Services) -> bool:
         """Hand the partitions and the lead of the log to other brokers, as far as a majority agrees. Then close.
 
@@ -424,9 +435,7 @@ class Membership:
         await self._committed(services)
         broker, is_fenced = self.registration.entry, False
         if broker is not None and has_controller:
-            if successors := successors_past_demoted(self.log.state, broker.id):
-                # Proposals are applied in their order, so the fence need not wait for this one.
-                self.log.propose(c.HandOver(successors), lambda result, error: None)
+            self._bypass_demoted_successors()
             fence = c.FenceBroker(broker.id, broker.epoch, stopping=True)
             is_fenced = await self._while_majority(partial(self.log.propose, fence))
         await self._while_majority(partial(self.log.hand_over, to=self._fit_voters() or None))
@@ -472,6 +481,10 @@ class Membership:
         """Tell whether this broker and those that it has links to are a majority of the voters."""
         links = self.links
         return links.voters.is_majority([links.node_id, *links.connected])
+
+    def has_majority_of_others(self) -> bool:
+        """Tell whether the connected voters are a majority even without this broker."""
+        return self.links.voters.is_majority(self.links.connected)
 
     def close(self) -> None:
         """Stop replication, and close the log and the links. Idempotent."""

@@ -6,7 +6,6 @@ A node whose disk has failed calls `on_failure`; they stop it, and raise its `fa
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -25,6 +24,7 @@ from kbroker.node.changes import Changes
 from kbroker.node.monitoring import Monitoring
 from kbroker.node.network_acls import NetworkAcls
 from kbroker.node.restore.restoring import Restoring
+from kbroker.node.shutdown import Shutdown
 from kbroker.node.standalone import Standalone
 from kbroker.node.startup import Storage
 from kbroker.node.takeover import metadata
@@ -44,16 +44,11 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.admin.admin import Admin
-    from kbroker.bucket.backup import Backup
     from kbroker.bucket.store import Bucket
     from kbroker.node.membership import Membership
 
 logger = logs.get_logger("node")
 
-# Time that connections get to receive responses under way when the broker stops.
-GOODBYE_SECONDS = 0.2
-# Time that appended records get to be flushed and answered at a stop; a disk that hangs must not prevent it.
-STOP_FLUSH_SECONDS = 10.0
 # Longest time that the start waits for coordinators to load; the rest is loaded while clients are served.
 LOAD_SECONDS = 1.0
 
@@ -356,79 +351,26 @@ class Node:
 
     # -- stop
 
-    async def stop(self) -> None:
-        """Stop serving, flush all logs and mark the stop as clean. Responses under way may be sent first.
-
-        After a failure of the disk nothing more is written or marked.
-        """
-        self.directory.pacer.stop()
-        if (backup := self.services.backup) is not None and self.failure is None:
-            await self._await_last_point(backup)
-        self._before_flush.close()
-        if len(self.connections):
-            await waiting.until(self._clock, lambda: not self._driver.running, GOODBYE_SECONDS)
-        has_handed_over = await self._leave()
-        # After a hand-over no response waits for the disk, and clients find the new leaders once they are disconnected.
-        if not has_handed_over:
-            await self._flushed()
-        self._after_flush.close()
-        self._turn.run()
-        self._drop_clients()
-        if has_handed_over:
-            await self._flushed()
-        self.partitions.stop()
-        await self._saved()
+    async def stop(self, is_hurried: Callable[[], bool] = lambda: False) -> None:
+        """Stop cleanly, as `shutdown.py` describes. Once `is_hurried()`, the broker does not wait for consumers."""
+        await Shutdown(
+            self.services,
+            self.membership,
+            self.connections,
+            self.health,
+            before_flush=self._before_flush,
+            after_flush=self._after_flush,
+            turn_clients_away=self._turn_clients_away,
+            failure=lambda: self.failure,
+            is_hurried=is_hurried,
+        ).run()
         self._parts.storage.close()
         await self.monitoring.send_last_spans()
         self.monitoring.close()
 
-    async def _await_last_point(self, backup: Backup) -> None:
-        from kbroker.node.last_point import await_last_point
-
-        def turn_clients_away() -> None:
-            self._takes_clients = False
-            self._listeners.turn_clients_away()
-
-        def obstacle() -> str:
-            if self.failure is not None:
-                return str(self.failure)
-            return "" if self.membership.has_majority() else "no majority of the voters is left"
-
-        self.health.stop()
-        await await_last_point(
-            backup.shutdown_reporter,
-            self.services,
-            self.connections,
-            turn_clients_away=turn_clients_away,
-            obstacle=obstacle,
-        )
-
-    async def _leave(self) -> bool:
-        """Take no more requests, and leave the cluster. Return whether other brokers have taken all partitions.
-
-        A producer without a response sends its records again; one that got an error for records that are in the log
-        would take them for lost. So appended records are answered first, as far as time allows.
-        """
-        self.connections.pause_all()
-        # A large Produce may be half appended.
-        await waiting.until(self._clock, lambda: not self._driver.running, GOODBYE_SECONDS)
-        self.services.transactions.save()
-        # Before the last flush: a follower's logs grow until it has left.
-        return await self.membership.leave(self.services)
-
-    async def _flushed(self) -> None:
-        await waiting.flushed(self.directory, STOP_FLUSH_SECONDS if self.failure is None else GOODBYE_SECONDS)
-
-    async def _saved(self) -> None:
-        """Save the logs' states and checkpoints, as a clean stop leaves them."""
-        directory = self.directory
-        if self.failure is not None:
-            return
-        # a checkpoint may be being written; a flush that is not over by now will not be
-        await waiting.until(self._clock, lambda: directory.idle or not directory.all_flushed)
-        saved = asyncio.Event()
-        directory.save(saved.set)
-        await saved.wait()
+    def _turn_clients_away(self) -> None:
+        self._takes_clients = False
+        self._listeners.turn_clients_away()
 
     def abandon(self) -> None:
         """Close all as if the process were killed: nothing is flushed or marked. For tests of what survives a crash."""
@@ -440,8 +382,5 @@ class Node:
         """Stop the parts that have started, without a flush and without responses."""
         with self._after_flush:
             self._before_flush.close()
-            self._drop_clients()
-
-    def _drop_clients(self) -> None:
-        self.connections.close_all()
-        self._driver.cancel_all()
+            self.connections.close_all()
+            self._driver.cancel_all()

@@ -19,6 +19,8 @@ from kbroker.storage.directory import LogDirectory
 T = TypeVar("T")
 
 POLL_SECONDS = 0.002
+# How long a stopping broker waits for the request handlers that are still running.
+HANDLERS_SECONDS = 0.2
 
 
 async def until(
@@ -62,6 +64,11 @@ async def flushed(directory: LogDirectory, seconds_max: float = inf) -> None:
         return directory.all_flushed
 
     await until(directory.clock, all_flushed, seconds_max)
+
+
+async def handlers_finished(services: Services) -> None:
+    """Wait briefly for the running request handlers, because a large Produce may be half appended."""
+    await until(services.clock, lambda: not services.driver.running, HANDLERS_SECONDS)
 
 
 def all_committed(partitions: Replicas) -> bool:

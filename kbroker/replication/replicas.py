@@ -137,6 +137,7 @@ class Replicas:
             decompressed_max=settings.stored_batch_bytes_max,
         )
         self.replicator: Replicating | None = None  # None: the broker runs alone
+        self.is_leaving = False  # the broker is moving its leaders away, and will stop in a few seconds
         self._new_tiering = new_tiering
         self.tiering: Tiers | None = None  # from the first tiered partition on
 
@@ -148,6 +149,10 @@ class Replicas:
     def replicate_with(self, replicator: Replicating) -> None:
         """Let `replicator` give the partitions with several replicas their roles."""
         self.replicator = replicator
+
+    def begin_leaving(self) -> None:
+        """Note that the broker is moving its leaders away in order to stop."""
+        self.is_leaving = True
 
     def has_lease(self) -> bool:
         """Tell whether this broker runs alone, or the controller has heard of it within the last session."""

@@ -83,6 +83,7 @@ class Caller(Protocol):
     ip: str
     software: tuple[str, str]
     uses: RecentUses | None
+    has_used_acks_0: bool
 
 
 class RequestTrace(Protocol):
@@ -162,6 +163,11 @@ class Call:
             self._caller.uses = RecentUses(kind, name)
         else:
             uses.note(kind, name)
+
+    def note_acks_0(self) -> None:
+        """Remember that the client produces without responses, so it cannot be told about a new leader."""
+        if self.connection is not None:
+            self._caller.has_used_acks_0 = True
 
     def note_group(self, group_id: str) -> None:
         """Remember that the client takes part in a group, or commits its offsets."""

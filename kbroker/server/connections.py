@@ -109,6 +109,7 @@ class Connections:
         self._buffers = buffers
         self._clock = clock
         self._open: dict[Connection, None] = {}  # in the order of their arrival
+        self._holds_requests = False
         self._per_ip: Counter[str] = Counter()
         self._warnings = ConnectionWarnings(clock)
         self._refusal_delay = refusal_delay
@@ -175,6 +176,8 @@ class Connections:
             return sock.close()  # type: ignore[no-any-return]
         self._per_ip[ip] += 1
         self._open[connection] = None
+        if self._holds_requests:
+            connection.pause()
         self.counts.count_accepted(listener)
         if authenticator := self._authenticators.get(listener):
             authenticator.begin(connection, stream)
@@ -276,6 +279,28 @@ class Connections:
             connection.context.pass_minute()
         if self._open:
             self._schedule_minute()
+
+    def of_consumers(self) -> list[Connection]:
+        """Return the connections that have recently read a topic or taken part in a group."""
+        return [each for each in self._open if (uses := each.context.uses) and uses.has_consumed()]
+
+    def disconnect_acks_0_producers(self) -> None:
+        """Close the connections that have produced with acks=0."""
+        for connection in list(self._open):
+            if connection.context.has_used_acks_0:
+                connection.close(None)
+
+    def hold_requests(self) -> None:
+        """Read no requests until `release_requests`, including those of new connections. Responses are still sent."""
+        self._holds_requests = True
+        for connection in list(self._open):
+            connection.pause()
+
+    def release_requests(self) -> None:
+        """Read requests again after `hold_requests`."""
+        self._holds_requests = False
+        for connection in list(self._open):
+            connection.resume()
 
     def pause_all(self) -> None:
         """Read no more requests; responses are still sent."""

@@ -21,7 +21,7 @@ from kbroker.protocol.frames import decode_request_header, encode_response, flex
 from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages import REQUESTS
 from kbroker.protocol.wire import Message
-from kbroker.server import ordered_reads
+from kbroker.server import moving_groups, ordered_reads
 from kbroker.server.apis import API_VERSIONS, Api, advertised
 from kbroker.server.call import NO_RESPONSE, Access, Call, RequestTrace
 from kbroker.server.handlers.api_versions import unsupported_version
@@ -75,6 +75,7 @@ class Peer:
         "client_bytes",
         "client_id",
         "dispatcher",
+        "has_used_acks_0",
         "ip",
         "listener",
         "lost",
@@ -104,6 +105,7 @@ class Peer:
         self.software = ("", "")  # name and version, as ApiVersions has told them
         self.requests = self.received_bytes = 0  # since the connection was opened
         self.uses: RecentUses | None = None  # None: it has used no topic or group lately
+        self.has_used_acks_0 = False
         # of the last Produce, if it had one batch and this client id
         self.prefix: RequestPrefix | None = None
         # open responses whose `on_lost` is called if the connection ends before them
@@ -129,7 +131,7 @@ class _ServedApi:
         self.meter = meter
         self.key = key
         self.version = version
-        self.handler = api.load()
+        self.handler = moving_groups.around(api.load(), key)
         self.fast_path: FastPath | None = None  # reads the usual requests in place of `decode`
         self.decode: Callable[[memoryview], Any] = decoder_of(REQUESTS[key], version)
         self.flexible = version >= flexible_from(key)
@@ -319,7 +321,7 @@ class Dispatcher:
         have = f"versions {api.served[0]}-{api.served[1]}" if api else "not served"
         raise ProtocolError(
             f"{name} version {version} from client id {client_id!r}: {have}; "
-            "use a client that asks ApiVersions first, or docs/not-supported.md says what is missing"
+            "if the client has a Kafka version setting, raise it. Otherwise see docs/not-supported.md"
         )
 
     def _failed(

@@ -67,6 +67,10 @@ class RecentUses:
             self._earlier = {use: minute for use, minute in earlier.items() if minute >= first_minute} or None
         return self._noted_minute >= first_minute
 
+    def has_consumed(self) -> bool:
+        """Tell whether the connection has read a topic or taken part in a group."""
+        return self._kind != WRITTEN_TOPIC or any(use[0] != WRITTEN_TOPIC for use in self._earlier or {})
+
     def listed(self) -> tuple[list[Use], bool]:
         """Return the uses, and whether they are complete."""
         uses = [*(self._earlier or {}), (self._kind, self._name)]

@@ -326,6 +326,7 @@ class _Test:
     ip = "127.0.0.1"
     software = ("", "")
     uses: RecentUses | None = None
+    has_used_acks_0: bool = False
 
     def __init__(self, listener: str = "PLAINTEXT") -> None:
         self.listener = listener

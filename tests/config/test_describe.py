@@ -116,6 +116,7 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.retention.disk.min.age.ms",
         "kbroker.retention.disk.percent",
         "kbroker.retention.suspended",
+        "kbroker.stop.notice.ms",
         "kbroker.stop.timeout.ms",
         "kbroker.restore.at",
         "kbroker.restore.partial.enable",

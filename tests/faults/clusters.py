@@ -24,7 +24,8 @@ eventually = partial(waiting.eventually, limit_s=WAIT_SECONDS, pause_s=0.1)
 
 def known_to_releases(options: dict[str, str]) -> dict[str, str]:
     """Return the options of a `Cluster` without those that earlier versions refuse."""
-    return {name: value for name, value in options.items() if name != "kbroker.demotion.enable"}
+    newer = ("kbroker.demotion.enable", "kbroker.stop.notice.ms")
+    return {name: value for name, value in options.items() if name not in newer}
 
 
 def alarms(cluster: Cluster) -> list[str]:

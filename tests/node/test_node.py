@@ -695,7 +695,7 @@ async def test_acknowledged_records_are_served_after_a_power_failure(lives, disk
 
 
 async def test_a_disk_that_hangs_does_not_prevent_a_stop(lives, disk, monkeypatch):
-    monkeypatch.setattr("kbroker.node.node.STOP_FLUSH_SECONDS", 0.05)
+    monkeypatch.setattr("kbroker.node.shutdown.FLUSH_SECONDS", 0.05)
     life = lives()
     node = await life.start()
     await create(node, "orders")

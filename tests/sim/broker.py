@@ -72,7 +72,7 @@ class SimBroker:
         self.lost_disks: list[SimDisk] = []  # as they were before each loss or damage
         self.damaged: list[str] = []  # files that the checks must not trust until their repair has ended
         self.on_failure: Callable[[SimBroker], None] | None = None  # the process has ended by itself
-        self._asked_to_stop = False
+        self._asked_to_stop = self._asked_again = False
         self._network = network
         self._scheduler = network.scheduler
         self._random = network.scheduler.random
@@ -142,7 +142,7 @@ class SimBroker:
     def stop(self) -> None:
         """Send SIGTERM. `running` is False when the broker has stopped."""
         self._note("SIGTERM")
-        self._asked_to_stop = True
+        self._asked_again, self._asked_to_stop = self._asked_to_stop, True
         self._stopping.set()
 
     def kill(self) -> None:
@@ -363,7 +363,7 @@ class SimBroker:
         self.serving = True
         await asked
         self.serving = False
-        await node.stop()
+        await node.stop(is_hurried=lambda: self._asked_to_stop and self._asked_again)
         return node.failure
 
     def _exited(self, task: asyncio.Task[Exception | None]) -> None:

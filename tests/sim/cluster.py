@@ -25,6 +25,7 @@ OPTIONS = {
     "offsets.topic.num.partitions": "3",
     "group.initial.rebalance.delay.ms": "0",
     "kbroker.journal.bytes": str(128 << 10),
+    "kbroker.stop.notice.ms": "0",
 }
 
 

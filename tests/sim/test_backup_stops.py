@@ -1,40 +1,18 @@
 """The last restore point of brokers that stop in good order."""
 
-import asyncio
-from contextlib import suppress
-from itertools import count
 from unittest.mock import patch
 
 import pytest
 
 from kbroker.cluster import features
-from kbroker.errors import KafkaError
 from tests.sim.backups import OPTIONS, RARELY, SWEEPING, ask, backed_up, saved, write
 from tests.sim.checks.points import Saved, point_in, point_numbers
 from tests.sim.cluster import SimCluster
 from tests.sim.defects import planted
+from tests.sim.stops import NOTICE, WAITING, connect_consumer, keep_writing, seconds_of_stop
 
 WITHOUT = "stop without a whole last restore point"
 EVERYWHERE = [[0, 1, 2], [1, 2, 0], [2, 0, 1]]
-
-
-def keep_writing(sim, partitions, acks=-1):
-    """Write to each partition of "t" for ever. Return the growing list of the acknowledged values."""
-    acknowledged = []
-
-    async def run(partition):
-        client = sim.new_client(f"writer {partition}")
-        for number in count():
-            with suppress(KafkaError):
-                value = b"%d of %d" % (number, partition)
-                await client.produce("t", partition, value, acks=acks)
-                acknowledged.append(value)
-            await asyncio.sleep(0.04)
-
-    for partition in range(partitions):
-        sim.spawn(run(partition))
-    sim.run(0.6)
-    return acknowledged
 
 
 def in_newest_whole_point(sim):
@@ -52,12 +30,6 @@ def stop_in_turn(sim, brokers, skew):
         broker.stop()
         sim.run(skew)
     sim.until(lambda: not any(each.running for each in brokers))
-
-
-def seconds_of_stop(sim, *brokers):
-    began = sim.now
-    sim.stop(*brokers)
-    return sim.now - began
 
 
 @pytest.mark.parametrize("acks", [1, -1])
@@ -209,6 +181,39 @@ def test_brokers_that_stop_one_by_one_save_all_until_the_majority_or_a_partition
         assert {b"before %d" % id for id in range(first_of_no_whole_point)} == in_newest_whole_point(sim)
         assert [b"before 0", b"before 1"] == Saved(sim.store.objects).values("t")
         assert "no majority of the voters is left" in sim[2].lines(WITHOUT)[0]
+
+
+@pytest.mark.parametrize("skew", [0, 1, 4, 7])
+@pytest.mark.parametrize("controller_is_first", [True, False])
+def test_the_wait_for_consumers_does_not_delay_the_last_point(controller_is_first, skew):
+    with backed_up(3, RARELY | NOTICE, replicas=EVERYWHERE) as sim:
+        acknowledged, controller = keep_writing(sim, 3), sim.controller()
+        connect_consumer(sim)
+        first, *others = [controller, *sim.others(controller)][:: 1 if controller_is_first else -1]
+        first.stop()
+        sim.run(skew)
+        assert (skew < 6, skew > 0) == (first.running, bool(first.lines(WAITING)))
+
+        assert seconds_of_stop(sim, *others) < 1.5
+
+        assert set() < set(acknowledged) <= in_newest_whole_point(sim)
+        assert not [line for broker in sim.brokers for line in broker.lines(WITHOUT)]
+
+
+def test_the_backup_does_not_count_on_a_broker_that_waits_for_consumers():
+    with backed_up(3, RARELY | NOTICE, replicas=EVERYWHERE) as sim:
+        ask(sim)
+        sim.run(1)
+        write(sim, b"last")
+        connect_consumer(sim)
+        sim[0].stop()
+        sim.until(lambda: sim[0].lines(WAITING))
+
+        assert seconds_of_stop(sim, sim[1]) < 7
+
+        assert sim[1].lines("last restore point is whole")
+        assert not sim[1].lines(WAITING)
+        assert {b"last"} == in_newest_whole_point(sim)
 
 
 def test_a_rolling_restart_waits_for_no_bucket():

@@ -27,6 +27,10 @@ from kbroker.server.services import Services
 NOTHING = Offset(-1, -1, "", -1, -1, ZERO_UUID)  # where nothing was committed
 
 ERROR_OF_ALL_FROM = 2  # the answer has an error of its own; before, each partition has it
+# Unlike in Kafka, each partition repeats these errors, up to the newest version that aiokafka sends. That client ignores
+# the top-level error, treats a missing partition as having no committed offset, and would skip records.
+REPEATED_ERRORS = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+REPEATED_ERRORS_UNTIL = 3
 MANY_GROUPS_FROM = 8
 TOPIC_IDS_FROM = 10
 
@@ -81,9 +85,12 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
         )
     error, of_each = fetched.error, ErrorCode.NONE
     if error is not ErrorCode.NONE:
-        if call.version >= ERROR_OF_ALL_FROM:
+        if call.version < ERROR_OF_ALL_FROM:
+            error, of_each = ErrorCode.NONE, error
+        elif call.version <= REPEATED_ERRORS_UNTIL and error in REPEATED_ERRORS:
+            of_each = error
+        else:
             return OffsetFetchResponse(error_code=error)
-        error, of_each = ErrorCode.NONE, error
     topics = []
     for name, indexes in by_topic:
         code = of_each or _topic_error(call, name)

@@ -528,6 +528,7 @@ class Produce:
                 if batch.failure is not None:
                     why = batch.failure.error_message or f"partition {batch.index}, acks=0"
                     raise KafkaError(ErrorCode(batch.failure.error_code), why)
+            self._call.note_acks_0()
             return NO_RESPONSE
         if self._failures == len(self.batches):
             return run_now(self._response())

@@ -108,7 +108,9 @@ async def test_an_empty_topic_list_returns_no_offsets(house):
     assert [] == answer.topics
 
 
-@pytest.mark.parametrize(("version", "whole", "each"), [(1, 0, [16]), (2, 16, []), (7, 16, [])])
+@pytest.mark.parametrize(
+    ("version", "whole", "each"), [(1, 0, [16]), (2, 16, [16]), (3, 16, [16]), (4, 16, []), (7, 16, [])]
+)
 async def test_a_group_of_another_coordinator_is_an_error_of_all(house, groups, version, whole, each):
     groups.fetch_error = ErrorCode.NOT_COORDINATOR
 

@@ -88,6 +88,7 @@ LOGGED = {
     "voters promoted": "voter added",
     "voters demoted": "voter removed",
     "brokers fenced": "broker fenced",
+    "stops that waited for consumers": "waiting for consumers to find",
     "brokers demoted": "slow broker demoted",
     "diverged logs truncated": "log truncated",
     "slow followers taken out": "slow follower",
@@ -157,6 +158,7 @@ def run_seed(
     options = OPTIONS | {"kbroker.replica.absence.max.ms": random.choice(("500", "86400000"))}
     options["kbroker.journal.bytes"] = str(random.choice((24, 64, 256)) << 10)
     options["kbroker.journal.async.io"] = "false" if seed % 5 == 4 else "true"
+    options["kbroker.stop.notice.ms"] = Random(f"notice {seed}").choice(("0", "500", "2000"))
     if stays:
         options["broker.session.timeout.ms"] = f"{SESSION_SECONDS * 1000:.0f}"
     if with_backup:

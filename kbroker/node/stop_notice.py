@@ -1,0 +1,146 @@
+"""`StopNotice`: a stopping broker moves its leaders, and keeps serving as a follower while consumers find the new ones.
+
+KafkaJS and @platformatic/kafka look for a new leader or coordinator only when the former one responds with an error.
+Their consumers crash if that broker refuses connections or is missing from Metadata. A fenced broker is missing from
+Metadata, so all of this happens before the fence:
+
+1. Stop reading requests, and wait until the appended records are committed and acknowledged.
+2. Move the leaders, and with them the coordinators.
+3. Disconnect the producers that use acks=0. They get no responses, so they would notice the move only by losing records.
+4. Read requests again until the deadline. `server/moving_groups.py` and `server/fetch_sessions.py` describe the responses.
+
+The notice is optional. `_reason_to_end` can skip or end it at any step, and the rest of the shutdown then moves the
+remaining leaders, with more patience for slow disks and voters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from kbroker.cluster import features
+from kbroker.cooperative import Resume
+from kbroker.node import waiting
+from kbroker.observe import logs
+from kbroker.server.connections import Connections
+from kbroker.server.services import Services
+
+if TYPE_CHECKING:
+    from kbroker.node.membership import Membership
+
+logger = logs.get_logger("node")
+
+# The notice is given up if one step of the move takes longer.
+STEP_SECONDS = 2.0
+POLL_SECONDS = 0.05
+
+
+class StopNotice:
+    """The wait for consumers during one stop."""
+
+    def __init__(
+        self,
+        services: Services,
+        membership: Membership,
+        connections: Connections,
+        *,
+        deadline: float,
+        has_failed: Callable[[], bool],
+        is_hurried: Callable[[], bool],
+    ) -> None:
+        self._services = services
+        self._clock = services.clock
+        self._membership = membership
+        self._connections = connections
+        self._deadline = deadline
+        self._has_failed = has_failed
+        self._is_hurried = is_hurried
+        self._consumers = connections.of_consumers()
+        state = services.cluster.state
+        self._brokers = set(state.unfenced)
+        self._movable = [
+            (topic.name, index)
+            for topic, index, partition in state.partitions()
+            if partition.leader == services.node_id
+            and any(each != services.node_id for each in state.electable(partition))
+        ]
+
+    async def give(self) -> None:
+        """Move the leaders and wait, if any consumer can benefit."""
+        if not (self._consumers and self._movable):
+            return
+        if self._reason_to_end() or not await self._move_leaders():
+            why = self._reason_to_end() or "the leaders could not be moved in time"
+            logger.info("stopping without waiting for consumers", why=why)
+            return
+        seconds = self._deadline - self._clock.monotonic()
+        logger.info(
+            "waiting for consumers to find the new leaders before stopping",
+            seconds_max=round(seconds, 1),
+            option="kbroker.stop.notice.ms",
+        )
+
+        def reason() -> str:
+            return self._reason_to_end() or ("a partition has moved back" if self._leads_again() else "")
+
+        await waiting.until(self._clock, lambda: bool(reason()), seconds, poll_seconds=POLL_SECONDS)
+        logger.info("finished waiting for consumers", why=reason() or "the time limit was reached")
+
+    def _reason_to_end(self) -> str:
+        """Return why waiting would be useless or harmful now, or an empty string."""
+        services = self._services
+        state, backup = services.cluster.state, services.backup
+        reasons = {
+            "a second signal was received": self._is_hurried(),
+            "the broker has failed": self._has_failed(),
+            "the disk is saturated": services.directory.admission.is_saturated,
+            "a last restore point is needed": backup is not None and backup.shutdown_reporter.must_hurry,
+            "the remaining voters are not a majority": not self._membership.has_majority_of_others(),
+            "a broker has left the cluster": not self._brokers <= state.unfenced.keys(),
+            # An older coordinator rejects requests while it loads a group, and librdkafka reports that as an error.
+            "some brokers run an older version": state.feature_level < features.STOP_NOTICE,
+            "all consumers have disconnected": not any(each.open for each in self._consumers),
+        }
+        return next((reason for reason, applies in reasons.items() if applies), "")
+
+    async def _move_leaders(self) -> bool:
+        """Move the leaders while no requests are read, and return whether that succeeded.
+
+        After a failure, reading stays paused. The move may still take effect, and would fail newly appended records.
+        """
+        services = self._services
+        if not await self._confirmed(services.cluster.barrier):
+            return False
+        self._connections.hold_requests()
+        await waiting.handlers_finished(services)
+        services.transactions.save()
+        if not await self._reached(partial(waiting.all_committed, services.partitions)):
+            return False
+        services.partitions.begin_leaving()
+        if not await self._confirmed(self._membership.move_leaders):
+            return False
+        self._connections.disconnect_acks_0_producers()
+        self._connections.release_requests()
+        return True
+
+    def _leads_again(self) -> bool:
+        """Tell whether a partition has moved back, which happens when its new leader stops too."""
+        replicas = (self._services.partitions.if_open(topic, index) for topic, index in self._movable)
+        return any(each is not None and each.is_leader for each in replicas)
+
+    async def _confirmed(self, request: Callable[[Resume], None]) -> bool:
+        """Send a request to the metadata log, and return whether it succeeded within one step."""
+        errors: list[object] = []
+
+        def done(result: object = None, error: object = None) -> None:
+            errors.append(error)
+
+        request(done)
+        return await self._reached(lambda: bool(errors)) and errors == [None]
+
+    async def _reached(self, condition: Callable[[], bool]) -> bool:
+        """Wait for one step, and return whether the notice can continue."""
+        seconds = min(STEP_SECONDS, self._deadline - self._clock.monotonic())
+        await waiting.until(self._clock, lambda: condition() or bool(self._reason_to_end()), seconds)
+        return condition() and not self._reason_to_end() and self._clock.monotonic() < self._deadline

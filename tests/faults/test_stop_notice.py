@@ -1,0 +1,129 @@
+"""Stock consumers find the new leaders and coordinators while a stopping broker waits for them.
+
+The wait is made longer than any test, and is ended by a signal once the clients have moved. So no result depends on
+how fast a client is.
+"""
+
+import os
+import signal
+import subprocess
+from contextlib import ExitStack
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from tests.compat import registry
+from tests.faults.clusters import eventually, metadata, send
+from tests.support.broker_certificates import BrokerCertificates
+
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
+
+UNTIL_SIGNALLED = {
+    "kbroker.stop.notice.ms": 400_000,
+    "kbroker.stop.timeout.ms": 1_600_000,
+    "auto.leader.rebalance.enable": False,
+}
+PARTITIONS = range(3)
+
+
+def begin_stop(broker):
+    """Send SIGTERM, and return whether the broker waits. It may give up if the machine is overloaded."""
+    broker.send(signal.SIGTERM)
+    eventually(lambda: is_waiting(broker) or not broker.running, "the broker waits or exits")
+    return is_waiting(broker)
+
+
+def is_waiting(broker):
+    log = broker.log(latest=True)
+    return "waiting for consumers to find" in log and "finished waiting" not in log
+
+
+def is_in_sync(broker):
+    return all(len(each.isr_nodes) == 3 for topic in metadata(broker).topics for each in topic.partitions)
+
+
+@pytest.fixture
+def kafkajs(tmp_path):
+    """Start a consumer of the topic "t", and return a function that lists its output."""
+    node, driver = registry.CLIENTS["kafkajs"].argv()
+    environment = os.environ | {"NODE_PATH": str(Path(driver).with_name("node_modules"))}
+    output = tmp_path / "kafkajs.txt"
+    with ExitStack() as stack, output.open("wb") as file:
+
+        def start(cluster):
+            command = [node, Path(__file__).with_name("kafkajs_consumer.js"), cluster.bootstrap_servers, "t"]
+            stack.callback(stack.enter_context(subprocess.Popen(command, stdout=file, env=environment)).kill)
+            return lambda: output.read_text().splitlines()
+
+        yield start
+
+
+def test_a_kafkajs_consumer_follows_a_rolling_restart(new_cluster, kafkajs):
+    cluster = new_cluster(3, UNTIL_SIGNALLED).start()
+    cluster.create_topic("t", len(PARTITIONS))
+    lines, numbers = kafkajs(cluster), count()
+
+    def pass_records():
+        # KafkaJS commits a batch before it reads the next one, so the second round needs the coordinator too.
+        for number in (next(numbers), next(numbers)):
+            send(cluster, "t", b"%d" % number, PARTITIONS)
+            expected = {f"read {partition} {number}" for partition in PARTITIONS}
+            eventually(lambda expected=expected: expected <= set(lines()), "KafkaJS reads", explain=lines)
+
+    def restart(broker):
+        """Return whether the broker waited until the consumer had moved."""
+        pass_records()
+        eventually(lambda: is_in_sync(broker), "all replicas are in sync")
+        before = len(lines())
+        begin_stop(broker)
+        pass_records()
+        if has_waited := is_waiting(broker):
+            # A coordinator that needs seconds to load a group can still crash KafkaJS.
+            assert [] == [each for each in lines()[before:] if "crash" in each and "loading" not in each]
+            broker.send(signal.SIGTERM)
+        assert 0 == broker.reap()
+        cluster.start(broker.id)
+        return has_waited
+
+    eventually(lambda: sum(map(restart, cluster.brokers)), "a broker waits for the consumer")
+    pass_records()
+
+
+@pytest.mark.long
+def test_clients_with_tls_and_sasl_see_no_error_even_if_a_waiting_broker_is_killed(
+    new_cluster, load_on, tmp_path
+):
+    certificates = BrokerCertificates(tmp_path)
+    secured = {
+        "listeners": "PLAINTEXT://127.0.0.1:{port},APPS://127.0.0.1:{port:APPS}",
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,APPS:SASL_SSL",
+        "inter.broker.listener.name": "PLAINTEXT",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+        "kbroker.sasl.users": "app=secret",
+    }
+    cluster = new_cluster(3, UNTIL_SIGNALLED | secured)
+    for broker in cluster.brokers:
+        broker.config |= certificates.of_broker(broker.id)
+    cluster.start()
+    login = {
+        "bootstrap.servers": ",".join(f"127.0.0.1:{broker.port('APPS')}" for broker in cluster.brokers),
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.location": str(certificates.truststore),
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": "app",
+        "sasl.password": "secret",
+    }
+    load = load_on(cluster, login, producers=["librdkafka"])
+    waits = []
+
+    for broker, end in zip(cluster.brokers, (cluster.stop, cluster.kill, cluster.stop), strict=True):
+        waits.append(begin_stop(broker))
+        load.wait_for_writes()
+        load.wait_for_reads()
+        end(broker.id)
+        cluster.start(broker.id)
+        load.wait_until_in_sync()
+
+    assert any(waits)
+    assert load.check() > 0

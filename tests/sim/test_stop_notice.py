@@ -1,0 +1,215 @@
+"""A stopping broker moves its leaders, and keeps serving as a follower while its consumers find the new ones."""
+
+from contextlib import contextmanager
+from itertools import count
+from unittest.mock import patch
+
+import pytest
+
+from kbroker.cluster import features
+from kbroker.coordination.state_machine_loading import Loading
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.groups import HeartbeatRequest
+from kbroker.protocol.messages.offsets import OffsetFetchRequest
+from kbroker.storage.pacing.admission import Admission
+from tests.sim.client import records_in
+from tests.sim.cluster import SimCluster
+from tests.sim.stops import NOTICE, WAITING, connect_consumer, keep_writing, seconds_of_stop
+from tests.support.raw_client import fetch_request
+
+
+@contextmanager
+def cluster(size=3, options=None):
+    """Yield a cluster in which broker N leads partition N of the topic "t"."""
+    with SimCluster(size, options=NOTICE | (options or {})) as sim:
+        sim.start()
+        replicas = [[(first + each) % size for each in range(3)] for first in range(size)]
+        sim.wait(sim.client.create_topic("t", replicas=replicas))
+        yield sim
+
+
+@pytest.fixture
+def sim():
+    with cluster() as sim:
+        yield sim
+        print(sim.log)
+
+
+def begin_wait(sim):
+    """Stop broker 0, and return its consumer once the broker is waiting."""
+    consumer = connect_consumer(sim)
+    sim[0].stop()
+    sim.until(lambda: sim[0].lines(WAITING), 1)
+    return consumer
+
+
+def group_of_broker_0(sim):
+    """Return a group that has committed offset 7."""
+    names = (f"group {number}" for number in count())
+    for name in names:
+        sim.wait(sim.client.commit(name, "t", 0, 7))
+        if sim.wait(sim.client.coordinator(name)) is sim[0]:
+            break
+    return name
+
+
+@pytest.mark.quick
+def test_a_stopping_broker_stays_in_metadata_and_redirects_its_consumers(sim):
+    group = group_of_broker_0(sim)
+    consumer = begin_wait(sim)
+    sim.run(5.5)
+
+    metadata = sim.wait(consumer.metadata("t", at=sim[0]))
+    heartbeat = sim.wait(consumer.ask(sim[0], HeartbeatRequest(group_id=group, member_id="member")))
+
+    assert {0, 1, 2} == {each.node_id for each in metadata.brokers}
+    assert [1, 1, 2] == [each.leader_id for each in metadata.topics[0].partitions]
+    assert ErrorCode.NOT_COORDINATOR == heartbeat.error_code
+    assert "the broker is stopping" == sim[0].node.health.why_not_ready
+    assert "kbroker.stop.notice.ms" in sim[0].lines(WAITING)[0]
+    sim.until(lambda: not sim[0].running, 1)
+
+
+@pytest.mark.parametrize("acks", [1, -1])
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_no_record_is_lost_or_duplicated_by_the_move_or_by_an_interrupted_wait(sim, acks, end):
+    sim.network.latency = (0.01, 0.02)  # so that records are in flight at the move
+    acknowledged = keep_writing(sim, 1, acks)
+    begin_wait(sim)
+    sim.run(1)
+
+    getattr(sim[0], end)()
+    sim.run(1)
+
+    expected = list(acknowledged)
+    assert expected == sim.wait(sim.client.values("t"))[: len(expected)]
+
+
+def test_a_broker_with_only_producers_does_not_wait(sim):
+    keep_writing(sim, 3)
+
+    assert seconds_of_stop(sim, sim[0]) < 1
+
+
+@pytest.mark.parametrize(
+    ("options", "seconds"),
+    [
+        ({"kbroker.stop.notice.ms": "0"}, 0),
+        ({"kbroker.stop.timeout.ms": "8000"}, 2),
+        ({"kbroker.stop.notice.ms": "600000"}, 12.5),
+    ],
+)
+def test_the_wait_is_limited_by_its_option_and_by_the_stop_timeout(options, seconds):
+    with cluster(3, options) as sim:
+        connect_consumer(sim)
+
+        assert seconds <= seconds_of_stop(sim, sim[0]) < seconds + 1
+
+
+@pytest.mark.parametrize("size", [3, 5])
+@pytest.mark.parametrize("skew", [0, 0.1])
+def test_a_whole_cluster_stops_without_waiting(size, skew):
+    with cluster(size) as sim:
+        connect_consumer(sim)
+        for broker in sim.brokers:
+            broker.stop()
+            sim.run(skew)
+
+        sim.until(lambda: not any(each.running for each in sim.brokers), 1)
+
+
+def test_a_broker_whose_stop_ends_the_majority_does_not_wait(sim):
+    connect_consumer(sim)
+    sim.stop(sim[0])
+
+    assert seconds_of_stop(sim, sim[1]) < 1
+
+
+def test_no_broker_waits_until_all_are_upgraded(sim):
+    sim.stop(sim[2])
+    with patch.object(features, "LEVEL", features.STOP_NOTICE - 1):
+        sim.start(sim[2])
+    connect_consumer(sim)
+
+    assert seconds_of_stop(sim, sim[0]) < 1
+    assert sim[0].lines("some brokers run an older version")
+
+
+def test_a_move_that_the_voters_do_not_confirm_is_given_up(sim):
+    connect_consumer(sim)
+    sim[1].pause()
+    sim[2].pause()
+
+    sim[0].stop()
+
+    sim.until(lambda: sim[0].lines("stopping without waiting for consumers"), 2.1)
+
+
+@pytest.mark.parametrize(
+    "why", ["second signal", "disconnected", "moved back", "not a majority", "saturated"]
+)
+def test_the_wait_ends_early(sim, monkeypatch, why):
+    consumer = begin_wait(sim)
+    sim.run(1)
+
+    {
+        "second signal": sim[0].stop,
+        "disconnected": consumer.disconnect,
+        "moved back": lambda: sim.wait(sim.client.elect_preferred("t", 0, at=sim[1])),
+        "not a majority": sim[2].kill,
+        "saturated": lambda: monkeypatch.setattr(Admission, "is_saturated", True),
+    }[why]()
+
+    sim.until(lambda: not sim[0].running, 4)
+    assert why in sim[0].lines("finished waiting for consumers")[0]
+    assert sim[0].error is None
+
+
+def test_only_producers_with_acks_0_are_disconnected_at_the_move(sim):
+    for acks in (0, 1):
+        sim.spawn(sim.new_client(f"acks={acks}").produce("t", 0, b"value", acks=acks, at=sim[0]))
+    sim.run(0.1)
+    connections = {each.context.client_id: each for each in sim[0].node.connections}
+
+    begin_wait(sim)
+
+    assert (False, True) == (connections["acks=0"].open, connections["acks=1"].open)
+
+
+def test_the_stopping_broker_closes_the_connection_of_an_offset_fetch_for_a_moved_group(sim):
+    request = OffsetFetchRequest(group_id=group_of_broker_0(sim), topics=None)
+    begin_wait(sim)
+
+    with pytest.raises(KafkaError):
+        sim.wait(sim.client.ask(sim[0], request, 7), 1)
+    errors = {sim.wait(sim.client.ask(each, request, 7)).error_code for each in sim.others(sim[0])}
+    assert {ErrorCode.NONE, ErrorCode.NOT_COORDINATOR} == errors
+
+
+@pytest.mark.parametrize(
+    ("seconds", "error"), [(1, ErrorCode.NONE), (3, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)]
+)
+def test_the_new_coordinator_delays_requests_while_it_loads_the_group(sim, monkeypatch, seconds, error):
+    group, start, loads = group_of_broker_0(sim), Loading.start, []
+    monkeypatch.setattr(Loading, "start", lambda loading: loads.append(loading))
+    consumer = begin_wait(sim)
+    sim.run(0.1)
+    coordinator = sim.wait(consumer.coordinator(group))
+    sim.scheduler.after(seconds, lambda: start(*loads), coordinator.process)
+
+    response = sim.wait(consumer.ask(coordinator, OffsetFetchRequest(group_id=group, topics=None), 7))
+
+    assert error == response.error_code
+
+
+def test_only_the_stopping_follower_lets_a_fetch_wait_at_its_end(sim):
+    consumer = begin_wait(sim)
+    request = fetch_request("t", 0, max_wait_ms=3000)
+    fetches = [sim.spawn(consumer.ask(sim[id], request, 12)) for id in (0, 2)]
+    sim.run(0.5)
+
+    sim.wait(sim.client.produce("t", 0, b"new"))
+
+    stopping, other = (sim.wait(each).responses[0].partitions[0] for each in fetches)
+    assert [b"new"] == [each.value for each in records_in(stopping.records)]
+    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == other.error_code
