@@ -131,6 +131,7 @@ nav:
           - Membership and moves: reference/cluster.md
           - Durability: reference/durability.md
           - Failure handling: reference/failover.md
+          - Graceful shutdown: reference/shutdown.md
           - Files and space: reference/disks.md
           - Damaged files: reference/damage.md
           - Backup guarantees: reference/backup.md
