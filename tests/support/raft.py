@@ -57,6 +57,14 @@ def create(name, partitions=1, configs=None):
     return c.CreateTopics([c.NewTopic(name, topic_id, [(0,)] * partitions, configs or {})])
 
 
+def has_entry(stored, index, term):
+    """Return whether a stored journal has the entry. Entries before its snapshot are committed, so they match."""
+    position = index - stored.snapshot.index
+    if position <= 0:
+        return position < 0 or stored.snapshot.term == term
+    return position <= len(stored.entries) and stored.entries[position - 1][0] == term
+
+
 class Process:
     """One start of a broker: the Peers, Clock and Threads of its log."""
 
@@ -242,6 +250,17 @@ class Group:
                 for one, other in (a, b), (b, a):
                     self.processes[one].connected[other] = link
                     self.processes[one].tell_connected(other)
+
+    def force_election(self, id):
+        """Make a voter a candidate without a pre-vote, as if delayed pre-votes had just arrived."""
+        core = self[id]._core
+        core.engine.follow(core.engine.term)
+        core._elections._stand()
+        self[id]._wake()
+
+    def is_elected(self, id):
+        """Return whether a broker has won its term, even if it has not committed an entry yet."""
+        return self[id]._core.engine.leads
 
     def inject(self, sender, to, message):
         self.processes[to].receive(sender, m.encode(message))
