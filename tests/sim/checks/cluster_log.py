@@ -9,6 +9,7 @@ from unittest.mock import patch
 from uuid import UUID
 
 from kbroker.cluster.raft import format, messages
+from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
 from kbroker.model import NO_BROKER
@@ -16,6 +17,7 @@ from tests.sim.broker import DATA_DIR, SimBroker
 from tests.sim.checks.demotions import DemotionCheck
 from tests.sim.cluster import SimCluster
 from tests.sim.world.scheduler import Violation, require
+from tests.support.raft import has_entry
 
 JOURNAL_FOLDER, JOURNAL = "cluster", "raft.journal"
 JOURNAL_PATH = f"{JOURNAL_FOLDER}/{JOURNAL}"
@@ -84,13 +86,18 @@ class StateCheck:
 
 @contextmanager
 def checking_raft_messages(sim: SimCluster) -> Iterator[None]:
-    """Check that a vote, or the acknowledgement of entries, is on the sender's disk at the moment when it is sent."""
+    """Check that a vote, or the acknowledgement of entries, is on the sender's disk at the moment when it is sent.
+
+    The synced entry must have the term of the acknowledged entry, because the disk may still have an entry that was
+    replaced in memory. The check only reads, so it does not change the schedule of a seed.
+    """
     transmit = Outbox.transmit
 
     def checked_transmit(outbox: Outbox, to: int, message: messages.Message) -> None:
         if isinstance(message, messages.Vote | messages.Appended) and sim.scheduler.current.alive:
             sender = next(each for each in sim.brokers if each.name == sim.scheduler.current.name)
-            if JOURNAL_PATH not in sender.damaged and not _is_on_disk(sender, to, message):
+            journal = outbox._store.journal
+            if JOURNAL_PATH not in sender.damaged and not _is_on_disk(sender, journal, to, message):
                 sim.scheduler.fail(Violation(f"sent before its fsync: {message} of {sender}"))
         transmit(outbox, to, message)
 
@@ -98,7 +105,9 @@ def checking_raft_messages(sim: SimCluster) -> Iterator[None]:
         yield
 
 
-def _is_on_disk(sender: SimBroker, to: int, message: messages.Vote | messages.Appended) -> bool:
+def _is_on_disk(
+    sender: SimBroker, journal: Journal, to: int, message: messages.Vote | messages.Appended
+) -> bool:
     stored = synced_journal(sender)
     if stored is None:
         return False
@@ -106,7 +115,11 @@ def _is_on_disk(sender: SimBroker, to: int, message: messages.Vote | messages.Ap
         return stored.ballot.term > message.term
     if isinstance(message, messages.Vote):
         return stored.ballot.voted_for == to
-    return stored.snapshot.index + len(stored.entries) >= message.index
+    entry_term = journal.term_at(message.index)
+    if entry_term is None or journal.ballot.term != message.term:
+        # A snapshot or a later leader may have replaced the entry in memory while the message was queued.
+        return stored.snapshot.index + len(stored.entries) >= message.index
+    return has_entry(stored, message.index, entry_term)
 
 
 def synced_journal(broker: SimBroker) -> format.Stored | None:
