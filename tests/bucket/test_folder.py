@@ -21,6 +21,25 @@ def test_a_folder_and_the_bucket_of_tests_keep_the_same_promises(tmp_path):
     check_contract(MemoryBucket())
 
 
+@pytest.mark.parametrize("operation", ["put", "create"])
+def test_an_object_is_synced_completely_before_it_is_named_and_its_folder_is_synced_afterwards(
+    tmp_path, monkeypatch, operation
+):
+    path, synced = tmp_path / "object", []
+
+    def record_sync(descriptor):
+        status = os.fstat(descriptor)
+        synced.append(
+            ("folder" if os.path.samestat(status, tmp_path.stat()) else status.st_size, path.exists())
+        )
+
+    monkeypatch.setattr(os, "fsync", record_sync)
+
+    getattr(bucket_in(tmp_path), operation)("object", b"12345")
+
+    assert [(5, False), ("folder", True)] == synced[-2:]
+
+
 def test_nothing_is_written_below_a_folder_that_is_not_mounted(tmp_path):
     bucket = bucket_in(tmp_path / "mount" / "backup")
 

@@ -187,6 +187,24 @@ def test_a_transaction_is_visible_in_all_partitions_or_in_none(broker, backup, r
     assert ("get", states.extents[1].name) not in backup.bucket.requests
 
 
+def test_only_the_newest_state_of_a_producer_decides_its_open_transaction(broker, backup, restore):
+    states = coordinator_entry(
+        backup,
+        TRANSACTIONS_TOPIC,
+        9,
+        # The restore reads backwards to this state, so it sees both states of producer 2.
+        transaction(1, Status.PREPARE_COMMIT, 0),
+        transaction(2, Status.PREPARE_COMMIT, 0),
+        transaction(2, Status.ONGOING, 0),
+    )
+    committed = in_transaction(0, 1) + in_transaction(1, 2) + marker_at(2, 2, COMMIT)
+    backup.point(backup.entry(committed + in_transaction(3, 2)), states)
+
+    restore()
+
+    assert [0, 1] == offsets(broker, isolation="read_committed")
+
+
 @pytest.mark.parametrize("whole_cluster", [False, True])
 def test_a_commit_before_lost_states_of_transactions_commits_no_later_transaction(
     broker, cli, tmp_path, whole_cluster
@@ -209,6 +227,20 @@ def test_a_commit_before_lost_states_of_transactions_commits_no_later_transactio
         [last] = broker.produce("t", "last")
 
         assert [0, last.offset] == [each.offset for each in broker.records("t", isolation="read_committed")]
+
+
+def test_a_cluster_restore_does_not_apply_a_later_commit_to_an_outdated_partition(tmp_path):
+    backup = HandMade(tmp_path / "backup")
+    fates = (transaction(3, each, 0) for each in (Status.PREPARE_ABORT, Status.PREPARE_COMMIT))
+    states = coordinator_entry(backup, TRANSACTIONS_TOPIC, 9, *fates)
+    backup.scene.apply(c.EnableTransactions())
+    backup.point(backup.entry(in_transaction(0, 3), lack=AWAY), states, flaw="t-0 lacks records")
+
+    with Broker(kbroker_restore_url=backup.url, kbroker_restore_partial_enable=True) as broker:
+        broker.produce("t", "last")
+
+        visible = eventually(lambda: broker.records("t", isolation="read_committed"))
+        assert [b"last"] == [each.value for each in visible]
 
 
 def test_no_internal_topic_can_be_closed_by_the_mark_of_a_restore(cli, broker):

@@ -1,6 +1,7 @@
 """Elections, in-sync sets and reassignments in `ClusterState`, rule by rule."""
 
 import random
+from uuid import UUID
 
 import pytest
 
@@ -57,6 +58,15 @@ def test_rule_4a_neither_fencing_nor_a_proposal_shrinks_below_a_majority():
 
     assert ErrorCode.NOT_ENOUGH_REPLICAS == propose(scene, 0)
     assert ((0,), (1,)) == (scene.state.shown_isr(scene.partition), scene.state.eligible(scene.partition))
+
+
+def test_fencing_applies_each_topics_own_min_insync_replicas():
+    scene = Scene(ALL, configs={"min.insync.replicas": "1"})
+    scene.apply(c.CreateTopics([c.NewTopic("u", UUID(int=2), [ALL], {})]))
+
+    scene.fence(2, 1)
+
+    assert [(0,), (0, 1)] == [scene.state.topics[name].partitions[0].isr for name in ("t", "u")]
 
 
 def test_a_fenced_member_leaves_when_another_replica_joins():

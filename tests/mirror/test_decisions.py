@@ -82,6 +82,12 @@ def test_two_batches_differ_only_if_compaction_cannot_explain_it(ours, theirs, e
     )
 
 
+def test_batches_with_the_same_size_and_timestamp_differ_if_their_values_do():
+    ours, theirs = (batches_in(build_batch([record(value, timestamp=1)])) for value in (b"a", b"b"))
+
+    assert False is batches.is_same(batches.fingerprint_at(0, ours), batches.fingerprint_at(0, theirs))
+
+
 def test_batches_are_taken_from_the_copys_end_to_the_goal_and_none_across_the_end():
     found = batches_in(batch_at(0, 2) + batch_at(2) + batch_at(7) + batch_at(8) + batch_at(9)[:-1])
 

@@ -10,6 +10,7 @@ import pytest
 from kbroker.client import memo
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address, Connection
+from kbroker.cluster.commands import HandOver, Successor
 from kbroker.mirror import copier
 from kbroker.mirror.copier import IDLE_SECONDS, Copier
 from kbroker.mirror.following import ROUND_SECONDS, Mirror
@@ -312,6 +313,28 @@ def test_a_new_connection_has_the_last_batches_compared_again(source, new):
         mirror.advance(IDLE_SECONDS)
 
     assert [0] * PARTITIONS == offsets[:PARTITIONS]
+
+
+def test_a_new_leader_epoch_on_the_same_connection_has_the_last_batch_compared_again(old, new):
+    offsets = []
+
+    def note(request, response):
+        wanted = (each for topic in request.topics for each in topic.partitions)
+        offsets.extend(each.fetch_offset for each in wanted if each.current_leader_epoch == 1)
+
+    def reelect(node):
+        successor = Successor(node.cluster.state.topics["t"].id, 0, 0, node.settings.node_id)
+        node.cluster.propose(HandOver([successor]), lambda result, error: None)
+
+    fill(old)
+    with OtherSource(old, FetchRequest=note) as proxy, idle_mirror(proxy, new) as mirror:
+        old.call(reelect)
+        eventually(lambda: old.call(lambda node: node.partitions.hosted("t", 0).leader_epoch), equals=1)
+        # The mirror learns the epoch from metadata, because a failed fetch also causes a comparison.
+        mirror._runner.run(mirror.topics.source.refresh())
+        eventually(lambda: mirror.advance(IDLE_SECONDS) or offsets)
+
+    assert 0 == offsets[0]
 
 
 def test_a_leader_that_metadata_no_longer_names_confirms_nothing(source, new):

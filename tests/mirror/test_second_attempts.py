@@ -192,6 +192,16 @@ def test_a_consumer_that_commits_without_being_a_member_holds_up_the_cut_over(ol
     assert "the group g still commits offsets at the source" in mirror("promote", code=1).stderr
 
 
+def test_a_group_that_first_commits_during_the_cut_over_is_reported_as_active(old, mirror, monkeypatch):
+    async def commit_meanwhile(self, seconds):
+        commit(old, "g", 1)
+
+    old.produce("t", "a")
+    monkeypatch.setattr(following.Mirror, "sleep", commit_meanwhile)
+
+    assert "the group g still commits offsets at the source" in mirror("promote", code=1).stderr
+
+
 def test_groups_follow_resets_and_deletions_that_happen_while_no_mirror_runs(old, new, mirror):
     old.produce("t", *"abcdefghi")
     for group in "reset", "deleted", "replayed":

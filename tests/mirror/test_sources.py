@@ -64,6 +64,23 @@ def test_a_second_reading_that_is_interrupted_is_made_by_the_next_mirror(
     assert "has dropped offset 1" in mirror("promote", code=1).stderr
 
 
+def test_an_interrupted_second_reading_is_resumed_although_no_new_gap_requires_it(
+    old, mirror, table, monkeypatch
+):
+    async def fail(self):
+        raise ClientError("interrupted")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(PartitionCopy, "reread", fail)
+        with pytest.raises(ExceptionGroup):
+            mirror("follow", "--once")
+    old.produce("t", None, key="key 0")
+    compact_away(old, b"key 0")
+    run(old, "topic", "alter", "t", "--config", "delete.retention.ms=86400000")
+
+    assert "has dropped offset 1" in mirror("promote", code=1).stderr
+
+
 def test_redpandas_endless_retention_of_tombstones_is_endless_in_the_copy_too(old, new, mirror, table):
     def endless(request, response):
         for each in (config for result in response.results for config in result.configs):

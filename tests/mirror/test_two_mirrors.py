@@ -10,6 +10,7 @@ from kbroker.client import groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address, Connection
 from kbroker.errors import ErrorCode
+from kbroker.mirror import promotion
 from kbroker.mirror.copier import Copier
 from kbroker.mirror.following import Mirror
 from kbroker.mirror.selection import Selection
@@ -17,7 +18,7 @@ from kbroker.mirror.side import SOURCE, TARGET, Side
 from kbroker.mirror.topic_sync import TopicSync
 from kbroker.protocol.messages.own import REPLACED_OFFSETS_MAX, ReplacedOffset, ReplaceOffsetsRequest
 from tests.support.long import long_except
-from tests.support.mirrors import commit, run, start_share_group, states
+from tests.support.mirrors import begin, commit, run, start_share_group, states, transactional, values
 from tests.support.raw_client import RawClient, address_of
 
 pytestmark = pytest.mark.slow
@@ -111,6 +112,21 @@ def test_a_stalled_mirror_lowers_no_commit_of_a_consumer(old, new, mirror, move)
     assert (9, {"g": "ahead"}) == (offset_of(new), states(mirror, "group"))
 
 
+def test_a_stalled_mirror_keeps_a_commit_in_one_of_two_partitions_on_an_older_broker(
+    old, new, move, monkeypatch
+):
+    def offers(self, kind, offers=Connection.offers):
+        return offers(self, kind) and kind is not ReplaceOffsetsRequest
+
+    monkeypatch.setattr(Connection, "offers", offers)
+    old.produce("u", "a")
+    commit(old, "g", 1, "u")
+
+    stall(old, new, "write", lambda: move(new, 9))
+
+    assert 9 == offset_of(new)
+
+
 @of_both_kinds
 def test_a_stalled_mirror_writes_nothing_after_a_promotion(old, new, mirror, move):
     def rewind_and_promote():
@@ -120,6 +136,27 @@ def test_a_stalled_mirror_writes_nothing_after_a_promotion(old, new, mirror, mov
     stall(old, new, "write", rewind_and_promote)
 
     assert (1, {}) == (offset_of(new), new.committed_offsets("kbroker-mirror.g"))
+
+
+def test_a_forced_promotion_aborts_a_transaction_in_a_partition_that_a_mirror_adds_meanwhile(
+    old, new, mirror, monkeypatch
+):
+    async def copy_then_open(*arguments, open_topics=promotion._open):
+        await asyncio.to_thread(mirror, "follow", "--once")
+        return await open_topics(*arguments)
+
+    old.create_topic("t", 1)
+    mirror("follow", "--once")
+    run(old, "topic", "alter", "t", "--partitions", 2)
+    producer = transactional(old, "id")
+    begin(producer, ("t", "open", None, 1))
+    monkeypatch.setattr(promotion, "_open", copy_then_open)
+
+    result = json.loads(run(new, "mirror", "promote", "--force", "-o", "json").stdout)
+
+    assert [("t", 1)] == [(each["topic"], each["partition"]) for each in result["torn"]]
+    new.produce("t", "after", partition=1)
+    assert ["after"] == values(new)
 
 
 def test_a_stalled_deletion_spares_the_offset_that_another_mirror_has_written(old, new, mirror, move):

@@ -13,10 +13,13 @@ from kbroker.bucket.methods import Stage
 from kbroker.bucket.points import read_point
 from kbroker.cluster import features
 from kbroker.cluster.commands import ElectUncleanly, SweepPoints
+from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.errors import StartError
 from kbroker.protocol.messages.own import CreateRestorePointRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication import cleaner
+from kbroker.share import records as share_records
+from tests.sim import share_scene
 from tests.sim.backups import OPTIONS, RARELY, SWEEPING, backed_up, next_point, saved, status, swept, write
 from tests.sim.checks.points import Saved, garbage_in, point_in, point_numbers
 from tests.sim.cluster import SimCluster
@@ -27,6 +30,7 @@ from tests.sim.runs.restore import check_restore
 from tests.sim.runs.run import COMPACTED, run_seed
 from tests.sim.transactional import Scene
 from tests.sim.world.bucket import REQUEST_SECONDS, URL
+from tests.support.raw_share import ACCEPT
 
 
 def is_in_bucket(sim, value):
@@ -148,6 +152,24 @@ def test_a_group_that_commits_during_an_offset_snapshot_is_not_ahead_of_its_log(
         point = next_point(sim)
 
         assert ({(group, "t", 0): 2}, [b"one", b"two"]) == (point.offsets(), point.values("t"))
+
+
+def test_a_share_group_that_acknowledges_during_an_offset_snapshot_is_not_ahead_of_its_log():
+    options = OPTIONS | share_scene.OPTIONS
+    with one_late_stage(Stage.SHARES, 0.5) as armed, SimCluster(3, options=options) as sim:
+        scene = share_scene.Scene(sim, leader=[0], share_coordinator=[2, 1, 0])
+        saved(sim)
+        armed.append(True)
+        scene.acknowledge(scene.anne, dict.fromkeys(range(5), ACCEPT))
+        sim.until(lambda: not armed)
+        write(sim, b"late")
+        scene.acknowledge(scene.anne, dict.fromkeys(scene.take(scene.anne), ACCEPT))
+
+        point = next_point(sim)
+
+        last = point.committed(SHARE_STATE_TOPIC)[-1]
+        _, state = share_records.read_record(last.key, last.value)
+        assert (6, 6) == (state.start, point.logs["t", 0].entry.end)
 
 
 def test_a_topic_that_opts_out_keeps_only_its_offsets_and_can_opt_in_again():
@@ -613,6 +635,28 @@ def test_an_offline_partition_makes_points_partial_and_the_last_whole_one_is_nev
         assert "t-0 lacks records: it has no leader" == partial.point.summary.flaw
         assert ([b"offline"], [b"online"]) == (partial.values("t"), partial.values("t", 1))
         assert (whole.point.summary.number, True) == (status(sim).point, "no leader" in status(sim).problem)
+
+
+def test_a_point_is_partial_while_a_new_leader_has_a_stale_high_watermark():
+    with backed_up(3, replicas=[[0, 1]]) as sim:
+        saved(sim)
+        syncs = sim[0].threads.pools["sync"].work
+        syncs.hold()
+        writing = sim.spawn(sim.client.produce("t", 0, b"acknowledged"))
+        sim.run(0.3)
+        sim.cut(sim[0], sim[1])  # The follower has the record, but never learns that it is committed.
+        syncs.release()
+        sim.wait(writing)
+        sim[0].kill()
+        partition = sim[1].node.partitions.hosted("t", 0)
+        sim.until(lambda: partition.is_leader)
+        sim.wait(sim.client.create_topic("u", replicas=[[2]]))
+
+        point = next_point(sim)
+
+        assert (0, 1) == (partition.high_watermark, partition.log.end)
+        assert not point.point.summary.is_whole
+        assert "cannot tell what is committed" in point.logs["t", 0].entry.lack
 
 
 def test_transactions_go_on_when_the_controller_hangs_during_an_offset_snapshot():

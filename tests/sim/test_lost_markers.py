@@ -63,6 +63,22 @@ def test_after_a_lost_folder_the_producers_next_marker_does_not_decide_its_seale
         assert (numbered(3) if commit else [b"next"]) == Scene(sim).committed() == by_markers(sim)
 
 
+@pytest.mark.quick
+def test_a_lost_abort_marker_directly_after_the_archive_is_rewritten_as_an_abort():
+    with tiered(options=RARELY) as sim:
+        producer = Scene(sim).producer()
+        send(sim, producer, b"x" * 500)  # The marker does not fit into the same segment.
+        sim.wait(producer.end(commit=False))
+        sim.run(0.5)
+        assert (0, 1) == (ask(sim).error_code, archive_of(sim).end)
+        lose_folder(sim)
+
+        send(sim, producer, b"next")
+        sim.wait(producer.end(commit=True))
+
+        assert [b"next"] == Scene(sim).committed() == by_markers(sim)
+
+
 @pytest.mark.parametrize("copied", [0, 4], ids=["a log that restarts", "a log that goes on"])
 @pytest.mark.parametrize("commit", [True, False])
 def test_a_recovered_log_gets_its_markers_without_a_request_to_the_bucket(commit, copied):

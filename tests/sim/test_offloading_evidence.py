@@ -7,12 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from kbroker.bucket import layout
+from kbroker.bucket.archive import manifest
 from kbroker.bucket.store import BucketMissing, BucketRefused, BucketUnavailable
 from kbroker.protocol.records import build_batch, record
 from kbroker.tiering import retention
 from tests.sim.backups import RARELY, ask, status, write
 from tests.sim.borrowing import SECOND, hold_copies, restart
-from tests.sim.tiered import archive_of, numbered, partition_of, tiered, tiers
+from tests.sim.tiered import archive_of, numbered, partition_of, store_of, tiered, tiers
 
 pytestmark = pytest.mark.quick
 
@@ -81,6 +82,22 @@ def test_records_whose_objects_are_lost_beneath_sound_points_are_sealed_anew_bef
         sim.until(lambda: local_start(sim) >= 9)
 
         assert numbered(10) == sim.wait(sim.client.values("t"))
+
+
+def test_records_are_not_offloaded_to_a_chunk_whose_last_block_is_truncated(monkeypatch):
+    monkeypatch.setattr(manifest, "BLOCK_BYTES_MAX", 200)
+    with tiered(options=RARELY, configs=KEPT) as sim:
+        seal(sim)
+        *_, last = store_of(sim.store.objects).blocks_of(archive_of(sim))
+        assert last.at > 0
+        sim.store.objects[last.name] = sim.store.objects[last.name][: last.at + last.size - 1]
+        sim[0].threads.pools["bucket-points"].work.hold()  # The controller cannot repair the chunk.
+
+        sim.wait(sim.client.set_config("t", "local.retention.bytes", "1"))
+        sim.run(2)
+
+        assert 0 == local_start(sim)
+        assert "too short" in "".join(sim[0].lines("sealed records stay on the disk"))
 
 
 def test_a_backlog_is_offloaded_in_steps_up_to_an_object_that_cannot_be_read(monkeypatch):

@@ -260,6 +260,19 @@ def test_a_url_that_is_changed_back_and_forth_loses_nothing(sim):
     assert numbered(24) == copied(sim, URL)
 
 
+@pytest.mark.quick
+def test_a_second_url_change_before_the_copy_has_finished_keeps_both_former_prefixes(sim):
+    release = hold_copies(sim)
+    for url in SECOND, THIRD:
+        restart(sim, url)
+        sim.until(lambda url=url: sim.newest.state.backup.url == url)
+    assert (SECOND, URL) == sim.newest.state.former_urls
+
+    release()
+
+    assert numbered(18) == copied(sim, THIRD)
+
+
 def test_a_restore_without_a_manifest_needs_allow_partial(sim):
     del sim.store.objects[archive_of(sim).manifest.name]
 

@@ -299,6 +299,21 @@ def test_consumers_and_share_groups_skip_aborted_records_whose_markers_are_in_la
         assert kept == [each.offset for each in sim.wait(read_committed(sim.client, "t"))]
 
 
+@pytest.mark.quick
+def test_a_response_lists_an_aborted_transaction_that_begins_with_its_last_record():
+    with tiered() as sim:
+        producer = Scene(sim).producer()
+        sim.wait(producer.send(*TP, b"aborted"))
+        sim.wait(producer.end(commit=False))
+        offloaded(sim, *numbered(4))
+        assert partition_of(sim).log.start > 0
+
+        data = fetch(sim, 0, isolation_level=1, partition_bytes=1)
+
+        assert (E.NONE, [0]) == outcome(data)
+        assert [0] == [each.first_offset for each in data.aborted_transactions]
+
+
 def test_a_read_of_a_block_ends_at_the_limit_of_aborted_transactions(monkeypatch):
     monkeypatch.setattr(manifest, "BLOCK_BYTES_MAX", 4000)
     monkeypatch.setattr(fetch_sessions, "ABORTED_MAX", 2)

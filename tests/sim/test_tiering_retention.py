@@ -56,6 +56,22 @@ def test_retention_by_time_deletes_the_old_blocks_unless_it_is_suspended():
         assert numbered(20, 10) == sim.wait(sim.client.values("t"))
 
 
+@pytest.mark.quick
+def test_raising_retention_during_a_slow_manifest_read_keeps_the_records():
+    with tiered() as sim:
+        offloaded(sim, *numbered(10))
+        reads = sim[0].threads.pools["archive-expiry"].results
+        reads.hold()
+        configure(sim, "retention.bytes", 5 * BATCH_BYTES)
+        assert reads.waiting
+
+        configure(sim, "retention.bytes", -1)
+        reads.release()
+        sim.run(2)
+
+        assert numbered(10) == sim.wait(sim.client.values("t"))
+
+
 def test_a_completely_expired_topic_is_emptied_while_the_bucket_is_down():
     with tiered(3) as sim:
         offloaded(sim, *numbered(10))

@@ -84,6 +84,26 @@ def test_a_chunk_that_is_lost_before_its_seal_is_uploaded_anew(harm, monkeypatch
         assert numbered(9) == archived(sim)
 
 
+@pytest.mark.quick
+def test_a_manifest_that_is_damaged_during_its_upload_does_not_replace_the_previous_manifest():
+    def damage_manifests(broker, name):
+        if name.endswith(".manifest"):
+            sim.store.objects[name] = bytes(len(sim.store.objects[name]))
+
+    with tiered(options=RARELY) as sim:
+        write(sim, *numbered(4))
+        ask(sim)
+        sim.store.on_stored.append(damage_manifests)
+        write(sim, *numbered(7, 4))
+
+        ask(sim)
+        assert numbered(3) == archived(sim)
+
+        sim.store.on_stored.remove(damage_manifests)
+        ask(sim)
+        assert numbered(6) == archived(sim)
+
+
 def test_a_chunk_that_cannot_be_read_for_a_while_does_not_count_as_lost():
     def refuse_chunks(broker, operation, name):
         if operation == "get" and name.endswith(".chunk"):

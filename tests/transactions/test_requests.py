@@ -206,6 +206,26 @@ def test_an_idle_id_expires_and_one_with_an_open_transaction_does_not(scene):
     ]
 
 
+def test_an_id_does_not_expire_while_the_start_of_its_transaction_is_being_written(scene):
+    sim = scene.sim
+    sim[0].options |= {
+        "transactional.id.expiration.ms": "1000",
+        "transaction.remove.expired.transaction.cleanup.interval.ms": "200",
+    }
+    scene.restart(clean=True)
+    producer, syncs = scene.producer(version=1), sim[0].threads.pools["sync"].work
+    syncs.hold()
+    adding = sim.spawn(producer.add("t"))
+    sim.run(1.5)
+    assert not adding.done()
+
+    syncs.release()
+    scene.wait(adding)
+    sim.run(0.5)
+
+    assert "Ongoing" == scene.wait(producer.describe()).transaction_state
+
+
 def test_a_producer_goes_on_under_a_new_id_when_its_epochs_are_used_up(scene):
     producer = scene.producer()
     scene.restart()  # the broker has no block of producer ids now
@@ -329,6 +349,22 @@ def test_no_partition_is_added_if_one_is_refused(scene, other, error):
         each.results_by_partition[0].partition_error_code for each in results
     ]
     assert "Empty" == scene.wait(producer.describe()).transaction_state
+
+
+def test_a_retried_request_to_add_a_partition_waits_until_the_first_request_is_on_disk(scene):
+    sim, producer = scene.sim, scene.producer(version=1)
+    reconnected = SimProducer(sim.new_client("reconnected"), producer.name, version=1)
+    reconnected.producer_id, reconnected.epoch = producer.producer_id, producer.epoch
+    scene.wait(producer.add("t"))
+    syncs = sim[0].threads.pools["sync"].work
+    syncs.hold()
+
+    requests = [sim.spawn(each.add("u")) for each in (producer, reconnected)]
+    sim.run(0.5)
+    assert [False, False] == [each.done() for each in requests]
+
+    syncs.release()
+    assert [E.NONE, E.NONE] == [scene.error_of(each) for each in requests]
 
 
 def test_a_broker_of_kafka_can_verify_partitions(scene):
