@@ -7,11 +7,12 @@ how fast a client is.
 import os
 import signal
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from itertools import count
 from pathlib import Path
 
 import pytest
+from confluent_kafka import ShareConsumer
 
 from tests.compat import registry
 from tests.faults.clusters import eventually, metadata, send
@@ -127,3 +128,38 @@ def test_clients_with_tls_and_sasl_see_no_error_even_if_a_waiting_broker_is_kill
 
     assert any(waits)
     assert load.check() > 0
+
+
+@pytest.mark.long
+def test_a_share_consumer_gets_every_record_during_a_rolling_restart(new_cluster):
+    cluster = new_cluster(3, UNTIL_SIGNALLED).start()
+    cluster.create_topic("t", len(PARTITIONS))
+    consumer = ShareConsumer(
+        {"bootstrap.servers": cluster.bootstrap_servers, "group.id": "g", "log_level": 0}
+    )
+    consumer.subscribe(["t"])
+    received, waits = set(), []
+
+    def has_received(value):
+        for message in consumer.poll(0.5):
+            assert message.error() is None
+            received.add((message.partition(), message.value()))
+        return {(partition, value) for partition in PARTITIONS} <= received
+
+    def pass_records(value):
+        send(cluster, "t", value, PARTITIONS)
+        eventually(lambda: has_received(value), f"the consumer receives {value}")
+
+    with closing(consumer):
+        # A new share group starts at the end of each partition.
+        eventually(
+            lambda: send(cluster, "t", b"first", PARTITIONS) or has_received(b"first"), "it has joined"
+        )
+        for broker in cluster.brokers:
+            waits.append(begin_stop(broker))
+            pass_records(b"during %d" % broker.id)
+            cluster.restart(broker.id)
+            eventually(lambda broker=broker: is_in_sync(broker), "all replicas are in sync")
+            pass_records(b"after %d" % broker.id)
+
+    assert any(waits)
