@@ -206,10 +206,19 @@ def test_only_the_stopping_follower_lets_a_fetch_wait_at_its_end(sim):
     consumer = begin_wait(sim)
     request = fetch_request("t", 0, max_wait_ms=3000)
     fetches = [sim.spawn(consumer.ask(sim[id], request, 12)) for id in (0, 2)]
-    sim.run(0.5)
+    sim.run(0.1)
 
     sim.wait(sim.client.produce("t", 0, b"new"))
 
     stopping, other = (sim.wait(each).responses[0].partitions[0] for each in fetches)
     assert [b"new"] == [each.value for each in records_in(stopping.records)]
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == other.error_code
+
+
+def test_an_idle_fetch_gets_its_response_before_the_broker_stops(sim):
+    consumer = begin_wait(sim)
+    sim.run(2)
+
+    response = sim.wait(consumer.ask(sim[0], fetch_request("t", 0, max_wait_ms=5000), 12), 1)
+
+    assert ErrorCode.NONE == response.responses[0].partitions[0].error_code

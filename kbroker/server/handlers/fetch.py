@@ -10,7 +10,7 @@ changes. It is answered after the first read for which one of these holds (`_Fet
   aborted transactions, or with a closed segment or a block of an archive.
 - The client must act: a partition has an error, a diverging epoch, or a replica nearer to the client.
 - The time is over. `max_wait_ms` counts from the first read that found too little, and is cut to a minute.
-  A request without partitions does not wait.
+  A request without partitions does not wait, and a request to a broker that is about to stop waits only briefly.
 
 Three cases differ:
 
@@ -86,6 +86,8 @@ logger = logs.get_logger("server")
 # While a request waits for more partitions than these, its connection is not read from, as in Kafka: of smaller ones a
 # connection may have net.responses.UNANSWERED_MAX, some 10 MB of what they follow.
 WAITING_PARTITIONS_MAX: Final = 100
+# @platformatic/kafka moves to a new leader only after a successful response, which must arrive before this broker stops.
+LEAVING_WAIT_MS_MAX: Final = 500
 # Partitions that are read between two looks at the clock: each may have to be opened first.
 READ_AT_ONCE: Final = 50
 READ_COMMITTED: Final = 1
@@ -198,6 +200,8 @@ class _Fetch(WaitingRequest, Reader):
                 self._max_bytes = min(self._max_bytes, quota)
         self._by_id = call.version >= FIRST_WITH_TOPIC_IDS
         self._wait_ms = request.max_wait_ms
+        if services.partitions.is_leaving:
+            self._wait_ms = min(self._wait_ms, LEAVING_WAIT_MS_MAX)
         self._incremental = request.session_epoch > INITIAL_EPOCH
         replica = request.replica_state
         replica_id = request.replica_id if replica is None else replica.replica_id
