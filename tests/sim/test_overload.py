@@ -54,8 +54,7 @@ def test_a_follower_whose_disk_is_only_slightly_faster_than_the_load_gets_a_slow
 
 
 @pytest.mark.long
-@pytest.mark.xfail(reason="a saturated leader can wait up to 10 s for a follower, and the run allows 8 s")
-def test_a_small_producer_does_not_wait_long_for_a_follower_that_retires_a_nearly_full_journal():
+def test_a_small_producer_does_not_wait_long_for_a_follower_that_retires_its_journal():
     assert overload.run_seed(61).failure is None
 
 

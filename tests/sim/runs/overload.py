@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from itertools import cycle, islice
 from random import Random
 from typing import Any
@@ -20,7 +20,8 @@ from unittest.mock import patch
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.replication.leader import session
 from kbroker.storage.flushing import tail_reserve
-from kbroker.storage.journal import journal, live_entries, segment_syncs
+from kbroker.storage.journal import files, journal, live_entries, segment_syncs
+from kbroker.storage.journal.format import BLOCK_BYTES
 from kbroker.storage.pacing import admission, pace
 from tests.sim.broker import SimBroker
 from tests.sim.checks.cluster_log import StateCheck, checking_raft_messages
@@ -46,18 +47,27 @@ CATCH_UP_SECONDS_MAX = 120.0
 LITTLE_IN_FLIGHT = {"partitions": 2, "batch_bytes": 100_000, "in_flight_bytes": 400_000, "producers": 1}
 SMALL_WAIT_SECONDS_MAX = 8.0
 SLOWED = "producers are slowed"
+BYTE_LIMITS = (
+    (admission, "LIMIT_BYTES_MIN"),
+    (tail_reserve, "TAILS_BYTES_MAX"),
+    (session, "ANSWER_BYTES_MAX"),
+    (live_entries, "RETIRED_BYTES_MIN"),
+    (segment_syncs, "BACKLOG_BYTES_MAX"),
+    (segment_syncs, "SYNC_BYTES"),
+    (pace, "SYNC_BYTES"),
+    (pace, "STEP_BYTES"),
+    (pace, "BYTES_PER_SECOND_MIN"),
+)
 
 
 @contextmanager
 def scaled_limits() -> Iterator[None]:
-    with (
-        patch.object(admission, "LIMIT_BYTES_MIN", admission.LIMIT_BYTES_MIN // SCALE),
-        patch.object(tail_reserve, "TAILS_BYTES_MAX", tail_reserve.TAILS_BYTES_MAX // SCALE),
-        patch.object(session, "ANSWER_BYTES_MAX", session.ANSWER_BYTES_MAX // SCALE),
-        patch.object(live_entries, "RETIRED_BYTES_MIN", live_entries.RETIRED_BYTES_MIN // SCALE),
-        patch.object(segment_syncs, "BACKLOG_BYTES_MAX", segment_syncs.BACKLOG_BYTES_MAX // SCALE),
-        patch.multiple(pace, STEP_BYTES=pace.STEP_BYTES // SCALE, BYTES_PER_SECOND_MIN=pace.BYTES_PER_SECOND_MIN // SCALE),
-    ):  # fmt: skip
+    with ExitStack() as patches:
+        for module, name in BYTE_LIMITS:
+            patches.enter_context(patch.object(module, name, getattr(module, name) // SCALE))
+        for name in ("GROWTH_BYTES_MAX", "AHEAD_BYTES_MAX"):  # the journal grows in whole blocks
+            blocks = getattr(files, name) // SCALE // BLOCK_BYTES
+            patches.enter_context(patch.object(files, name, blocks * BLOCK_BYTES))
         yield
 
 
