@@ -58,6 +58,12 @@ def test_a_small_producer_does_not_wait_long_for_a_follower_that_retires_its_jou
     assert overload.run_seed(61).failure is None
 
 
+@pytest.mark.long
+@pytest.mark.xfail(reason="a saturated leader can wait up to 10 s for a follower, and the run allows 8 s")
+def test_a_small_producer_does_not_wait_long_behind_the_large_batches_of_a_follower_that_catches_up():
+    assert overload.run_seed(37).failure is None
+
+
 def test_without_the_admission_overload_is_taken_for_a_failure():
     with patch.object(Admission, "is_full", property(lambda _: False, lambda _, value: None)):
         assert any("taken for a failure" in overload.run_seed(seed).failure for seed in (1, 0, 2))
