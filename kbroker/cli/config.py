@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -228,55 +227,45 @@ async def change(
     name: str,
     setting: Mapping[str, str],
     unset: Sequence[str],
+    *,
+    adds_partitions: bool = False,
 ) -> None:
-    """Set and unset configs, after a question if that deletes records. A refusal names what helps."""
+    """Show the warnings for a change, ask its questions, and then set and unset the configs.
+
+    With `adds_partitions`, the warnings and questions also cover the partitions that the caller adds afterwards.
+    """
     from kbroker.client import admin
-    from kbroker.client.backups import left_out_warnings
-    from kbroker.client.retention import losses_of
-    from kbroker.client.topics import mirror_warnings
+    from kbroker.client.consequences import ProposedChange, consequences_of
     from kbroker.config.hints import with_cure
     from kbroker.errors import KafkaError
 
     alter = partial(admin.alter_configs, cluster, resource, name, setting=setting, deleting=unset)
-    changes = {name: {**setting, **dict.fromkeys(unset)}}
-    left_out = await left_out_warnings(cluster, changes) if resource == admin.TOPIC else []
-    undone = await mirror_warnings(cluster, name, changes[name]) if resource == admin.TOPIC else []
+    values = {**setting, **dict.fromkeys(unset)}
+    proposed = ProposedChange(resource, name, values, adds_partitions=adds_partitions)
+    found = await consequences_of(cluster, [proposed], search_tiered=not session.yes)
     try:
-        if losses := await losses_of(cluster, resource, changes, search_tiered=not session.yes):
-            await alter(validate_only=True)  # a change that the broker refuses deletes nothing
-            confirm_losses(session, losses)
-        await alter()
+        if values and found.messages:
+            await alter(validate_only=True)  # a change that the broker refuses needs no warning
+        # Released versions unset a dead-letter topic without a question, and scripts rely on that.
+        _warn([*found.warnings, *found.job_losses])
+        if adds_partitions:
+            confirm_more_partitions(session, name)
+        if found.record_losses:
+            confirm_losses(session, found.record_losses)
+        if values:
+            await alter()
     except KafkaError as error:
         raise with_cure(error, setting, clearing="to have its default say --unset {}") from None
-    for warning in (*left_out, *undone):
-        click.echo(printable(f"warning: {warning}"), err=True)
-    if resource == admin.TOPIC:
-        await _warn_of_consent(cluster, name, changes[name])
 
 
-async def _warn_of_consent(cluster: Cluster, topic: str, changed: Mapping[str, str | None]) -> None:
-    """Warn if a topic is tiered again, and still has the consent from when it was switched off."""
-    from kbroker.client import admin
-    from kbroker.config.tiering import DELETE_ON_DISABLE, is_tiered
-    from kbroker.errors import KafkaError
-
-    if not is_tiered(changed) or DELETE_ON_DISABLE in changed:
-        return
-    with suppress(KafkaError):  # the change is made
-        found = await admin.describe_configs(cluster, admin.TOPIC, topic, [DELETE_ON_DISABLE])
-        if any(each.value == "true" for each in found):
-            unset = cluster.commands.line("config set topic", topic, options=["--unset", DELETE_ON_DISABLE])
-            click.echo(
-                f"warning: {DELETE_ON_DISABLE} is still true, so a tool that replaces the topic's configs can delete "
-                f"its tiered records. To prevent that: {unset}",
-                err=True,
-            )
+def _warn(messages: Iterable[str]) -> None:
+    for message in messages:
+        click.echo(printable(f"warning: {message}"), err=True)
 
 
 def confirm_losses(session: Session, losses: Iterable[str]) -> None:
     """Warn on stderr of the records that a change of configs deletes, and ask on a terminal."""
-    for loss in losses:
-        click.echo(printable(f"warning: {loss}"), err=True)
+    _warn(losses)
     session.confirm("apply this change?")
 
 

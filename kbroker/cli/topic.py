@@ -19,7 +19,6 @@ from kbroker.cli.config import (
     CONFIG_VALUE,
     change,
     config_pairs,
-    confirm_more_partitions,
     must_be_known,
     refuse_set_and_unset,
 )
@@ -355,9 +354,6 @@ async def alter(
     """
     from kbroker.cli.replication_factor import change_replication_factor
     from kbroker.client import admin
-    from kbroker.client.topics import cleanup_policy, topic_state
-    from kbroker.config.hints import MORE_COMPACTED_PARTITIONS
-    from kbroker.config.topic_state import MORE_PARTITIONS_OF_COPY, TopicState
 
     only_replicas = partitions is None and not configs and not unset
     every = only_replicas and topic == "*"
@@ -368,15 +364,10 @@ async def alter(
     refuse_set_and_unset(configs, unset)
     async with session.cluster() as cluster:
         present = 0 if every else len((await cluster.topic(topic)).partitions)
-        if partitions is not None and partitions > present:
-            if "compact" in (configs.get("cleanup.policy") or await cleanup_policy(cluster, topic) or ""):
-                click.echo(printable(f"warning: {MORE_COMPACTED_PARTITIONS.format(topic)}"), err=True)
-            if await topic_state(cluster, topic) is TopicState.FOLLOWING:
-                click.echo(printable(f"warning: {MORE_PARTITIONS_OF_COPY.format(topic)}"), err=True)
-            confirm_more_partitions(session, topic)
-        if configs or unset:
+        grows = partitions is not None and partitions > present
+        if configs or unset or grows:
             await must_be_known(cluster, admin.TOPIC, topic, unset)
-            await change(session, cluster, admin.TOPIC, topic, configs, unset)
+            await change(session, cluster, admin.TOPIC, topic, configs, unset, adds_partitions=grows)
         if partitions is not None:
             await admin.add_partitions(cluster, topic, partitions)
         words = "altered all topics" if every else f"altered {topic}"

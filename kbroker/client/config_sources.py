@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 OF_THE_TOPIC, OF_THE_BROKER, OF_ALL_BROKERS, DEFAULT = 1, 2, 3, 5
+OF_THE_GROUP = 8
 SOURCES = {
     1: "topic",
     2: "broker",

@@ -1,4 +1,4 @@
-"""`losses_of`: the records that a change of configs would delete, found before the change is made.
+"""`find_losses`: the records that a change of configs would delete, found before the change is made.
 
 A week's retention typed in seconds is a valid config that empties a topic. Brokers do not preview a change, so this
 module works it out with ordinary requests, which Apache Kafka answers too:
@@ -110,21 +110,14 @@ class Losses(NamedTuple):
     topics: set[str]  # among those whose own configs change, the ones that may lose records
 
 
-async def losses_of(
+async def find_losses(
     cluster: Cluster, kind: int, changes: Mapping[str, Values], *, search_tiered: bool = True
-) -> list[str]:
+) -> Losses:
     """Return a sentence for each topic whose records the changes would delete, now or sooner than before.
 
     `changes` has the new values by topic, or by broker id, where "" stands for all brokers. Without `search_tiered`,
     the records of tiered topics are not counted by age. The same topics are reported either way.
     """
-    return (await find_losses(cluster, kind, changes, search_tiered=search_tiered)).sentences
-
-
-async def find_losses(
-    cluster: Cluster, kind: int, changes: Mapping[str, Values], *, search_tiered: bool = True
-) -> Losses:
-    """Return the sentences of `losses_of`, and the changed topics that they are about."""
     keys = {admin.TOPIC: (*_TOPIC_KEYS, REMOTE_STORAGE_ENABLE), admin.BROKER: _BROKER_KEYS}.get(kind, ())
     changes = {name: values for name, values in changes.items() if values.keys() & keys}
     if not changes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any
 from uuid import UUID
 
@@ -10,14 +10,7 @@ from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.config_sources import OF_THE_TOPIC
 from kbroker.client.tiers import tiers_of
-from kbroker.config.topic_state import (
-    MIRROR_SOURCE,
-    RESTORE_SOURCE,
-    TopicState,
-    mirror_mark,
-    state_of,
-    undone_by_mirror,
-)
+from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE, TopicState, mirror_mark, state_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import uuid_text
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
@@ -83,12 +76,6 @@ async def mirroring_of(cluster: Cluster, name: str) -> str | None:
 async def topic_state(cluster: Cluster, name: str) -> TopicState:
     """Return a topic's state of restore or mirroring. A topic whose configs are denied counts as open."""
     return state_of(await _own_configs(cluster, name, [MIRROR_SOURCE, RESTORE_SOURCE]))
-
-
-async def mirror_warnings(cluster: Cluster, name: str, changes: Mapping[str, str | None]) -> list[str]:
-    """Return a warning for each of these changes of a topic's configs that a mirror will take back."""
-    configs = await _own_configs(cluster, name, {MIRROR_SOURCE, *changes})
-    return undone_by_mirror(name, configs, changes) if state_of(configs) is TopicState.FOLLOWING else []
 
 
 async def _own_configs(cluster: Cluster, topic: str, names: Iterable[str]) -> dict[str, str]:

@@ -17,9 +17,6 @@ AT_START_ALONE = (
 )
 OF_A_LISTENER = "put the listener's name before it, as in listener.name.ssl.ssl.keystore.location"
 LISTED = "kbroker config get topic NAME --all has them all, NAME being any topic"
-MORE_COMPACTED_PARTITIONS = (
-    "topic {} is compacted: with more partitions, a key's new records may not replace its old ones"
-)
 
 
 def with_cure(

@@ -29,11 +29,6 @@ _LOCAL = (
     "kbroker.",
 )
 
-MORE_PARTITIONS_OF_COPY = (
-    "{} is a mirror's copy, whose promotion is refused if it has more partitions than its source: "
-    "add them afterwards"
-)
-
 # Values of RESTORE_SOURCE that hold an empty topic, before a restore deletes it or a mirror adopts it.
 REPLACED, ADOPTED = "replaced", "adopted"
 
@@ -107,17 +102,6 @@ def mirror_mark(configs: Mapping[str, str]) -> MirrorMark | None:
 def follows_source(config: str) -> bool:
     """Tell whether a mirror gives its copies the source's value of a config."""
     return not config.startswith(_LOCAL)
-
-
-def undone_by_mirror(topic: str, present: Mapping[str, str], changes: Mapping[str, str | None]) -> list[str]:
-    """Return a warning for each of these changes of a following copy that its mirror takes back. None unsets a config."""
-    return [
-        f"{topic} is a mirror's copy, so the mirror replaces "
-        f"{f'the default of {name}' if value is None else f'{name}={value}'} with the source's value "
-        f"(the copy had {present.get(name, 'the default')}): change it after the promotion"
-        for name, value in changes.items()
-        if follows_source(name) and value != present.get(name)
-    ]
 
 
 def check_mirror_mark(value: str) -> str | None:

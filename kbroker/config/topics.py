@@ -5,6 +5,7 @@ Knows the options, their defaults and which broker options they fall back to; do
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from kbroker.config.options import BOOLEAN, DOUBLE, INT, LIST, LONG, LONG_MAX, STRING, option, options_of
@@ -23,6 +24,7 @@ TIMESTAMP_TYPES = ("CreateTime", "LogAppendTime")
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 RECORD_BYTES_MAX = (1 << 31) - 9  # Java's longest array
 RETENTION_SUSPENDED = "kbroker.retention.suspended"
+TAKES_DEAD_LETTERS = "errors.deadletterqueue.group.enable"
 SKIP_DAMAGED = "kbroker.backup.skip.damaged"
 # The configs that decide which records a topic keeps. A copy of it must not get them from other defaults.
 RETENTION_CONFIGS = (
@@ -220,7 +222,7 @@ class TopicConfig:
         doc="Replicas whose replication is throttled on the follower's side.",
     )  # fmt: skip
     errors_deadletterqueue_group_enable: bool = option(
-        "errors.deadletterqueue.group.enable", BOOLEAN, False,
+        TAKES_DEAD_LETTERS, BOOLEAN, False,
         doc="Whether share groups may use the topic for their dead letters.",
     )  # fmt: skip
     remote_storage_enable: bool = option(
@@ -326,3 +328,8 @@ class TopicConfig:
 TOPIC_OPTIONS = options_of(TopicConfig)
 DEFAULTS = {row.attribute: row.default for row in TOPIC_OPTIONS.values()}
 _COMPARED = {**DEFAULTS, "cleanup_policy": frozenset(DEFAULTS["cleanup_policy"])}
+
+
+def takes_dead_letters(configs: Mapping[str, str | None]) -> bool:
+    """Tell whether a topic with these configs accepts dead letters."""
+    return (configs.get(TAKES_DEAD_LETTERS) or "").strip().lower() == "true"

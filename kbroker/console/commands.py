@@ -58,6 +58,11 @@ class Commands:
         named = [] if name is None else [name]
         return self._line(verb, [*named, *options, *self._connection])
 
+    @property
+    def for_messages(self) -> ClusterCommands:
+        """The writer of the commands that the client's warnings propose to this user."""
+        return ClusterCommands(tuple(self._connection), (*self._cluster, *self._authority))
+
     def granting_on_cluster(self, operation: str) -> str:
         """Return the command that allows this user an operation. An administrator adds a login to it."""
         commands = ClusterCommands((*self._cluster, *self._authority))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -217,12 +217,22 @@ class Page:
         body = html.encode(errors="backslashreplace")  # an escape in a search can name half a character
         return HTMLResponse(body, status if self._problem is None else status_of(self._problem))
 
-    def confirm(self, *, question: str, consequence: str, button: str, command: str, back: str) -> Response:
+    def confirm(
+        self,
+        *,
+        question: str,
+        consequence: str,
+        button: str,
+        command: str,
+        back: str,
+        warnings: Sequence[str] = (),
+    ) -> Response:
         """Ask before a destructive change. The answer comes to the same address, with the field `confirmed`."""
         return self.render(
             "confirm.html",
             question=question,
             consequence=consequence,
+            warnings=warnings,
             button=button,
             command=command,
             back=back,

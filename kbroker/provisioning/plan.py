@@ -18,10 +18,8 @@ from msgspec.structs import replace
 
 from kbroker.client.commands import DEFAULT_CLUSTER, ClusterCommands
 from kbroker.config.groups import GROUP_OPTIONS
-from kbroker.config.hints import MORE_COMPACTED_PARTITIONS
 from kbroker.config.options import BadValue, Option
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, is_tiered
-from kbroker.config.topic_state import MORE_PARTITIONS_OF_COPY, undone_by_mirror
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
 from kbroker.provisioning import lockout, pruning
 from kbroker.provisioning.changes import (
@@ -340,8 +338,6 @@ class _Planner:
             surplus = _lacking(surplus, defaults, TOPIC_OPTIONS)
         unset = self._surplus(entry, surplus, is_claimed=self._wanted.claims(entry.name))
         if changed := {**values, **dict.fromkeys(unset)}:
-            if isinstance(entry, Topic) and entry.name in self._state.following:
-                self._plan.warnings.extend(undone_by_mirror(entry.name, present, changed))
             self._add(
                 Change(step, entry, changed, {name: present[name] for name in changed if name in present})
             )
@@ -389,10 +385,6 @@ class _Planner:
         self._configure(Step.CONFIGURE_TOPIC, topic, configs, present.configs)
         if partitions > present.partitions:
             self._resize(Step.ADD_PARTITIONS, topic, "partitions", present.partitions)
-            if topic.name in self._state.following:
-                self._plan.warnings.append(MORE_PARTITIONS_OF_COPY.format(topic.name))
-            if "compact" in (present.configs | topic.configs).get("cleanup.policy", ""):
-                self._plan.warnings.append(MORE_COMPACTED_PARTITIONS.format(topic.name))
         elif partitions < present.partitions:
             if not self._choices.only_adds:
                 raise WrongDefinition(

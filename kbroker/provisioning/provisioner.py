@@ -26,15 +26,15 @@ from dataclasses import replace
 from itertools import groupby
 
 from kbroker.client import acls, admin
-from kbroker.client.backups import lacks_bucket, left_out_warnings
+from kbroker.client.backups import lacks_bucket
 from kbroker.client.cluster import Cluster
+from kbroker.client.consequences import ProposedChange, consequences_of
 from kbroker.client.errors import ClientError
 from kbroker.client.hidden_topics import undescribable
-from kbroker.client.retention import find_losses
 from kbroker.client.schemas.registry import Registry
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, SET_BUCKET, is_tiered
 from kbroker.errors import KafkaError
-from kbroker.provisioning import acl_names, applying, dead_letters, logins, registry_check, rights
+from kbroker.provisioning import acl_names, applying, logins, registry_check, rights
 from kbroker.provisioning.changes import ALLOW_DELETE, Change, Plan, Step, some_names
 from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition, label_of
 from kbroker.provisioning.files import Files
@@ -50,6 +50,7 @@ SETTLE_SECONDS = 15.0
 PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.05, 2.0
 
 _OF_REGISTRY = (Step.SET_COMPATIBILITY, Step.REGISTER, Step.DELETE_SUBJECT)
+_CONFIGURED_KINDS = {Step.CONFIGURE_TOPIC: admin.TOPIC, Step.CONFIGURE_GROUP: admin.GROUP}
 
 
 class Unconfirmed(ClientError):
@@ -65,7 +66,7 @@ class Provisioner:
 
     Without a `registry` the schemas are skipped. `may_lock_out` is for a client whose rights do not depend on the result.
     With `registry_origin`, a plan is refused that would change the registry of another cluster.
-    `search_tiered` is passed to `find_losses`.
+    `search_tiered` is passed to `consequences_of`.
     """
 
     def __init__(
@@ -123,7 +124,7 @@ class Provisioner:
             await self._validate(plan, is_preview=is_preview)
             if self._subjects is not None:
                 await self._subjects.validate(plan)
-        await self._add_losses(plan)
+        await self._add_consequences(plan)
         records = await self._records_in_deleted_topics(plan.changes)
         plan.filled_topics.update(records)
         plan.warnings.extend([*self._skipped, *self._passwords.warnings, *records.values()])
@@ -134,7 +135,6 @@ class Provisioner:
             plan.warnings.extend(await acl_names.unknown_names(self._cluster, self._wanted, new))
             created = [each.name for each in plan.changes if each.step is Step.CREATE_TOPIC]
             plan.warnings.extend(self._files.mistyped_topics(created))
-            plan.warnings.extend(await dead_letters.stalls(self._cluster, plan.changes))
         return plan
 
     async def require_unchanged(self, plan: Plan) -> None:
@@ -253,15 +253,40 @@ class Provisioner:
             self._skipped.append(f"the section {section} is skipped: {why}")
         self._wanted = replace(self._wanted, sections=self._wanted.sections - {section}, **{section: []})  # type: ignore[arg-type]
 
-    async def _add_losses(self, plan: Plan) -> None:
-        configured = {each.name: each.values for each in plan.changes if each.step is Step.CONFIGURE_TOPIC}
-        losses = await find_losses(self._cluster, admin.TOPIC, configured, search_tiered=self._search_tiered)
-        plan.warnings.extend(await left_out_warnings(self._cluster, configured))
-        given_up = await dead_letters.losses(self._cluster, plan.changes)
-        plan.losses.extend([*losses.sentences, *given_up.values()])
-        losing = {Step.CONFIGURE_TOPIC: set(losses.topics), Step.CONFIGURE_GROUP: set(given_up)}
+    async def _add_consequences(self, plan: Plan) -> None:
+        def values_of(step: Step) -> dict[str, Mapping[str, str | None]]:
+            return {each.name: each.values for each in plan.changes if each.step is step}
+
+        configured, growing = values_of(Step.CONFIGURE_TOPIC), values_of(Step.ADD_PARTITIONS)
+        topics = [
+            ProposedChange(
+                admin.TOPIC,
+                name,
+                configured.get(name, {}),
+                adds_partitions=name in growing,
+                before=self._state.topic_configs.get(name, {}),
+            )
+            for name in configured | growing
+        ]
+        groups = [
+            ProposedChange(admin.GROUP, each.name, each.values, before=each.before)
+            for each in plan.changes
+            if each.step is Step.CONFIGURE_GROUP
+        ]
+        found = await consequences_of(
+            self._cluster,
+            [*topics, *groups],
+            new_topics=values_of(Step.CREATE_TOPIC),
+            search_tiered=self._search_tiered,
+            waits_for_groups=True,
+        )
+        plan.warnings.extend(found.warnings)
+        plan.losses.extend(found.losses)
         for at, change in enumerate(plan.changes):
-            if change.step in losing and change.name in losing[change.step]:
+            if (
+                change.step in _CONFIGURED_KINDS
+                and (_CONFIGURED_KINDS[change.step], change.name) in found.losing
+            ):
                 plan.changes[at] = replace(change, needs=ALLOW_DELETE)
 
     async def _records_in_deleted_topics(self, changes: Sequence[Change]) -> dict[str, str]:

@@ -13,10 +13,11 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import product
 
 from kbroker.config.options import DEAD_LETTER_TOPIC
+from kbroker.config.topics import takes_dead_letters
 from kbroker.provisioning.changes import (
     ALLOW_DELETE,
     ALLOW_WIDER_ACCESS,
@@ -37,7 +38,6 @@ _OF_STREAMS = (
     "-subscription-registration-topic",
     "-subscription-response-topic",
 )
-TAKES_DEAD_LETTERS = "errors.deadletterqueue.group.enable"
 _CLAIMED_RESOURCES = (Resource.TOPIC, Resource.GROUP, Resource.TRANSACTIONAL_ID)
 
 
@@ -104,11 +104,6 @@ def unlisted_topics(wanted: Definitions, state: State, plan: Plan) -> list[Chang
             f"cannot be read: {why_unknown}"
         )
     return deleted
-
-
-def takes_dead_letters(configs: Mapping[str, str | None]) -> bool:
-    """Tell whether a topic with these configs accepts dead letters."""
-    return (configs.get(TAKES_DEAD_LETTERS) or "").lower() == "true"
 
 
 def _dead_letter_groups(wanted: Definitions, state: State, plan: Plan) -> dict[str, list[str]]:

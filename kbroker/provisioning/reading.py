@@ -9,10 +9,11 @@ from typing import Any, TypeVar
 
 from kbroker.client import acls, admin, groups, users
 from kbroker.client.cluster import Cluster
+from kbroker.client.consequences import is_relevant
 from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
 from kbroker.client.hidden_topics import undescribable
 from kbroker.config.options import DEAD_LETTER_TOPIC, BadValue
-from kbroker.config.topic_state import MARKS, MIRROR_SOURCE, TopicState, state_of
+from kbroker.config.topic_state import MARKS, MIRROR_SOURCE
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
@@ -139,8 +140,8 @@ async def _topics(cluster: Cluster, only: Definitions | None, state: State) -> l
     async for name, config in _configs(cluster, admin.TOPIC, list(topics)):
         if config.name == MIRROR_SOURCE and config.config_source == _SET_ON_TOPIC:
             state.mirrored.add(name)
-            if state_of({MIRROR_SOURCE: config.value}) is TopicState.FOLLOWING:
-                state.following.add(name)
+        if is_relevant(config.name, config.config_source):
+            state.topic_configs.setdefault(name, {})[config.name] = config.value
         if config.name in _PASSING and config.name not in declared.get(name, ()):
             continue
         if config.config_source == _SET_ON_TOPIC:

@@ -51,4 +51,5 @@ class State:
     missing_topics: str | None = None  # the same as a sentence, with its fix
     unseen_topics: str | None = None  # why `hidden_topics` may lack some
     mirrored: set[str] = field(default_factory=set)  # the topics that a mirror has copied
-    following: set[str] = field(default_factory=set)  # those of them that still get their source's configs
+    # The configs of each topic that warnings depend on. Unlike `definitions`, these include a mirror's mark.
+    topic_configs: dict[str, dict[str, str]] = field(default_factory=dict)

@@ -474,7 +474,7 @@ def test_a_dead_letter_topic_stays_as_long_as_a_group_of_any_file_has_it(applied
 
 def test_a_dead_letter_topic_that_is_missing_or_takes_no_letters_gets_a_warning(applied):
     group = without(DEAD_LETTERS, "topics:")
-    warning = "no topic dlq.shop.jobs takes dead letters"
+    warning = "topic dlq.shop.jobs does not exist or does not accept dead letters"
 
     assert warning in applied(group, "--check", code=1).err
     assert warning in applied(f"{group}topics: [{{name: dlq.shop.jobs}}]", "--check", code=1).err
@@ -486,8 +486,8 @@ def test_failed_jobs_that_wait_for_their_letters_are_given_up_only_with_the_flag
     no_groups = "prefixes: [shop.]\ngroups: []"
     with FailedJobs(broker, f"{shop}jobs") as queue:
         pruned = applied("prefixes: [dlq.shop.]\ntopics: [{name: dlq.shop.jobs}]", "--prune")
-        assert "topic dlq.shop.jobs will take no dead letters" in pruned.err
-        assert "group shop.jobs: it still exists" in applied(no_groups, "--prune", code=1).err
+        assert "Topic dlq.shop.jobs will no longer accept dead letters" in pruned.err
+        assert "Group shop.jobs still exists" in applied(no_groups, "--prune", code=1).err
         queue.send(b"a")
         queue.member.take()
         queue.member.acknowledge((0, 0, REJECT))
@@ -495,14 +495,17 @@ def test_failed_jobs_that_wait_for_their_letters_are_given_up_only_with_the_flag
 
         refused = applied(no_groups, "--prune", code=1)
 
-        assert "group shop.jobs: 1 failed job will be given up" in refused.err
+        assert "Group shop.jobs will discard 1 failed job" in refused.err
         assert ["alter group shop.jobs"] == actions(applied(no_groups, "--prune", "--allow-delete"))
 
 
 def test_a_group_that_does_not_exist_loses_its_dead_letter_topic_without_the_flag(applied):
     applied(DEAD_LETTERS)
 
-    assert "will not find its letters in dlq.shop.jobs" in applied(DEAD_LETTERS.replace("dlq.", "dlq.2.")).err
+    assert (
+        "cannot resend the jobs of any dead letters in dlq.shop.jobs"
+        in applied(DEAD_LETTERS.replace("dlq.", "dlq.2.")).err
+    )
     assert ["alter group shop.jobs"] == actions(applied("prefixes: [shop.]\ngroups: []", "--prune"))
 
 

@@ -61,7 +61,7 @@ def test_a_command_that_changes_a_copy_warns_until_the_promotion(
 
     said = run(new, *command.split(), "--yes").stderr
 
-    assert (0 if is_promoted else 1 + adds_partitions) == said.count("warning: t is a mirror's copy")
+    assert (0 if is_promoted else 1 + adds_partitions) == said.count("warning: Topic t is a mirror's copy")
     assert is_promoted != ("retention.ms=7776000000 with the source's value (the copy had -1)" in said)
 
 

@@ -249,13 +249,6 @@ def test_a_topic_that_stays_for_its_name_is_named():
     assert "Kafka Streams: shop.price-changelog;" in warning
 
 
-@pytest.mark.parametrize("policy, warnings", [("compact,delete", 1), ("delete", 0)])
-def test_more_partitions_for_a_compacted_topic_get_a_warning(policy, warnings):
-    present, wanted = ([Topic("shop.a", count, 3, {"cleanup.policy": policy})] for count in (1, 4))
-
-    assert warnings == len(planned(Definitions(present), topics=wanted).warnings)
-
-
 def test_where_resources_are_open_the_login_is_allowed_before_anybody_is_denied():
     acls = [deny("ALL", "CLUSTER", user="bob"), allow("ALL", "CLUSTER")]
 

@@ -10,20 +10,18 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from kbroker.client import admin, maintenance
-from kbroker.client.backups import left_out_warnings
 from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
+from kbroker.client.consequences import ProposedChange, consequences_of
 from kbroker.client.errors import ClientError, Unreachable, raise_error
 from kbroker.client.rates import Rate, take_samples
-from kbroker.client.retention import losses_of
 from kbroker.client.tiers import tiers_of
 from kbroker.client.topics import has_tiers, id_of, mirroring_of, partitions_of, topic_state
 from kbroker.config.hints import with_cure
 from kbroker.config.units import with_amount, without_units
-from kbroker.console.display import address
+from kbroker.console.display import address, sentence
 from kbroker.console.page import INT32_MAX, Missing, Page
 from kbroker.console.tables import Keys, Order, config_rank
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.sizes import counted
 
@@ -196,6 +194,7 @@ async def add_partitions(page: Page) -> Response:
     return page.confirm(
         question=f"Grow {name} from {before} to {count} partitions?",
         consequence="Partitions cannot be removed. New records of a key may go to another partition than its old ones.",
+        warnings=await _warnings(page, ProposedChange(admin.TOPIC, name, adds_partitions=True)),
         button="Add partitions",
         command=command,
         back=back,
@@ -226,9 +225,11 @@ async def configure(page: Page) -> Response:
             if page.is_confirmed:
                 return page.done(back, f"Changed {key} of {name}.", command)
             new = setting and with_amount(key, setting[key] or "nothing")
+            present = "hidden" if config.is_sensitive else with_amount(key, config.value or "empty")
             return page.confirm(
                 question=f"Set {key} of {name} to {new}?" if new else f"Reset {key} of {name}?",
-                consequence=await _consequence(page, config, setting.get(key)),
+                consequence=f"It is {present} now. The change takes effect immediately.",
+                warnings=await _warnings(page, ProposedChange(admin.TOPIC, name, {key: setting.get(key)})),
                 button="Change the config",
                 command=command,
                 back=back,
@@ -238,15 +239,9 @@ async def configure(page: Page) -> Response:
     )
 
 
-async def _consequence(page: Page, config: DescribeConfigsResourceResult, value: str | None) -> str:
-    """Name a config's present value, and the records that a new one deletes. None stands for the default."""
-    changes = {page.name: {config.name: value}}
-    losses = await losses_of(page.cluster, admin.TOPIC, changes) + await left_out_warnings(
-        page.cluster, changes
-    )
-    present = "hidden" if config.is_sensitive else with_amount(config.name, config.value or "empty")
-    sentences = [f"It is {present} now.", "The change holds at once."]
-    return " ".join(sentences + [f"{each[0].upper()}{each[1:]}." for each in losses])
+async def _warnings(page: Page, change: ProposedChange) -> list[str]:
+    found = await consequences_of(page.cluster, [change], commands=page.commands.for_messages)
+    return [sentence(each[0].upper() + each[1:]) for each in found.messages]
 
 
 async def _alter(page: Page, setting: dict[str, str], deleting: list[str], *, validate_only: bool) -> None:
