@@ -124,6 +124,17 @@ VERBS = {
     ),
 }
 
+# The sections of `kbroker --help`, with the everyday commands first. Each command belongs to exactly one section.
+HELP_SECTIONS = {
+    "Everyday commands": ("dev", "start", "topic", "produce", "consume", "group", "console"),
+    "Setup commands": ("init", "profile", "completion"),
+    "Security commands": ("user", "acl", "certs"),
+    "Administration commands": ("cluster", "config", "apply", "quota", "monitoring"),
+    "Troubleshooting commands": ("doctor", "client", "transaction", "dump-log"),
+    "Schema commands": ("schema", "registry"),
+    "Backup and migration commands": ("backup", "recover", "mirror", "export", "import"),
+}
+
 
 class LazyVerbs(click.Group):
     """A group that knows its verbs by name and help alone."""
@@ -184,9 +195,11 @@ class LazyVerbs(click.Group):
         return [*verbs, *options]
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The list in --help, from the table."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, verb.help) for name, verb in VERBS.items()])
+        """List the commands by task, with their descriptions aligned across all sections."""
+        width = max(map(len, VERBS))
+        for title, names in HELP_SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), VERBS[name].help) for name in names])
 
 
 class GivenPath(click.Path):
@@ -200,6 +213,9 @@ class GivenPath(click.Path):
             flag = param.opts[0] if param is not None else "the path"
             words = f"{flag} is empty: give a path, or leave {flag} out (is a shell's variable not set?)"
             raise click.UsageError(words, ctx)
+        # Shells do not expand the tilde in --dir=~/x. A path that exists as typed is kept, because it may hold data.
+        if not os.path.lexists(value):
+            value = os.path.expanduser(value)
         return super().convert(value, param, ctx)
 
 

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from kbroker import __version__, is_compiled
 from kbroker.cli import VERBS, main
+from tests.released.tables import commands_in
 
 VERSION = f"kbroker {__version__} ({'compiled' if is_compiled() else 'not compiled'})\n"
 
@@ -70,3 +71,30 @@ def test_it_runs_as_a_module():
     command = [sys.executable, "-P", "-m", "kbroker", "--version"]
 
     assert VERSION == subprocess.run(command, capture_output=True, text=True, timeout=60).stdout
+
+
+def test_the_help_lists_every_command_once_with_the_everyday_commands_first():
+    text = CliRunner().invoke(main, ["--help"]).stdout
+
+    assert sorted(VERBS) == sorted(commands_in(text))
+    assert "\nEveryday commands:\n  dev " in text
+    assert ["dev", "start", "topic", "produce", "consume"] == commands_in(text)[:5]
+
+
+def test_every_command_is_found_in_the_ungrouped_help_of_earlier_releases():
+    ungrouped = click.Group(commands=[click.Command(name, help=verb.help) for name, verb in VERBS.items()])
+
+    assert sorted(VERBS) == commands_in(CliRunner().invoke(ungrouped, ["--help"]).stdout)
+
+
+@pytest.mark.parametrize(("existing", "expected"), [("home", "home/x"), ("~/x", "~/x")])
+def test_a_tilde_means_the_home_directory_unless_the_path_exists_as_typed(
+    tmp_path, monkeypatch, existing, expected
+):
+    (tmp_path / existing).mkdir(parents=True)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+
+    CliRunner().invoke(main, ["certs", "authority", "--dir=~/x"])
+
+    assert [tmp_path / expected / "ca.pem"] == list(tmp_path.rglob("ca.pem"))

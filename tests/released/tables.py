@@ -17,6 +17,8 @@ from tests.released.commands import Commands
 from tests.released.served import Served
 
 FOLDER = Path(__file__).parent / "tables"
+# Since 0.23.0, the top-level help has several sections, such as "Everyday commands:", instead of one "Commands:".
+COMMANDS_HEADING = re.compile(r"^(?:Commands|[A-Z][a-z ]+ commands):$", re.MULTILINE)
 VERB = re.compile(r"^  ([a-z][a-z-]+)  +\S", re.MULTILINE)
 OPTION = re.compile(r"^  (?:(-\w), )?(--[\w-]+)( [A-Z\[]\S*)?", re.MULTILINE)
 # What `kbroker start --help` cannot know: where a test's broker is.
@@ -28,13 +30,17 @@ def read(name: str) -> list[list[str]]:
     return [row.split("\t") for row in (FOLDER / f"{name}.tsv").read_text("utf-8").splitlines()]
 
 
+def commands_in(help_text: str) -> list[str]:
+    """Return the commands that a help text lists, in one section or in several."""
+    return VERB.findall("".join(COMMANDS_HEADING.split(help_text)[1:]))
+
+
 def options(run: Commands, verb: str = "") -> Iterator[tuple[str, str, str, str]]:
     """Verb, its option, the short form, and VALUE where it takes one."""
     text = run(f"{verb} --help")
-    _, _, verbs = text.partition("\nCommands:\n")
-    for name in VERB.findall(verbs):
+    for name in commands_in(text):
         yield from options(run, f"{verb} {name}".strip())
-    listed = text.partition("\nOptions:\n")[2].partition("\nCommands:\n")[0]
+    listed = COMMANDS_HEADING.split(text)[0].partition("\nOptions:\n")[2]
     for short, option, value in OPTION.findall(listed):
         yield verb, option, short, "VALUE" if value else ""
 
