@@ -7,6 +7,8 @@
 
 The command names the git URL that kbroker came from, or else the clone. It never names the package alone: kbroker is
 not on PyPI, where its name may be a stranger's.
+
+The installer builds kbroker again, so the command for a compiled installation sets the variable that enables compiling.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ import os
 import shlex
 import sys
 
-from kbroker import __version__
+from kbroker import __version__, is_compiled
 
 _ORIGIN_FILE = f"{os.path.dirname(__file__)}-{__version__}.dist-info/direct_url.json"  # PEP 610
 
@@ -34,6 +36,8 @@ def installing(extra: str, origin_file: str = _ORIGIN_FILE) -> str:
         command = ["uv", "pip", "install", "--python", python]
     else:
         command = [python, "-m", "pip", "install"]
+    if is_compiled():
+        command.insert(0, "HATCH_BUILD_HOOK_ENABLE_CUSTOM=true")
     wanted, origin = ",".join(sorted(extras)), json.loads(_text_of(origin_file) or "{}")
     if (vcs := origin.get("vcs_info")) is None:
         return "in kbroker's clone, run " + shlex.join([*command, f".[{wanted}]"])

@@ -48,6 +48,13 @@ def test_a_broker_serves_and_holds_javas_kind_of_lock(tmp_path, monkeypatch, req
     assert (0, True) == (broker.stop(), (tmp_path / "sitecustomize.py.ran").exists())
 
 
+@pytest.fixture(params=["", "HATCH_BUILD_HOOK_ENABLE_CUSTOM=true "], ids=["not compiled", "compiled"])
+def build_prefix(request, monkeypatch):
+    """Simulate each build, and return the prefix that an install command needs to keep that build."""
+    monkeypatch.setattr("kbroker.extras.is_compiled", lambda: bool(request.param))
+    return request.param
+
+
 @pytest.mark.parametrize(
     ("line", "command"),
     [
@@ -55,15 +62,17 @@ def test_a_broker_serves_and_holds_javas_kind_of_lock(tmp_path, monkeypatch, req
         ("version = 3.11.2", "'/a b/python' -m pip install"),
     ],
 )
-def test_the_advice_to_install_an_extra_fits_the_environment(tmp_path, monkeypatch, line, command):
+def test_the_advice_to_install_an_extra_fits_the_environment(
+    tmp_path, monkeypatch, build_prefix, line, command
+):
     (tmp_path / "pyvenv.cfg").write_text(f"home = /usr/bin\n{line}\n")
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
     monkeypatch.setattr(sys, "executable", "/a b/python")
 
-    assert f"in kbroker's clone, run {command} '.[bucket]'" == installing("bucket")
+    assert f"in kbroker's clone, run {build_prefix}{command} '.[bucket]'" == installing("bucket")
 
 
-def test_the_advice_for_a_tool_of_uv_keeps_its_extras_and_its_git_url(tmp_path, monkeypatch):
+def test_the_advice_for_a_tool_of_uv_keeps_its_extras_and_its_git_url(tmp_path, monkeypatch, build_prefix):
     receipt = (
         '[tool]\nrequirements = [{ name = "kbroker", extras = ["tracing"], git = "file:///src?rev=v1" }]'
     )
@@ -74,14 +83,16 @@ def test_the_advice_for_a_tool_of_uv_keeps_its_extras_and_its_git_url(tmp_path, 
 
     advice = installing("bucket", str(origin))
 
-    assert "run uv tool install 'kbroker[bucket,tracing] @ git+file:///src@v1'" == advice
+    assert f"run {build_prefix}uv tool install 'kbroker[bucket,tracing] @ git+file:///src@v1'" == advice
 
 
-def test_the_advice_removes_no_package_that_was_installed_with_a_tool_of_uv(tmp_path, monkeypatch):
+def test_the_advice_removes_no_package_that_was_installed_with_a_tool_of_uv(
+    tmp_path, monkeypatch, build_prefix
+):
     (tmp_path / "uv-receipt.toml").write_text(
         '[tool]\nrequirements = [{name = "kbroker"}, {name = "obstore"}]'
     )
     (tmp_path / "pyvenv.cfg").write_text("home = /usr/bin\nuv = 0.9.0\n")
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
 
-    assert "run uv pip install" in installing("registry")
+    assert f"run {build_prefix}uv pip install" in installing("registry")

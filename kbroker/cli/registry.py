@@ -79,7 +79,8 @@ async def registry(
 ) -> None:
     """Serve Avro, Protobuf and JSON schemas by Confluent's REST API.
 
-    Keeps them in a topic, so several instances may run at once. Needs, in kbroker's clone: pip install '.[registry]'
+    Schemas are stored in a topic, so several instances can run at once. Requires the `registry` extra. If the extra
+    is missing, the error message shows how to install it.
 
     \b
     Examples:
