@@ -104,6 +104,8 @@ endif
 
 # If the port is in use, the error suggests this command instead of kbroker's own --port.
 run: $(RUN_STAMP) $(BUILT)  ## start a broker on 127.0.0.1:9092 (ARGS="--data-dir DIR ...")
+	@[ ! -x $(BIN)/kbroker ] || $(BIN)/python -P -c 'import kbroker' 2>/dev/null || { \
+		echo 'The environment in $(VENV) no longer works, probably because the clone or Python was moved. Run `make clean`, and then `make run` again.' >&2; exit 1; }
 	@exec env KBROKER_PORT_OPTION='make run ARGS="--port 9093"' $(KBROKER) start $(ARGS)
 
 test: $(DEV_STAMP)  ## run the quick unit tests, the quick simulations and a stock client (needs only Python and make)

@@ -7,6 +7,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import venv
 from pathlib import Path
 
 import pytest
@@ -55,3 +56,16 @@ def test_a_port_that_is_taken_is_told_with_what_make_needs(tmp_path):
     assert 2 == done.returncode
     assert f"port {port} of " in done.stderr
     assert 'or choose another (make run ARGS="--port 9093")\n' in done.stderr
+
+
+def test_an_environment_that_no_longer_finds_the_clone_proposes_make_clean(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    venv.create(tmp_path / ".venv", symlinks=True)
+    (tmp_path / ".venv/bin/kbroker").touch(0o755)
+    shutil.copy(ROOT / "Makefile", tmp_path)
+    command = ["make", "--old-file=.venv/.installed-run", "run", "VENV=.venv", "ON=source"]
+
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+
+    assert 2 == done.returncode
+    assert "Run `make clean`" in done.stderr
