@@ -184,6 +184,14 @@ def secured_profile_for(addresses: Sequence[Address]) -> str | None:
     return None
 
 
+def has_backslash_in_password(file: Path) -> bool:
+    """Return whether the file's sasl.password contains a backslash, which kcat and Java read differently."""
+    with suppress(OSError):
+        if file.is_file():  # A pipe cannot be read a second time.
+            return re.search(rb"(?m)^[ \t]*sasl\.password\b.*\\", file.read_bytes()) is not None
+    return False
+
+
 def _commands(settings: ClientSettings, flags: Mapping[str, object]) -> ClusterCommands:
     """Return the commands that repeat these flags. A profile or a file may hold a login, so others get the addresses."""
     if not any(flags.values()):

@@ -469,16 +469,27 @@ def run(
 
 def _explained(error: Exception, connection: dict[str, Any], reach: ClientSettings | None) -> str:
     """Return an error with its fix. That is a profile, if one has the secured address that was tried without it."""
-    from kbroker.cli.client_settings import secured_profile_for
+    from kbroker.cli.client_settings import has_backslash_in_password, secured_profile_for
     from kbroker.cli.fixes import LACKS_SETTINGS, say
+    from kbroker.client.errors import Cause
 
-    profile = _profile_of(connection)
-    lacks_profile = (
-        "profile" in connection and not profile and getattr(error, "cause", None) in LACKS_SETTINGS
-    )
+    profile, cause = _profile_of(connection), getattr(error, "cause", None)
+    is_untrusted = cause is Cause.BROKER_CERTIFICATE_UNTRUSTED
+    lacks_profile = "profile" in connection and not profile and (is_untrusted or cause in LACKS_SETTINGS)
     if lacks_profile and reach is not None and (name := secured_profile_for(reach.bootstrap)):
+        if is_untrusted:
+            return (
+                f"{error}. A profile has the settings for this address. Replace the connection options, such as -b "
+                f"and --tls, with `--profile {name}`, or pass the CA's certificate with `--ca FILE`."
+            )
         return f"{error}; a profile has the settings for this address: connect with --profile {name}"
-    return say(error, profile=profile)
+    message, file = say(error, profile=profile), connection.get("command_config")
+    if cause is Cause.PASSWORD_REFUSED and file and has_backslash_in_password(Path(file)):
+        return (
+            f"{message}. Unlike kcat, kbroker reads a backslash in {file} as an escape character. If that file was "
+            "written for kcat, use client.properties, or a copy in which each backslash is doubled."
+        )
+    return message
 
 
 def _profile_of(connection: dict[str, Any]) -> str:

@@ -99,7 +99,8 @@ def fix_of(error: BaseException) -> str:
     if isinstance(error, TopicError) and error.code == ErrorCode.INVALID_REPLICATION_FACTOR:
         create = line("topic create", error.topic, options=["--replication-factor", "1"])
         return f"lower it, or say how many replicas: {create}"
-    if error.code in RESOURCE_OF_DENIAL:
+    # Each check of `doctor` has its own advice, and applications need no access to its temporary topic or its group.
+    if error.code in RESOURCE_OF_DENIAL and invocation.subcommand != "doctor":
         return f"an administrator grants it by {command_to_grant(RESOURCE_OF_DENIAL[error.code], invocation)}"
     # No topic config raises the limit of decompressed bytes.
     if error.code == ErrorCode.MESSAGE_TOO_LARGE and DECOMPRESSED_MAX_OPTION not in (error.message or ""):

@@ -122,16 +122,27 @@ async def create(
         _client_files(session, folder, name=name, password=password, mechanism=mechanism) if folder else None
     )
     async with session.cluster() as cluster:
+        has_one_address = files is not None and len(session.reach.bootstrap) == 1
+        unlisted_brokers = len((await cluster.metadata([])).brokers) - 1 if has_one_address else 0
         is_new = not await users.describe_users(cluster, name)
         if is_new:
             for each in [mechanism] if mechanism else MECHANISMS:
                 await users.set_password(cluster, name, each, password, iterations)
         elif not if_not_exists:
             raise Failure(f"the user {shown} exists already: `kbroker user password` changes its password")
+    if is_new and name.startswith("User:"):
+        _warn_of_principal_as_name(session, name)
     outcome = f"created user {shown}" if is_new else f"user {shown} exists already"
     if files is None:
         return session.done(outcome, {"user": name, "created": is_new})
     paths = await _write_client_files(files, outcome, is_new_user=is_new)
+    if unlisted_brokers > 0:
+        click.echo(
+            "warning: The client files list only one bootstrap server, but the cluster has several brokers. "
+            "Unless that address is a load balancer or resolves to several brokers, add more addresses to the files, "
+            "so that clients can start while one broker is down.",
+            err=True,
+        )
     session.done(
         [
             outcome,
@@ -140,6 +151,15 @@ async def create(
         ],
         {"user": name, "created": is_new, "files": [str(path) for path in paths]},
     )
+
+
+def _warn_of_principal_as_name(session: Session, name: str) -> None:
+    warning = (
+        f"warning: The user name starts with 'User:', so its principal is User:{name}, and ACLs for {name} do not "
+        f"apply to it. If you did not intend this, run `{session.commands.line('user delete', name)}` and create "
+        "the user without the prefix."
+    )
+    click.echo(printable(warning), err=True)
 
 
 def _client_files(

@@ -100,6 +100,7 @@ class Producer:
         partitioner: str = MURMUR2,
         on_other_hash: Callable[[Followed], None] | None = None,
         on_retry: Callable[[str], None] | None = None,
+        on_topic_created: Callable[[], None] | None = None,
         on_possible_loss: Callable[[Address], None] | None = None,
     ) -> None:
         """`turn` says after which partition those begin that get records without keys.
@@ -132,13 +133,24 @@ class Producer:
         self._on_other_hash = on_other_hash  # None once the check has run
         self._on_retry = on_retry  # None once it was called
         self._on_possible_loss = on_possible_loss  # None once it was called
+        self._on_topic_created = on_topic_created
 
     async def __aenter__(self) -> Producer:
+        # A Metadata response does not say whether it created the topic, so finding out takes an extra request.
+        announce = (
+            self._on_topic_created if self._on_topic_created and await self._is_topic_missing() else None
+        )
         topic = await self._cluster.retry(lambda: self._cluster.topic(self.topic, create=True), also=_COMING)
+        if announce is not None:
+            announce()
         self.partitions = len(topic.partitions)
         if self._acks == ACKS_ALL:
             self._producer = await self._identity()
         return self
+
+    async def _is_topic_missing(self) -> bool:
+        response = await self._cluster.retry(lambda: self._cluster.metadata([self.topic]))
+        return response.topics[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:

@@ -333,3 +333,18 @@ def test_the_advice_for_client_files_with_a_mechanism_that_is_not_offered_works(
     cli("user", "delete", "other", *ADMIN)
     user(*line, password=b"right")
     cli("user", "delete", "other", *ADMIN)
+
+
+def test_a_user_name_that_looks_like_a_principal_causes_a_warning(cli, user):
+    assert "its principal is User:User:carl" in user("create", "User:carl", password=b"secret").err
+    assert "warning" not in user("create", "carl", password=b"secret").err
+    cli("user", "delete", "User:carl", "carl", *ADMIN)
+
+
+def test_a_failed_login_explains_a_backslash_in_a_password_for_kcat(cli, user, log_in):
+    user("create", "slash", password=rb"a\b")
+
+    assert "each backslash is doubled" in log_in("sasl.username=slash", r"sasl.password=a\b", code=1).err
+    assert "each backslash" not in log_in("sasl.username=slash", "sasl.password=wrong", code=1).err
+    log_in("sasl.username=slash", r"sasl.password=a\\b")
+    cli("user", "delete", "slash", *ADMIN)

@@ -72,6 +72,13 @@ def create_user(folder, name, password):
     return folder / name
 
 
+def stderr_of_user_create(folder, name, servers):
+    command = (*KBROKER, "user", "create", name, AS_ADMIN, "--client-files", name, "-b", servers)
+    return subprocess.run(
+        command, cwd=folder, input="secret", capture_output=True, text=True, timeout=LIMIT_S, check=True
+    ).stderr
+
+
 @pytest.mark.parametrize("user", ["admin", "ann"])
 def test_each_client_produces_with_its_file(deploy, user):
     clients.require("Apache Kafka", "python -m tools.kafka install", found=kafka.missing() is None)
@@ -104,6 +111,9 @@ def test_three_brokers_serve_the_administrator_and_deny_a_user_without_acls(depl
     assert "hello\n" == run(folder, *kcat, "-C", "-e")
     assert "3 brokers" in run(folder, *kcat, "-L")
     assert "Topic authorization failed" in run(of_bob, *kcat, "-C", "-e", succeeds=False)
+    servers = json.loads((folder / "librdkafka.json").read_text())["bootstrap.servers"]
+    assert "only one bootstrap server" in stderr_of_user_create(folder, "cy", servers.split(",")[0])
+    assert "warning" not in stderr_of_user_create(folder, "di", servers)
     for config in folder.glob("server*.properties"):
         port = Settings.load(config).kbroker_admin_port
         with urlopen(f"http://localhost:{port}/livez", timeout=LIMIT_S) as page:
