@@ -226,7 +226,7 @@ async def produce(
             partitioner=partitioner or MURMUR2,
             on_other_hash=partial(warn_of_other_hash, topic),
             on_retry=_announce_retry if sys.stderr.isatty() else None,
-            on_topic_created=partial(_warn_of_new_topic, session, topic) if sys.stderr.isatty() else None,
+            on_topic_created=partial(_announce_new_topic, topic) if sys.stderr.isatty() else None,
             on_possible_loss=_warn_of_possible_loss,
         ) as producer,
     ):
@@ -459,12 +459,8 @@ def _place(line: int, names: Sequence[str]) -> str:
     return names[line - 1] if names else f"line {line}"
 
 
-def _warn_of_new_topic(session: Session, topic: str) -> None:
-    warning = (
-        f"warning: Topic '{topic}' did not exist and was created automatically. "
-        f"If you meant another topic, run `{session.commands.line('topic list')}` to find its name."
-    )
-    click.echo(printable(warning), err=True)
+def _announce_new_topic(topic: str) -> None:
+    click.echo(printable(f"Topic '{topic}' did not exist and was created automatically."), err=True)
 
 
 def _announce_retry(reason: str) -> None:

@@ -35,7 +35,7 @@ def test_doctor_proposes_no_acl_for_its_own_group_and_topic(cli):
 
 
 @pytest.mark.slow
-def test_produce_warns_on_a_terminal_only_when_it_creates_the_topic(process):
+def test_produce_reports_on_a_terminal_that_it_created_the_topic(process):
     def stderr_of_produce():
         ours, theirs = pty.openpty()
         with open(ours, "rb") as screen, open(theirs, "wb"):
@@ -46,4 +46,4 @@ def test_produce_warns_on_a_terminal_only_when_it_creates_the_topic(process):
             return b"".join(iter(screen.readline, b"end\r\n"))
 
     assert b"Topic 'ordres' did not exist" in stderr_of_produce()
-    assert b"warning" not in stderr_of_produce()
+    assert b"did not exist" not in stderr_of_produce()
