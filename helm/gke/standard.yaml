@@ -16,3 +16,10 @@ persistence:
 metrics:
   podMonitoring:
     partitions: false  # Managed Prometheus bills every sample
+
+# On GKE, every machine in the VPC network can reach a pod's address. Ports 9092 and 8081 require no login
+# by default, so allow only pods of this cluster, from any namespace.
+networkPolicy:
+  allowExternal: false
+  clientsFrom:
+    - namespaceSelector: {}

@@ -72,6 +72,31 @@ def test_the_check_finds_broken_rules(change, rules):
     assert rules == broken_rules(render(AUTOPILOT, change))
 
 
+def sources_by_port(*values):
+    """Return the peers that may connect to each port. None means any source."""
+    objects = render(*values, GKE / "public.yaml", "schemaRegistry.enabled=true,console.enabled=true")
+    return {
+        port["port"]: rule.get("from")
+        for each in objects.values()
+        if each["kind"] == "NetworkPolicy"
+        for rule in each["spec"].get("ingress", [])
+        for port in rule["ports"]
+    }
+
+
+@pytest.mark.parametrize("mode", ["autopilot", "standard"])
+def test_the_client_ports_admit_only_pods_and_the_other_ports_keep_their_defaults(mode):
+    defaults, sources = sources_by_port(), sources_by_port(GKE / f"{mode}.yaml")
+
+    for port in (9092, 8081):
+        assert defaults.pop(port) is None
+        assert [{"namespaceSelector": {}}] == [
+            peer for peer in sources.pop(port) if "podSelector" not in peer
+        ]
+    assert defaults == sources
+    assert (None, None) == (sources[9094], sources[9404])
+
+
 def test_the_api_server_accepts_the_objects_for_disks_and_backups(local_cluster, release):
     texts = [path.read_text() for path in (GKE / "objects").iterdir()]
     text = (
