@@ -1,4 +1,4 @@
-# A tag vX.Y.Z publishes the files of `make dist` as a release, and both images in the repository's container registry.
+# A tag vX.Y.Z publishes the files of `make dist` as a release, and both images and the chart in the repository's container registry.
 name: release
 
 on:
@@ -79,7 +79,10 @@ jobs:
         with:
           path: dist
           merge-multiple: true
-      - name: Tag the images for both architectures, and create the release
+      - uses: azure/setup-helm@1a275c3b69536ee54be43f2070a358922e12c8d4 # v4.3.1
+        with:
+          version: v3.19.0
+      - name: Tag the images for both architectures, push the chart, and create the release
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
@@ -87,6 +90,9 @@ jobs:
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
           docker buildx imagetools create --tag "$image-full" "$image-full-amd64" "$image-full-arm64"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          # The chart has the same name and tag as the image, so it needs a separate path.
+          helm push dist/kbroker-*.tgz "oci://ghcr.io/${GITHUB_REPOSITORY,,}/charts"
           python3 -m tools.version --notes | gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --notes-file -
 
   # The owner turns this on: docs/internals/releasing.md. twine trades the job's identity for a token of PyPI.
