@@ -35,11 +35,16 @@ from tools import version
 
 SERVICES = [f"{name}.googleapis.com" for name in ("compute", "container", "artifactregistry")]
 TOOLS = {
-    "gcloud": "https://cloud.google.com/sdk/docs/install",
-    "gke-gcloud-auth-plugin": "gcloud components install gke-gcloud-auth-plugin",
-    "kubectl": "gcloud components install kubectl",
-    "helm": "https://helm.sh/docs/intro/install",
+    "gcloud": "See https://cloud.google.com/sdk/docs/install",
+    "gke-gcloud-auth-plugin": "Run `gcloud components install gke-gcloud-auth-plugin`.",
+    "kubectl": "Run `gcloud components install kubectl`.",
+    "helm": "See https://helm.sh/docs/intro/install",
 }
+NO_DOCKER = "docker is not installed. Install it to build the image, or pass an existing image with --image."
+STOCKOUT = (
+    "If Google reports GCE_STOCKOUT, a zone has run out of machines. "
+    "Delete the failed cluster, and then try again later or choose another region with --region."
+)
 BOOT_DISK_GB = {"autopilot": 100, "standard": 30}
 # US dollars a month for a broker's pod or node: docs/reference/gke.md has the rates.
 BROKER_DOLLARS = {"autopilot": 12, "standard": 27}
@@ -104,8 +109,8 @@ class Setup:
             float(number) * {"M": 2**-10, "G": 1, "T": 2**10, "": 2**-30}[self.disk_size[len(number) :][:1]]
         )
 
-    def gcloud(self, words: str) -> Command:
-        return ["gcloud", *words.split(), "--project", self.project, "--quiet"]
+    def gcloud(self, words: str, *, ask: bool = False) -> Command:
+        return ["gcloud", *words.split(), "--project", self.project, *([] if ask else ["--quiet"])]
 
     def kubectl(self, words: str) -> Command:
         return ["kubectl", *words.split(), "--context", self.context, "--namespace", "kbroker"]
@@ -133,6 +138,7 @@ class Found:
     disks: int = 0
     status: str = ""  # of the release's last revision
     has_served: bool = False  # some revision has succeeded
+    admits_vpc: bool = False  # the release does not restrict who connects to port 9092
     settings: dict[str, Any] = field(
         default_factory=dict
     )  # of the cluster and the release, as fields of Setup
@@ -143,13 +149,26 @@ class Programs:
 
     kubeconfig = Path(os.devnull)
 
+    def search_path(self) -> str:
+        """Return PATH plus gcloud's own directory, because Homebrew does not link gcloud's components into PATH."""
+        gcloud = shutil.which("gcloud")
+        components = [str(Path(gcloud).resolve().parent)] if gcloud else []
+        return os.pathsep.join([*os.get_exec_path(), *components])
+
     def has(self, program: str) -> bool:
-        return shutil.which(program) is not None
+        return shutil.which(program, path=self.search_path()) is not None
+
+    def for_shell(self, command: Command) -> Command:
+        """Return a kubectl or Helm command in a form that works in the user's shell without any setup."""
+        program, *arguments = command
+        if not shutil.which(program):
+            program = shutil.which(program, path=self.search_path()) or program
+        return [program, *arguments, "--kubeconfig", str(self.kubeconfig)]
 
     def call(self, command: Command, *, capture: bool) -> tuple[int, str, str]:
         """Return the exit status, and the output and errors if they are captured."""
         pipe = subprocess.PIPE if capture else None
-        variables = os.environ | {"KUBECONFIG": str(self.kubeconfig)}
+        variables = os.environ | {"KUBECONFIG": str(self.kubeconfig), "PATH": self.search_path()}
         with subprocess.Popen(
             command, cwd=version.ROOT, env=variables, stdout=pipe, stderr=pipe, text=True
         ) as process:
@@ -176,6 +195,10 @@ class Programs:
 
 def deploy(programs: Programs, given: dict[str, Any], *, dry_run: bool, yes: bool) -> None:
     """Bring the project to the set-up that has the `given` fields."""
+    if missing := missing_tools(programs, may_build="image" not in given):
+        if dry_run:
+            preview(given)
+        raise Stop("\n".join(missing))
     project = check_login(programs, given.get("project"))
     setup, found = review(programs, given | {"project": project})
     if dry_run:
@@ -191,6 +214,7 @@ def deploy(programs: Programs, given: dict[str, Any], *, dry_run: bool, yes: boo
     folder = home / "kbroker" / "gke" / f"{project}-{setup.region}"
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     programs.kubeconfig = folder / "kubeconfig"
+    command: Command = []
     try:
         for command in plan(setup, found):
             filled = with_addresses(programs, setup, command)
@@ -199,20 +223,38 @@ def deploy(programs: Programs, given: dict[str, Any], *, dry_run: bool, yes: boo
         options = shlex.quote(str(save_client_files(programs, setup, folder)))
     except Stop as stop:
         hint = "Repeat `make gke` with the same options to continue. See helm/gke/README.md#when-a-step-fails"
+        if command[1:3] == ["container", "clusters"] and command != setup.get_credentials():
+            hint += f"\n{STOCKOUT}"
         raise Stop(f"{stop}\n{hint}") from None
     finally:
         show("kubectl and Helm reach the cluster after:", [["export", f"KUBECONFIG={programs.kubeconfig}"]])
-        show("Google bills until you remove everything, the records included:", removal(setup))
-    print("\nkbroker serves. Write and read a record:")
+        show_removal(programs, setup)
+    print("\nkbroker passed its test inside the cluster. Access from this machine has not been tested.")
+    if setup.allow:
+        print("If kcat cannot connect, check that --allow includes this machine's public IP address.")
+    if not programs.has("kcat"):
+        print("kcat is not installed. Run `brew install kcat` or `sudo apt-get install kcat` first.")
+    print("Write and read a record:")
     print(f"  echo hello | kcat -F {options} -t greetings -P\n  kcat -F {options} -t greetings -C -e")
 
 
+def missing_tools(programs: Programs, *, may_build: bool) -> list[str]:
+    """Return a message for each missing tool. If only Docker is missing, the plan decides whether it is needed."""
+    missing = [f"{name} is not installed. {fix}" for name, fix in TOOLS.items() if not programs.has(name)]
+    if missing and may_build and not programs.has("docker"):
+        missing.append(NO_DOCKER)
+    return missing
+
+
+def preview(given: dict[str, Any]) -> None:
+    """Show the plan for an empty project, without running any tool."""
+    found = Found("PROJECT_NUMBER", SERVICES)
+    setup = settle({"project": "PROJECT"} | given, found)
+    show_plan(setup, plan(setup, found), ["Some tools are missing, so this plan assumes an empty project."])
+
+
 def check_login(programs: Programs, project: str | None) -> str:
-    """Check the tools and the login, and return the project."""
-    if missing := [
-        f"{name} is not installed: {fix}" for name, fix in TOOLS.items() if not programs.has(name)
-    ]:
-        raise Stop("\n".join(missing))
+    """Check the login, and return the project."""
     core = programs.read(["gcloud", "config", "list", "--quiet"]).get("core", {})
     if not core.get("account"):
         raise Stop("gcloud is not logged in: run `gcloud auth login`")
@@ -233,22 +275,37 @@ def review(programs: Programs, given: dict[str, Any]) -> tuple[Setup, Found]:
             "Google does not promise that Autopilot adds nodes in the three zones that the brokers need. "
             "--mode standard creates them with the cluster."
         )
+    if found.admits_vpc:
+        warnings.append(
+            "The installed release also accepts connections to port 9092 from the whole VPC network. "
+            "To restrict that port, see helm/gke/README.md#network-access"
+        )
     commands = plan(setup, found)
     if any(command[0] == "docker" for command in commands):
         if not programs.has("docker"):
-            raise Stop("docker is not installed: install it, or name an existing image with --image")
+            raise Stop(NO_DOCKER)
         programs.run(["docker", "info"])
         programs.run(["docker", "buildx", "version"])
+    show_plan(setup, commands, warnings)
+    return setup, found
+
+
+def show_plan(setup: Setup, commands: list[Command], warnings: list[str]) -> None:
     print(f"Project {setup.project}, region {setup.region}: {describe(setup)}")
-    print(f"Clients need a certificate, and may connect from {', '.join(setup.allow) or 'anywhere'}.")
+    sources = ", ".join(setup.allow) or "anywhere"
+    print(f"Clients outside the cluster need a certificate, and may connect from {sources}.")
+    print("By default, every pod in the cluster can connect without a certificate.")
     show("Commands:", commands)
+    print(f"\nEstimated cost: {dollars(setup)} US dollars a month at the rates of us-central1.")
+    if setup.mode == "standard":
+        print(
+            "The higher figure includes an extra node, which GKE adds if its own pods leave too little room."
+        )
     print(
-        f"\nEstimated cost: {dollars(setup)} US dollars a month at the rates of us-central1. On top come traffic,"
+        "Traffic and the nodes' addresses cost extra, as does the cluster (73 dollars) outside the free tier."
     )
-    print("the nodes' addresses, and 73 dollars for the cluster unless the free tier covers it.")
     for warning in warnings:
         print(f"Warning: {warning}")
-    return setup, found
 
 
 def look_up(programs: Programs, setup: Setup, *, any_region: bool) -> Found:
@@ -300,13 +357,24 @@ def look_up_cluster(programs: Programs, setup: Setup, *, any_region: bool) -> An
                 print("Waiting for Google, which is still creating the cluster.", flush=True)
                 time.sleep(POLL_S)
             case [cluster]:
-                command = setup.gcloud(
-                    f"container clusters describe kbroker --location {cluster['location']}"
-                )
-                raise Stop(f"the cluster has the status {cluster['status']}: see `{shlex.join(command)}`")
+                raise Stop(explain_status(setup, cluster))
             case _:
                 raise Stop("the project has several clusters named kbroker: choose one with --region")
     raise Stop("Google is still creating the cluster: repeat this command later")
+
+
+def explain_status(setup: Setup, cluster: Any) -> str:
+    """Return the message for a cluster that cannot be used."""
+    inspect, delete = (
+        shlex.join(
+            setup.gcloud(f"container clusters {verb} kbroker --location {cluster['location']}", ask=True)
+        )
+        for verb in ("describe", "delete")
+    )
+    message = f"The cluster has the status {cluster['status']}. To see the reason, run:\n  {inspect}"
+    if cluster["status"] == "ERROR":
+        message += f"\n{STOCKOUT}\nIf the cluster has no data that you need, delete it with:\n  {delete}"
+    return message
 
 
 def region_of(cluster: Any) -> str:
@@ -339,6 +407,7 @@ def look_up_release(programs: Programs, setup: Setup, found: Found) -> None:
         raise Stop(
             f"the release has no reserved addresses with mutual TLS: manage it with Helm, see {CHANGES}"
         )
+    found.admits_vpc = values["networkPolicy"]["allowExternal"] or not values["networkPolicy"]["enabled"]
     found.settings |= {
         "version": last["app_version"],
         "image": f"{image['repository']}:{image['tag'] or last['app_version']}",
@@ -417,8 +486,19 @@ def check_quotas(setup: Setup, found: Found) -> list[str]:
     warnings = [
         f"Google did not report the quota {each}." for each in needs(setup, found) if each not in found.free
     ]
+    may_add_node = setup.mode == "standard" and found.nodes <= setup.brokers
     if short := shortages(setup, found, spare_nodes=1):
         warnings.append(f"there is no room for a spare node, which a node upgrade needs: {short}.")
+        if may_add_node:
+            warnings.append(
+                "GKE may need an extra node for its own pods, and the quotas do not allow one. "
+                "If a broker or the test pod stays Pending, request a higher quota."
+            )
+    elif may_add_node and (short := shortages(setup, found, spare_nodes=2)):
+        warnings.append(
+            f"If GKE adds an extra node for its own pods, no quota is left for node upgrades ({short}). "
+            "Request a higher quota in that case."
+        )
     return warnings
 
 
@@ -426,9 +506,11 @@ def describe(setup: Setup) -> str:
     return f"--mode {setup.mode} --brokers {setup.brokers} --disk-size {setup.disk_size}"
 
 
-def dollars(setup: Setup) -> int:
+def dollars(setup: Setup) -> str:
+    """Return the monthly cost, without and with an extra node. Autopilot does not bill for nodes."""
     balancers = 18 + 7.3 * max(setup.brokers - 5, 0)
-    return round(setup.brokers * (BROKER_DOLLARS[setup.mode] + 0.1 * setup.disk_gib) + balancers)
+    low = round(setup.brokers * (BROKER_DOLLARS[setup.mode] + 0.1 * setup.disk_gib) + balancers)
+    return f"{low} to {low + BROKER_DOLLARS['standard']}" if setup.mode == "standard" else str(low)
 
 
 def plan(setup: Setup, found: Found) -> list[Command]:
@@ -495,7 +577,7 @@ def plan_release(setup: Setup, found: Found) -> Command:
     return setup.helm(f"upgrade --install kbroker helm/kbroker --wait --timeout 20m {values}")
 
 
-def removal(setup: Setup) -> list[Command]:
+def removal(programs: Programs, setup: Setup) -> list[Command]:
     """Return the commands that delete everything, without --quiet, so that gcloud asks."""
     deletions = [
         f"container clusters delete kbroker --location {setup.location}",
@@ -503,9 +585,31 @@ def removal(setup: Setup) -> list[Command]:
         f"artifacts repositories delete kbroker --location {setup.region}",
         "compute disks list",
     ]
-    # Disks outlive their cluster, unless their claims are deleted first.
-    release = [setup.helm("uninstall kbroker"), setup.kubectl("delete namespace kbroker")]
-    return [*release, *(setup.gcloud(each)[:-1] for each in deletions)]
+    # Disks outlive their cluster. Deleting the namespace deletes the claims, and the cluster must then keep
+    # running until it has deleted their volumes.
+    release = [
+        setup.helm("uninstall kbroker"),
+        setup.kubectl("delete namespace kbroker"),
+        setup.kubectl("wait persistentvolumes --all --for=delete --timeout=5m"),
+    ]
+    return [
+        # A failed run may not have written the kubeconfig.
+        ["env", f"KUBECONFIG={programs.kubeconfig}", *setup.get_credentials()],
+        *map(programs.for_shell, release),
+        *(setup.gcloud(each, ask=True) for each in deletions),
+    ]
+
+
+def show_removal(programs: Programs, setup: Setup) -> None:
+    print("\nGoogle bills until you remove everything. These commands also delete all records:")
+    # The braces make the shell read the whole block first, so that gcloud's prompts do not consume pasted lines.
+    print("  {", *map(shlex.join, removal(programs, setup)), sep="\n    ", end="\n  }\n")
+    show(
+        "The last command lists the project's remaining disks, which are still billed. Kubernetes disks are\n"
+        "named pvc-..., and may belong to other clusters. Check that a disk's description mentions\n"
+        "data-kbroker-N and that you no longer need it, and then delete it by name:",
+        [setup.gcloud(f"compute disks {verb} NAME --zone ZONE", ask=True) for verb in ("describe", "delete")],
+    )
 
 
 def with_addresses(programs: Programs, setup: Setup, command: Command) -> Command:

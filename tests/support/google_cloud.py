@@ -141,6 +141,7 @@ class Google(gke.Programs):
     def _upgrade(self, words, status):
         values = {
             "externalAccess": {"enabled": True},
+            "networkPolicy": {"enabled": True, "allowExternal": False},
             "listeners": {"external": {"protocol": "SSL", "sslClientAuth": "required"}},
         }
         if "--reuse-values" in words:

@@ -101,7 +101,9 @@ def test_a_dry_run_shows_the_plan_and_changes_nothing(services, tmp_path, capsys
     google.services += services
 
     assert ([], []) == (deploy(google, "--dry-run").changes, list(tmp_path.iterdir()))
-    assert re.search("(?s)Project my-project.*clusters create .*111 US dollars", capsys.readouterr().out)
+    assert re.search(
+        "(?s)Project my-project.*clusters create .*111 to 138 US dollars", capsys.readouterr().out
+    )
 
 
 @pytest.mark.parametrize(
@@ -319,6 +321,115 @@ def test_after_ctrl_c_the_running_program_may_finish_and_no_package_is_needed(tm
     assert (tmp_path / "finished").exists()
 
 
+@pytest.fixture
+def homebrew(tmp_path, monkeypatch):
+    """Mock programs in Homebrew's layout. Each prints its name and arguments, and gcloud prompts before deleting."""
+    linked, sdk = tmp_path / "bin", tmp_path / "cloud sdk"
+    for path in (sdk / "gcloud", sdk / "gke-gcloud-auth-plugin", sdk / "kubectl", linked / "helm"):
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(
+            f'#!/bin/sh\necho {path.name} "$@" $KUBECONFIG\nif [ "$3" = delete ]; then read answer; fi\nexit 0\n'
+        )
+        path.chmod(0o755)
+    (linked / "gcloud").symlink_to(sdk / "gcloud")
+    (linked / "env").symlink_to("/usr/bin/env")
+    monkeypatch.setenv("PATH", str(linked))
+    monkeypatch.delenv("KUBECONFIG", raising=False)
+
+
+def test_components_next_to_the_real_gcloud_are_found_and_run(homebrew):
+    assert [] == gke.missing_tools(gke.Programs(), may_build=True)
+    assert gke.Programs().run(["kubectl", "version"]).startswith("kubectl version")
+
+
+def test_the_removal_works_in_a_new_shell_and_deletes_the_claims_before_the_cluster(homebrew, folder, capsys):
+    fail_at(Google(), "get-credentials")
+    _, block, advice = (
+        capsys.readouterr().out.partition("Google bills")[2].replace(":\n", "\n\n", 1).split("\n\n")
+    )
+
+    calls = subprocess.check_output(["/bin/bash", "-e"], input=block, text=True, timeout=60).splitlines()
+
+    assert [
+        "gcloud container clusters get-credentials kbroker",
+        "helm uninstall kbroker",
+        "kubectl delete namespace kbroker",
+        "kubectl wait persistentvolumes",
+        "gcloud container clusters delete kbroker",
+        "gcloud compute addresses delete kbroker-0 kbroker-1 kbroker-2",
+        "gcloud artifacts repositories delete kbroker",
+        "gcloud compute disks list",
+    ] == [call.partition(" --")[0] for call in calls]
+    assert all(call.endswith(str(folder / "kubeconfig")) for call in calls[:4])
+    assert advice.endswith("gcloud compute disks delete NAME --zone ZONE --project my-project\n")
+
+
+@pytest.mark.parametrize("options, is_listed", [("", True), ("--image other:v1", False)])
+def test_docker_is_listed_with_other_missing_tools_unless_an_image_is_given(options, is_listed):
+    google = Google()
+    google.uninstalled |= {"helm", "docker"}
+
+    assert is_listed == ("docker is not installed" in refusal(google, options))
+
+
+def test_docker_is_not_required_once_the_image_is_pushed():
+    google = fail_at(Google(), "upgrade")
+    google.uninstalled.add("docker")
+
+    assert "deployed" == deploy(google).revisions[-1]["status"]
+
+
+def test_a_dry_run_without_gcloud_shows_the_plan_for_an_empty_project(capsys):
+    google = Google()
+    google.uninstalled.add("gcloud")
+
+    assert "gcloud is not installed" in refusal(google, "--dry-run --brokers 1")
+    assert [] == google.calls
+    assert re.search("(?s)clusters create .*49 to 76 US dollars.*empty project", capsys.readouterr().out)
+
+
+@pytest.mark.parametrize("free, warnings", [(210, ["may need"]), (250, ["adds"]), (270, [])])
+def test_too_little_quota_for_the_possible_extra_node_only_warns(free, warnings, capsys):
+    assert "deployed" == deploy(Google(SSD_TOTAL_GB=free)).revisions[0]["status"]
+    assert warnings == re.findall("Warning: .*GKE (.*) an extra node", capsys.readouterr().out)
+
+
+def test_a_failed_cluster_creation_suggests_another_region():
+    google = Google()
+    google.fails = lambda command: "--machine-type" in command
+
+    with pytest.raises(SystemExit, match=r"GCE_STOCKOUT.*--region"):
+        deploy(google)
+
+
+@pytest.mark.parametrize("status, suggests_deletion", [("ERROR", True), ("DEGRADED", False)])
+def test_deletion_is_suggested_only_for_a_failed_cluster(status, suggests_deletion):
+    google = fail_at(Google(), "set-context")
+    google.clusters[0]["status"] = status
+
+    deletion = "clusters delete kbroker --location us-central1-a --project my-project"
+    assert suggests_deletion == refusal(google).endswith(deletion)
+
+
+@pytest.mark.parametrize("policy", [{}, {"allowExternal": True}, {"enabled": False}])
+def test_an_installed_release_that_is_open_to_the_vpc_causes_a_warning(policy, capsys):
+    google = deploy(Google())
+    google.revisions[0]["values"]["networkPolicy"] |= policy
+
+    deploy(google)
+
+    assert bool(policy) == ("from the whole VPC" in capsys.readouterr().out)
+
+
+def test_the_last_message_explains_what_access_from_this_machine_needs(capsys):
+    google = Google()
+    google.uninstalled.add("kcat")
+
+    deploy(google, "--allow 203.0.113.0/24")
+
+    assert re.search("not been tested.\n.*--allow.*\nkcat is not installed", capsys.readouterr().out)
+
+
 RECORDERS = f"""
 record() {{ printf '%s ' "$@"; echo; }}
 docker() {{ record docker "$@"; }}; kubectl() {{ record kubectl "$@"; }}; helm() {{ record helm "$@"; }}
@@ -346,15 +457,13 @@ def test_the_steps_by_hand_are_those_of_the_script(mode, other):
 
 def test_the_page_has_the_quotas_and_costs_of_the_script():
     page = (ROOT / "helm/gke/README.md").read_text()
-    rows = re.findall(r"`--mode (\w+) --brokers (\d)`.*? \| (\d+) \| (\d+) \| (\d+) \|", page)
+    rows = re.findall(r"`--mode (\w+) --brokers (\d)`.*? \| (\d+) \| (\d+) \| (\d+(?: to \d+)?) \|", page)
 
     assert 4 == len(rows)
     for mode, brokers, *figures in rows:
         setup = gke.Setup(PROJECT, mode=mode, brokers=int(brokers))
         needs = gke.needs(setup, gke.Found(NUMBER, []))
-        assert [needs["SSD_TOTAL_GB"], needs["IN_USE_ADDRESSES"], gke.dollars(setup)] == list(
-            map(int, figures)
-        )
+        assert [str(needs["SSD_TOTAL_GB"]), str(needs["IN_USE_ADDRESSES"]), gke.dollars(setup)] == figures
 
 
 @pytest.mark.long
@@ -380,7 +489,7 @@ def test_the_real_gcloud_accepts_each_command_line_and_stops_at_the_login(tmp_pa
         *deploy(Google(), "--mode autopilot").calls,
         *deploy(Google(), "--mode standard").calls,
         *deploy(deploy(Google(), "--mode autopilot")).calls,
-        *gke.removal(gke.Setup(PROJECT, location="us-central1")),
+        *gke.removal(Google(), gke.Setup(PROJECT, location="us-central1")),
     ]
     lines = {tuple(each) for each in commands if each[0] == "gcloud"}
 
