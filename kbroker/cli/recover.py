@@ -6,7 +6,7 @@ import os
 import shlex
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from itertools import groupby
 from pathlib import Path
@@ -27,6 +27,7 @@ from kbroker.cli.questions import Question
 from kbroker.client.controller_search import Finding, ask_all
 from kbroker.client.errors import ClientError
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
+from kbroker.cluster.names import restored_name
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.raft.forming import brokers
 from kbroker.errors import StartError
@@ -39,7 +40,7 @@ from kbroker.storage.files.ownership import ownership_of
 from kbroker.storage.files.text_files import read_properties
 from kbroker.storage.identity import LOCK_FILE, META_FILE
 
-# Topics that are listed by name; the rest is counted.
+# Topics that are listed by name; the rest is counted. Topics that need a restore are always listed in full.
 TOPICS_LISTED_MAX = 20
 
 _OTHER_WAYS = (
@@ -125,9 +126,11 @@ def recover(
         found, tiers = recovered.plan(disk, folder, _node_id(disk, path), bucket, open_bucket)
         if found.origin is None and not (tiers.is_tiered or tiers.needs_force):
             _describe_tiers(tiers)
+            _describe_restores(tiers, found.state.topics)
             raise _no_journal(path)
         _describe(found, is_drill=drill)
         _describe_tiers(tiers)
+        _describe_restores(tiers, found.state.topics)
         objection = None if drill or force else _ask_old_brokers(found, login)
         if tiers.needs_force and not (force or objection):
             objection = (
@@ -243,7 +246,10 @@ def _describe(found: recovery.Recovery, *, is_drill: bool) -> None:
 def _describe_tiers(tiers: recovered.Outcome) -> None:
     if tiers.problem:
         risk = (
-            "" if tiers.is_tiered else " That matters only if a topic was tiered after the end of this log."
+            ""
+            if tiers.is_tiered
+            else " Topics that were created or tiered after the end of this log cannot be listed. To check for them, "
+            "provide the bucket's credentials and pass `--bucket URL`."
         )
         click.echo(f"\nThe bucket cannot be used: {printable(tiers.problem)}.{risk}")
     if not (tiers.newest and (tiers.is_tiered or tiers.is_asked)):
@@ -256,14 +262,11 @@ def _describe_tiers(tiers: recovered.Outcome) -> None:
     if not tiers.is_asked:
         click.echo("- If the brokers have used another kbroker.bucket.url since, name it with --bucket.")
     _list("Taken from that point, with their topics' configs of retention", tiers.taken)
-    _list(
-        "Not in this log, and not recovered. Keep the prefix until `kbroker backup restore` has them",
-        tiers.unknown,
-    )
     _list("Deleted since, so the bucket may lack their records. Delete these topics again", tiers.deleted)
     _list(
         "No longer tiered, so later offsets repeat. `kbroker backup restore` has their later records",
         tiers.switched_off,
+        topics_max=None,
     )
     if tiers.conflict:
         click.echo(f"- Conflict: {printable(tiers.conflict)}.")
@@ -279,15 +282,47 @@ def _list_unsealed(unsealed: list[recovered.Unsealed]) -> None:
     for (url, point, topic), ranges in groupby(unsealed, lambda each: (each.url, each.point, each.tp.topic)):
         for each in ranges:
             click.echo(f"    {printable(str(each.tp))}: offsets {each.offsets[0]}-{each.offsets[-1]}")
-        words = url, "--topic", topic, "--point", str(point), "--as", f"{topic}-restored"
-        click.echo(f"      kbroker backup restore {printable(shlex.join(words))}")
+        click.echo(f"      {_restore_command(url, point, topic, is_copy=True)}")
 
 
-def _list(what: str, partitions: list[TopicPartition]) -> None:
+def _describe_restores(outcome: recovered.Outcome, recovered_topics: Container[str]) -> None:
+    """Print what a recovery leaves in the backup, with the commands that restore it."""
+    if outcome.restore_from is None:
+        return
+    url, point = outcome.restore_from
+    click.echo(f"\nNot recovered from restore point {point} in {printable(url)}:")
+    if outcome.unknown:
+        click.echo(
+            "- These topics or added partitions exist only in the backup. Once the cluster is running, restore them with\n"
+            "  the commands below. Add -b or --profile to select the cluster, and --offsets to restore group offsets."
+        )
+    for topic, count in sorted(Counter(tp.topic for tp in outcome.unknown).items()):
+        click.echo(_topic_line(topic, count))
+        click.echo(f"      {_restore_command(url, point, topic, is_copy=topic in recovered_topics)}")
+    click.echo(
+        "- Untiered topics keep only the records that a surviving replica has. To get their later records, run\n"
+        f"  `{_restore_command(url, point, 'TOPIC', is_copy=True)}`\n"
+        "  for each topic before the restore point expires or you delete its prefix."
+    )
+
+
+def _restore_command(url: str, point: int, topic: str, *, is_copy: bool) -> str:
+    words = [url, "--topic", topic, "--point", str(point)]
+    if is_copy:
+        words += ["--as", restored_name(topic)]
+    return f"kbroker backup restore {printable(shlex.join(words))}"
+
+
+def _list(what: str, partitions: list[TopicPartition], topics_max: int | None = TOPICS_LISTED_MAX) -> None:
     counts = sorted(Counter(tp.topic for tp in partitions).items())
     if counts:
         click.echo(f"- {what}:")
-    for topic, count in counts[:TOPICS_LISTED_MAX]:
-        click.echo(f"    {printable(topic)}: {count} partition{'s' if count > 1 else ''}")
-    if len(counts) > TOPICS_LISTED_MAX:
-        click.echo(f"    and {len(counts) - TOPICS_LISTED_MAX} more")
+    listed = counts[:topics_max]
+    for topic, count in listed:
+        click.echo(_topic_line(topic, count))
+    if len(counts) > len(listed):
+        click.echo(f"    and {len(counts) - len(listed)} more")
+
+
+def _topic_line(topic: str, partition_count: int) -> str:
+    return f"    {printable(topic)}: {partition_count} partition{'s' if partition_count > 1 else ''}"

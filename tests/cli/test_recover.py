@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import shutil
 import socket
 import subprocess
@@ -16,6 +18,7 @@ from kbroker.cli import common, main, questions
 from kbroker.cli.questions import Caller
 from kbroker.client import controller_search
 from kbroker.testing import Broker, Cluster
+from tests.support.mirrors import commit, run, values
 from tests.support.owners import NOBODY, give_away, needs_root, owners_and_modes
 from tests.support.waiting import LIMIT_S, eventually
 
@@ -187,3 +190,35 @@ def test_recover_asks_if_it_can_and_else_names_yes(survivor, monkeypatch, caller
     refuses = caller in (Caller.TYPED_WITH_PIPE, Caller.SCRIPT)
     assert (1, refuses, refuses) == (result.exit_code, "give --yes" in result.output, not asked)
     assert before == files(survivor)
+
+
+def test_recover_lists_all_topics_that_only_the_backup_has_and_its_commands_restore_them(tmp_path):
+    created = [f"new-{number:02}" for number in range(21)]
+    with Cluster(3, data_dir=tmp_path, kbroker_bucket_url=f"file://{tmp_path}/bucket") as cluster:
+        for topic in "old", "recreated":
+            cluster.produce(cluster.create_topic(topic, 1, replication_factor=3), "early")
+        commit(cluster, "billing", 1, "old")
+        run(cluster, "backup", "now")
+        cluster.stop(2)
+        cluster.delete_topic("recreated")
+        for topic in *created, "recreated":
+            cluster.create_topic(topic, 1, replication_factor=2)
+        for topic in "old", "recreated", created[-1]:
+            cluster.produce(topic, "late")
+        run(cluster, "backup", "now")
+        cluster.kill()
+        for lost in 0, 1:
+            shutil.rmtree(tmp_path / f"broker-{lost}")
+
+        said = recover(tmp_path / "broker-2", "--yes").output
+
+        commands = {
+            topic: line for line, topic in re.findall(r"(backup restore \S+ --topic (\S+)[^`\n]*)", said)
+        }
+        assert [*created, "recreated", "TOPIC"] == list(commands)
+        cluster.start()
+        for line in commands[created[-1]], commands["recreated"], commands["TOPIC"].replace("TOPIC", "old"):
+            run(cluster, *shlex.split(line))
+        assert [["late"], ["late"], ["early", "late"]] == [
+            values(cluster, topic) for topic in (created[-1], "recreated-restored", "old-restored")
+        ]

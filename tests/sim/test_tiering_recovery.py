@@ -164,6 +164,26 @@ def test_topics_that_were_created_or_deleted_since_are_named():
         assert ([("u", 0)], [("t", 0)]) == (found.unknown, found.deleted)
 
 
+def test_new_topics_without_sealed_records_are_listed():
+    with tiered() as sim:
+        copy = older_copy(sim)
+        for name, config in ("quiet", sim[0].state.topic_config("t")), ("untiered", {}):
+            sim.wait(sim.client.create_topic(name, replicas=[[0]], config=config))
+        ask(sim)
+
+        for found in recover(sim, copy), recover_in_place(sim):
+            assert [("quiet", 0), ("untiered", 0)] == sorted(found.unknown)
+
+
+def test_a_topic_that_was_deleted_after_the_newest_point_is_not_listed():
+    with tiered(1, RARELY) as sim:
+        sim.wait(sim.client.create_topic("u", replicas=[[0]]))
+        ask(sim)
+        sim.wait(sim.client.delete_topic("u"))
+
+        assert [] == recover_in_place(sim).unknown
+
+
 def test_a_damaged_newest_point_needs_force_which_takes_the_one_before():
     with tiered() as sim:
         copy = older_copy(sim)

@@ -32,7 +32,9 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import lineage, snapshot
 from kbroker.cluster.archive import NO_CRC, Archive, PointEnd
 from kbroker.cluster.backup import BackupProgress, RecoveredPoint
+from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.cluster.raft import recovery
+from kbroker.cluster.restored_state import half_restored
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
@@ -70,7 +72,8 @@ class Outcome:
     unsealed: list[Unsealed] = field(default_factory=list)
     store: ArchiveStore | None = None  # of that point
     taken: list[TopicPartition] = field(default_factory=list)  # their archives are now the point's
-    unknown: list[TopicPartition] = field(default_factory=list)  # archived in the point, and not in the state
+    restore_from: tuple[str, int] | None = None  # the URL and number of the point to restore topics from
+    unknown: list[TopicPartition] = field(default_factory=list)  # in that point, and not in the state
     deleted: list[TopicPartition] = field(default_factory=list)  # archived in the state, and not in the point
     # Tiered in the state, and not in the point.
     switched_off: list[TopicPartition] = field(default_factory=list)
@@ -111,6 +114,7 @@ def _take(state: ClusterState, found: _Found, outcome: Outcome) -> None:
     is_rival = _is_rival(found, state)
     is_lacking = is_rival or summary.number > state.backup.newest
     outcome.is_tiered |= is_lacking and any(is_tiered(values) for *_, values in found.state.configs)
+    _note_restorable(found, state, outcome, is_newer=is_lacking)
     if not outcome.is_tiered:
         return
     outcome.needs_new_prefix = is_lacking and not state.backup.is_own(summary.number, summary.token)
@@ -219,12 +223,29 @@ def _note_earlier(found: _Found, state: ClusterState, outcome: Outcome) -> None:
     is_own = progress.is_own(summary.number, summary.token)
     if progress.url in ("", found.url) and summary.number >= progress.newest:
         outcome.needs_new_prefix = not is_own
+        _note_restorable(found, state, outcome, is_newer=not is_own)
         _note_unsealed(found, state, outcome)
     if not is_own and _has_more(found, state):
         outcome.conflict = (
             f"{found.url} has tiered records that this log lacks, but from before its last recovery or restore. "
             f"Only `kbroker backup restore {found.url}` brings them back, and --force goes on without them"
         )
+
+
+def _note_restorable(found: _Found, state: ClusterState, outcome: Outcome, *, is_newer: bool) -> None:
+    """Record the point to restore from, and the partitions of user topics that only this point has.
+
+    If the point is not newer than the state, its additional topics were deleted on purpose, and are not listed.
+    """
+    outcome.restore_from, outcome.unknown = (found.url, found.point.summary.number), []
+    if not is_newer:
+        return
+    skipped = INTERNAL_TOPICS | half_restored(found.state)
+    for name, topic_id, rows in found.state.topics:
+        if name not in skipped:
+            topic = state.topics_by_id.get(topic_id)
+            known_count = 0 if topic is None else len(topic.partitions)
+            outcome.unknown += [TopicPartition(name, at) for at in range(known_count, len(rows))]
 
 
 def _note_unsealed(found: _Found, state: ClusterState, outcome: Outcome) -> None:
@@ -322,8 +343,6 @@ def _merge(state: ClusterState, saved: Snapshot, found: _Found, outcome: Outcome
     for name, topic_id, rows in found.state.topics:
         topic, resource = state.topics_by_id.get(topic_id), (ResourceType.TOPIC, name)
         own, theirs = state.topic_config(name), of_point.get(resource, {})
-        unknown = range(0 if topic is None else len(topic.partitions), len(rows))
-        outcome.unknown += [TopicPartition(name, at) for at in unknown if (topic_id, at) in sealed]
         if topic is None or not (is_tiered(own) or is_tiered(theirs)):
             continue
         leads = _epochs_ahead(rows, topic)
