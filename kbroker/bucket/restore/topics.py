@@ -41,6 +41,11 @@ class SavedTopic(NamedTuple):
         archived = sum(each.size for each in self.archives.values())
         return archived + sum(entry.data_bytes for entry in self.entries)
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether the point has no records of the topic. Batches below a log's start offset do not count."""
+        return not self.data_bytes or all(entry.start >= entry.end for entry in self.entries)
+
 
 class Held(NamedTuple):
     """The facts of a topic in a point that a listing shows."""

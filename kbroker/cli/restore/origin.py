@@ -134,6 +134,21 @@ async def resumed(source: Source, wish: Wish, mark: str) -> Origin:
     return origin
 
 
+def earlier_points_hint(origin: Origin, wish: Wish) -> list[str]:
+    """Return the lines that explain how to get records that were deleted before the chosen point."""
+    listing = command_line("backup", "list", wish.url, "--topic", wish.topic)
+    problem = (
+        f"Restore point {origin.point.summary.number} has no records of {wish.topic}, but an earlier one may have them."
+        if origin.topic.is_empty
+        else "Records that were deleted before this restore point, for example by retention, may be in an earlier one."
+    )
+    return [
+        problem,
+        f"List the restore points with `{listing}`.",
+        "To restore an earlier one, pass `--at TIME` or `--point NUMBER`, and an unused topic name with `--as NAME`.",
+    ]
+
+
 async def _lives(source: Source, wish: Wish) -> list[Life]:
     with Progress("searching") as progress:
         return await topics.lives_of(

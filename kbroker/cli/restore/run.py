@@ -115,6 +115,9 @@ class _Restore:
             notice(f"the point is partial, so transactions may be torn: {origin.point.summary.flaw}")
         if any(entry.is_left_out for entry in topic.entries):
             notice("the backup has none of its records: the topic had remote.log.copy.disable=true")
+        if topic.is_empty:
+            for line in origins.earlier_points_hint(origin, wish):
+                notice(line)
         for number, partitions in origin.lost_partitions().items():
             notice(
                 f"this point may lack the former records of {some(partitions)}, whose only replica came back empty: "

@@ -12,7 +12,7 @@ from kbroker.bucket.restore.salvage import salvage
 from kbroker.bucket.restore.source import Source
 from kbroker.cli.common import Failure
 from kbroker.cli.restore import rights, tiering
-from kbroker.cli.restore.origin import Origin
+from kbroker.cli.restore.origin import Origin, earlier_points_hint
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
@@ -238,8 +238,9 @@ def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) ->
     topic, name = origin.topic, there.name
     lines = [f"the topic {name} has records, and a restore overwrites none."]
     beside = f"    {wish.command(topic.id, restored_name(name))}"
+    hint = [f"  {line}" for line in earlier_points_hint(origin, wish)]
     if there.id == topic.id:
-        return Failure("\n".join([*lines, "  Restore the backup under another name:", beside]))
+        return Failure("\n".join([*lines, "  Restore the backup under another name:", beside, *hint]))
     if len(ends) == len(topic.entries) and all(
         end >= entry.end for end, entry in zip(ends, topic.entries, strict=True)
     ):
@@ -254,4 +255,4 @@ def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) ->
         f"    {wish.on_target('topic delete')}",
         f"    {wish.command(topic.id, name)}",
     ]
-    return Failure("\n".join(lines))
+    return Failure("\n".join(lines + hint))
