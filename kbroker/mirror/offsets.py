@@ -43,7 +43,7 @@ class Verdict(Enum):
     OUT_OF_REACH = reports.AHEAD, reasons.out_of_reach
     AHEAD_IN_COPY = reports.AHEAD, reasons.ahead_in_copy
     AHEAD_UNEXPLAINED = reports.AHEAD, reasons.ahead_unexplained
-    IN_USE = reports.IN_USE, reasons.has_members  # replaces SET for a group with members
+    IN_USE = reports.IN_USE, reasons.has_members  # replaces SET and WAIT for a group with members
     MISSES_UNCOPIED = reports.SKIPPING, reasons.misses_uncopied
     LAGS_FOR_GOOD = reports.BEHIND, reasons.lags_for_good
     SET = reports.BEHIND, None, True
@@ -149,7 +149,9 @@ def judge(group: str, facts: GroupFacts, scope: Scope) -> Judgement:
         verdict = verdict_on(case.kind, case.position, case.movement, facts.choice)
         if verdict.sets_offset:
             to_set.append(case)
-            verdict = Verdict.IN_USE if facts.has_members else verdict
+        # A waiting group's offset must be set too, as soon as the copy has caught up.
+        if facts.has_members and verdict in (Verdict.SET, Verdict.WAIT):
+            verdict = Verdict.IN_USE
         found.setdefault(verdict, []).append(case)
     texts = {each: each.reason(Finding(group, facts, scope, found[each])) for each in found if each.reason}
     worst = next((each for each in Verdict if each in found and each.state), Verdict.ACCEPT)

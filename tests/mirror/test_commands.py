@@ -370,3 +370,22 @@ def test_wrong_options_are_usage_errors(mirror):
     assert "write a number" in mirror("copy", "--max-rate", "nan", code=2).stderr
     assert "write a time" in mirror("copy", "--since", "soon", code=2).stderr
     assert "either --from" in mirror("promote", "--force", code=2).stderr
+
+
+def test_the_dry_run_refuses_a_running_group_at_the_end_of_a_lagging_copy(old, new, mirror):
+    old.produce("t", "a", "b")
+    commit(old, "early", 2)
+    mirror("follow", "--once")
+    old.produce("t", "c")
+    commit(old, "early", 3)
+
+    with consumer(new, "early") as member:
+        join(member)
+        for options in ["--dry-run"], []:
+            assert (
+                "the group early: it has members at the target" in mirror("promote", *options, code=1).stderr
+            )
+
+    mirror("promote", "--dry-run")
+    mirror("promote")
+    assert {("t", 0): 3} == new.committed_offsets("early")
