@@ -166,10 +166,11 @@ class LazyVerbs(click.Group):
         """Run the verb. Who types an option of another tool is told what it is called here."""
         try:
             return super().invoke(ctx)
-        except click.UsageError as error:
+        except click.ClickException as error:
+            from kbroker.cli.error_layout import with_layout
             from kbroker.cli.habits import with_hint
 
-            raise with_hint(error) from None
+            raise with_layout(with_hint(error) if isinstance(error, click.UsageError) else error) from None
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

@@ -282,8 +282,10 @@ def announce(serving: str) -> None:
 
 def stop_with(sentence: str) -> NoReturn:
     """One sentence on stderr, or a line for each thing that is wrong; exit status 1."""
+    from kbroker.cli.error_layout import for_stderr
     from kbroker.cli.output import printable
 
     sentence = sentence.replace("(--port)", f"({os.environ.get('KBROKER_PORT_OPTION', '--port')})")
-    click.echo("\n".join(map(printable, f"kbroker cannot start: {sentence}".split("\n"))), err=True)
+    lines = f"kbroker cannot start: {sentence}".split("\n")
+    click.echo(for_stderr("\n".join(map(printable, lines))), err=True)
     raise SystemExit(1)

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 import click
 
+from kbroker.cli.error_layout import for_stderr
 from kbroker.cli.fixes import say
 from kbroker.cli.output import did_you_mean, printable
 from kbroker.client.errors import ClientError
@@ -99,5 +100,5 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _fail(name: str, message: str) -> int:
-    print(printable(f"{name}: {message}"), file=sys.stderr)
+    print(for_stderr(printable(f"{name}: {message}")), file=sys.stderr)
     return 1
