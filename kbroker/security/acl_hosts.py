@@ -46,11 +46,11 @@ def network_of(host: str) -> Network | None:
 def why_invalid(host: str) -> str | None:
     """Return why Kafka refuses a new ACL with this host."""
     if not host:
-        return "the host is empty: write * for all hosts"
+        return "the host is empty. Use * for all hosts"
     if names_network(host) and network_of(host) is None:
         return (
-            f"the host {host[:100]!r} is no network: write one like 192.0.2.0/24 or 2001:db8::/32, "
-            "and IPv4 addresses without ::ffff:"
+            f"the host {host[:100]!r} is not a valid network. Use a form such as 192.0.2.0/24 or "
+            "2001:db8::/32, and write IPv4 addresses without ::ffff:"
         )
     return None
 
@@ -65,7 +65,7 @@ def as_stored(host: str) -> str:
         found = ip_interface(host)
     except ValueError:
         raise ValueError(
-            f"{host!r}: give an IP address, a network such as 192.0.2.0/24, or '*'; names do not work"
+            f"{host!r}: expected an IP address, a network such as 192.0.2.0/24, or '*'. Host names are not supported"
         ) from None
     if not names_network(host):
         as_java_writes = ":".join(f"{int(found) >> at & 0xFFFF:x}" for at in range(112, -1, -16))
@@ -74,7 +74,7 @@ def as_stored(host: str) -> str:
         raise ValueError(f"{host!r}: {why}")
     if int(found) != int(found.network.network_address):
         raise ValueError(
-            f"{host!r}: write {found.network} for that whole network, or {found.ip} for one address"
+            f"{host!r}: use {found.network} for the entire network, or {found.ip} for a single address"
         )
     return str(found.network)
 

@@ -24,7 +24,7 @@ REFUSALS_PER_SECOND_MAX = 100
 # Characters of a name in a line. Clients choose names, of up to 32,767 bytes.
 TEXT_MAX = 512
 
-_CURE = "name a file in a folder that this process may write to"
+_CURE = "Specify a file in a directory that this process can write to"
 _OPTION = "kbroker.audit.log"
 
 # Takes a line, and whether it tells of a change.
@@ -117,13 +117,13 @@ def check_destination(destination: str, *, data_folder: str) -> None:
     else:
         is_writable = f"{os.path.abspath(data_folder)}/".startswith(f"{folder}/")
     if not is_writable:
-        raise StartError(f"{_OPTION}={path} cannot be written: {_CURE}")
+        raise StartError(f"{_OPTION}={path} cannot be written. {_CURE}")
 
 
 def _path_of(destination: str, option: str) -> str:
     path = os.path.expanduser(destination)
     if not os.path.isabs(path):
-        raise StartError(f"{option}={destination}: write stderr, off, or the absolute path of a file")
+        raise StartError(f"{option}={destination}: expected stderr, off, or the absolute path of a file")
     return path
 
 
@@ -136,7 +136,7 @@ class _AuditFile:
         try:
             self._append("")
         except OSError as error:
-            raise StartError(f"{option}={path}: {error.strerror}: {_CURE}") from None
+            raise StartError(f"{option}={path}: {error.strerror}. {_CURE}") from None
 
     def write(self, line: str, is_change: bool) -> None:
         """Append a line. It goes to stderr while the file cannot be written."""

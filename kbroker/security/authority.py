@@ -164,12 +164,13 @@ def alternative_name(host: str) -> x509.DNSName | x509.IPAddress:
         pass
     else:
         if address.is_unspecified:
-            raise ValueError(f"{host} is an address to listen on: name the host that clients connect to")
+            raise ValueError(f"{host} is a wildcard address. Specify the host that clients connect to")
         return x509.IPAddress(address)
     name = host.lower().removesuffix(".")
     if len(name) > _HOST_LENGTH_MAX or not _HOST.fullmatch(name):
         raise ValueError(
-            f"{host!r} is no host name or IP address: write it in ASCII without scheme and port, as in kafka.example.com"
+            f"{host!r} is not a valid host name or IP address. Use ASCII characters and omit the scheme and "
+            "port, as in kafka.example.com"
         )
     return x509.DNSName(name)
 

@@ -84,7 +84,7 @@ def names_of(der: bytes) -> Names:
             der[key[1] : key[2]],
         )
     except IndexError:
-        raise ValueError("the certificate ends too early") from None
+        raise ValueError("the certificate is truncated") from None
 
 
 def comparable_name(der: bytes, name: Element) -> str:
@@ -144,7 +144,7 @@ def signs_without_being_an_authority(pem: str) -> bool:
 def _validity(der: bytes) -> Validity:
     tag, at, _ = certificate_fields(der)[3]
     if tag != _SEQUENCE:
-        raise ValueError("no validity where it should be")
+        raise ValueError("the validity period is missing")
     begins, at = time_at(der, at)
     ends, _ = time_at(der, at)
     return Validity(begins, ends)

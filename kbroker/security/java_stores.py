@@ -21,7 +21,7 @@ _KEY_BAGS = [bytes.fromhex(f"060b2a864886f70d010c0a01{kind:02x}") for kind in (1
 _PKCS7_DATA = bytes.fromhex("06092a864886f70d010701")
 _DSA = bytes.fromhex("06072a8648ce380401")
 _HEADER_SIZE = 32
-_NO_KEY = "holds no private key with a certificate; name the keystore, not the truststore"
+_NO_KEY = "contains no private key with a certificate. Specify the keystore, not the truststore"
 
 
 class _Pkcs12(NamedTuple):
@@ -40,7 +40,8 @@ def key_and_chain(data: bytes, password: str | None, key_password: str | None) -
         raise ValueError(_NO_KEY)
     if _DSA in key[:_HEADER_SIZE]:
         raise ValueError(
-            "holds a DSA key, which today's TLS does not use; make one with `keytool -genkeypair -keyalg RSA`"
+            "contains a DSA key, which modern TLS does not support. Create an RSA key with `keytool "
+            "-genkeypair -keyalg RSA`"
         )
     return key, chain
 
@@ -78,7 +79,7 @@ def _jks_key_and_chain(
     except jks.WrongPassword:
         if password or key_password:
             raise ValueError(
-                "holds a key with another password; set ssl.key.password to the key's password"
+                "contains a key with a different password. Set ssl.key.password to the key's password"
             ) from None
         raise _locked("ssl.keystore.password", None) from None
 
@@ -123,15 +124,15 @@ def _check_pkcs12(data: bytes) -> None:
     """Name the faults that the library reports as a wrong password, and further keys, which it drops."""
     if data.startswith(_JCEKS_MAGIC):
         raise ValueError(
-            "is a JCEKS store; convert it with "
-            "`keytool -importkeystore -srckeystore FILE -destkeystore FILE.p12 -deststoretype PKCS12`"
+            "is a JCEKS store. Convert it with `keytool -importkeystore -srckeystore FILE -destkeystore "
+            "FILE.p12 -deststoretype PKCS12`"
         )
     if len(data) < _HEADER_SIZE:
         raise ValueError(jks.CUT_OFF)
     if _PKCS7_DATA not in data[:_HEADER_SIZE]:
         raise ValueError(
-            "is neither JKS, PKCS12 nor PEM; decode it if it is in base64, and convert a certificate in DER with "
-            "`openssl x509 -inform DER`"
+            "is not in JKS, PKCS12 or PEM format. If it is base64-encoded, decode it. If it is a DER "
+            "certificate, convert it with `openssl x509 -inform DER`"
         )
     has_length = data[1] != 0x80  # BER may leave it out
     if has_length and element_at(data, 0)[2] > len(data):
@@ -142,12 +143,12 @@ def _check_pkcs12(data: bytes) -> None:
 def _check_one_key(count: int) -> None:
     if count > 1:
         raise ValueError(
-            f"holds {count} private keys, and kbroker cannot choose; remove all but one with "
-            "`keytool -delete -alias NAME -keystore FILE`"
+            f"contains {count} private keys, and kbroker cannot choose between them. Remove all but one "
+            "with `keytool -delete -alias NAME -keystore FILE`"
         )
 
 
 def _locked(option: str, password: str | None) -> ValueError:
     if not password:
-        return ValueError(f"needs a password; set {option}")
-    return ValueError(f"has another password, or is damaged; check {option}")
+        return ValueError(f"needs a password. Set {option}")
+    return ValueError(f"has a different password, or is damaged. Check {option}")

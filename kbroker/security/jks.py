@@ -12,8 +12,8 @@ from typing import NamedTuple
 from kbroker.security.der import element_at, elements
 
 MAGIC = b"\xfe\xed\xfe\xed"
-CUT_OFF = "is cut off; copy the whole file again"
-DAMAGED = "is damaged; copy it again, as a binary file"
+CUT_OFF = "is truncated. Copy the complete file again"
+DAMAGED = "is damaged. Copy it again, as a binary file"
 
 _KEY_ENTRY, _TRUSTED_ENTRY = 1, 2
 _DIGEST_SIZE = 20

@@ -35,7 +35,7 @@ def subject_of(der: bytes) -> str:
     try:
         return name_at(der, certificate_fields(der)[4])
     except IndexError:
-        raise ValueError("the certificate ends too early") from None
+        raise ValueError("the certificate is truncated") from None
 
 
 def name_at(der: bytes, name: Element) -> str:

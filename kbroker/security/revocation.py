@@ -52,7 +52,7 @@ def parse_crl(der: bytes) -> Crl:
         )
         return Crl(comparable_name(der, issuer), Validity(begins, ends), serials)
     except IndexError:
-        raise ValueError("the revocation list ends too early") from None
+        raise ValueError("the revocation list is truncated") from None
 
 
 def latest_validities(truststore: Truststore) -> dict[str, Validity]:

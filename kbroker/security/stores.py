@@ -56,7 +56,7 @@ def read_keystore(options: TlsOptions, *, whole: bool = False) -> Keystore:
             return _java_keystore(where, content, options)
         if options.keystore_password and not options.key_password:
             raise StartError(
-                "ssl.keystore.password has no meaning for PEM; give the key's password as ssl.key.password."
+                "ssl.keystore.password does not apply to PEM. Set ssl.key.password to the key's password instead."
             )
         key = chain = content.decode("ascii", "replace")
     elif options.keystore_key and options.keystore_certificate_chain:
@@ -64,15 +64,15 @@ def read_keystore(options: TlsOptions, *, whole: bool = False) -> Keystore:
         key, chain = options.keystore_key, options.keystore_certificate_chain
     else:
         raise StartError(
-            "a listener speaks TLS but has no certificate; set ssl.keystore.location to a JKS or PKCS12 store, or, with "
-            "ssl.keystore.type=PEM, to a file that holds its key and certificate chain."
+            "a listener uses TLS but has no certificate. Set ssl.keystore.location to a JKS or PKCS12 "
+            "store, or, with ssl.keystore.type=PEM, to a file that contains the key and certificate chain."
         )
     _must_be_pem("keystore", options.keystore_type)
     keys, certificates = _blocks(_KEY, key), _blocks(_CERTIFICATE, chain)
     if not keys or not certificates:
         lacking = "private key" if not keys else "certificate"
         raise StartError(
-            f"{where} holds no {lacking} in PEM; the file needs the key and its certificate chain."
+            f"{where} contains no {lacking} in PEM format. The file needs the key and its certificate chain."
         )
     return Keystore(where, leaf_first(certificates), keys[0], options.key_password)
 
@@ -92,7 +92,7 @@ def read_truststore(options: TlsOptions, *, whole: bool = False) -> Truststore |
     _must_be_pem("truststore", options.truststore_type)
     crls = tuple(_blocks(_CRL, text))
     if len(crls) < text.count("-----BEGIN X509 CRL"):
-        raise StartError(f"{where} holds a revocation list without its end; write the whole list.")
+        raise StartError(f"{where} contains a truncated revocation list. Provide the complete list.")
     return Truststore(where, _trusted(where, _blocks(_CERTIFICATE, text)), crls)
 
 
@@ -112,13 +112,13 @@ def _read(where: str, location: str, *, whole: bool) -> bytes:
         except OSError as error:
             missing = f": {path}" if path != Path(location) else ""
             raise StartError(
-                f"{where} cannot be read: {error.strerror}{missing}; check the path and its permissions."
+                f"{where} cannot be read: {error.strerror}{missing}. Check the path and its permissions."
             ) from None
         if len(content) > STORE_BYTES_MAX:
-            raise StartError(f"{where} is larger than {STORE_BYTES_MAX >> 20} MiB; is it the right file?")
+            raise StartError(f"{where} is larger than {STORE_BYTES_MAX >> 20} MiB. Is it the right file?")
         content = plain_pem(content)
         if whole and content.count(b"-----BEGIN ") != content.count(b"-----END "):
-            raise StartError(f"{path} ends inside a PEM block; write the whole file.")
+            raise StartError(f"{path} ends inside a PEM block. Provide the complete file.")
         parts.append(content)
     return b"\n".join(parts)
 
@@ -152,24 +152,26 @@ def _java_truststore(where: str, content: bytes, options: TlsOptions) -> Trustst
 def _trusted(where: str, certificates: list[str]) -> list[str]:
     """Return the certificates without those that OpenSSL would trust further than Java does."""
     if not certificates:
-        raise StartError(f"{where} holds no certificate; put the trusted certificates there.")
+        raise StartError(f"{where} contains no certificate. Add the trusted certificates to it.")
     if any("BEGIN TRUSTED " in each for each in certificates):
         raise StartError(
-            f"{where} holds a certificate in OpenSSL's own form (TRUSTED CERTIFICATE), which may say what it is not "
-            "trusted for; write it as a plain one with `openssl x509 -in FILE -out FILE.pem`."
+            f"{where} contains a certificate in OpenSSL's own format (TRUSTED CERTIFICATE), which may "
+            "include trust restrictions. Convert it to a plain certificate with `openssl x509 -in FILE "
+            "-out FILE.pem`."
         )
     trusted = [each for each in certificates if not signs_without_being_an_authority(each)]
     if not trusted:
         raise StartError(
-            f"{where} holds only certificates that may sign others (keyUsage) and are no authority's; "
-            "make an authority's anew with basicConstraints=critical,CA:TRUE, any other without keyCertSign."
+            f"{where} contains only certificates that allow certificate signing (keyUsage) but are not CA "
+            "certificates. Reissue CA certificates with basicConstraints=critical,CA:TRUE, and other "
+            "certificates without keyCertSign."
         )
     return trusted
 
 
 def _must_be_pem(store: str, store_type: str) -> None:
     if store_type.upper() != "PEM":
-        raise StartError(f"the {store} is PEM; set ssl.{store}.type=PEM (it is {store_type}).")
+        raise StartError(f"the {store} is PEM. Set ssl.{store}.type=PEM (it is {store_type}).")
 
 
 def _blocks(pattern: re.Pattern[str], text: str) -> list[str]:

@@ -72,7 +72,7 @@ def _choose_versions(context: ssl.SSLContext, names: tuple[str, ...]) -> None:
     versions = sorted(_VERSIONS[name] for name in names if name in _VERSIONS)
     if unknown or not versions:
         raise StartError(
-            f"ssl.enabled.protocols={','.join(names)}: kbroker speaks TLSv1.2 and TLSv1.3; name one of them or both."
+            f"ssl.enabled.protocols={','.join(names)}: kbroker supports only TLSv1.2 and TLSv1.3. Specify one or both."
         )
     context.minimum_version, context.maximum_version = versions[0], versions[-1]
 
@@ -91,8 +91,8 @@ def _choose_suites(context: ssl.SSLContext, names: tuple[str, ...]) -> None:
         choose = getattr(context, "set_ciphersuites", None)
         if choose is None:
             raise StartError(
-                "ssl.cipher.suites: this Python cannot choose among the suites of TLS 1.3; "
-                f"name all of them ({', '.join(_SUITES_13)}) or none."
+                "ssl.cipher.suites: this Python version cannot select individual TLS 1.3 suites. Specify "
+                f"all of them ({', '.join(_SUITES_13)}) or none."
             )
         choose(":".join(newer))
     if older:
@@ -109,16 +109,16 @@ def _choose_older(context: ssl.SSLContext, suites: list[str]) -> None:
         missing = [suite for suite in suites if suite not in chosen]
     if missing:
         raise StartError(
-            f"ssl.cipher.suites: this OpenSSL does not offer {', '.join(missing)}; "
-            "`openssl ciphers -s -stdname` lists what it offers."
+            f"ssl.cipher.suites: this OpenSSL build does not offer {', '.join(missing)}. List the available "
+            "suites with `openssl ciphers -s -stdname`."
         )
 
 
 def _narrow(context: ssl.SSLContext, names: tuple[str, ...], version: ssl.TLSVersion) -> None:
     if not context.minimum_version <= version <= context.maximum_version:
         raise StartError(
-            f"ssl.cipher.suites={','.join(names)}: none of these suites belongs to a version in ssl.enabled.protocols; "
-            "add one that does."
+            f"ssl.cipher.suites={','.join(names)}: none of these suites works with a version in "
+            "ssl.enabled.protocols. Add a suite that does."
         )
     context.minimum_version = context.maximum_version = version
 
@@ -142,7 +142,7 @@ def _load_keystore(context: ssl.SSLContext, keystore: Keystore) -> None:
     where, key, password = keystore.where, keystore.key, keystore.password
     encrypted = "ENCRYPTED" in key  # in the block's name or, for older formats, in its header
     if encrypted and not password:
-        raise StartError(f"the private key of {where} is encrypted; set ssl.key.password.")
+        raise StartError(f"the private key of {where} is encrypted. Set ssl.key.password.")
     try:
         if keystore.decrypted and not _has_memory_files():
             from kbroker.security.java_stores import encrypt_key
@@ -155,16 +155,21 @@ def _load_keystore(context: ssl.SSLContext, keystore: Keystore) -> None:
     except (ssl.SSLError, ValueError) as error:
         reason = getattr(error, "reason", None) or str(error)
         if "MISMATCH" in reason:
-            sentence = f"the private key of {where} does not belong to its first certificate; put the broker's own first."
+            sentence = (
+                f"the private key of {where} does not match its first certificate. Put the broker's own "
+                "certificate first."
+            )
         elif encrypted:
-            sentence = f"the private key of {where} does not open ({reason}); check ssl.key.password."
+            sentence = f"the private key of {where} cannot be decrypted ({reason}). Check ssl.key.password."
         else:
-            sentence = f"{where} does not load ({reason}); check it with `openssl x509` and `openssl pkey`."
+            sentence = (
+                f"{where} cannot be loaded ({reason}). Check it with `openssl x509` and `openssl pkey`."
+            )
         raise StartError(sentence) from None
     except OSError as error:
         raise StartError(
-            f"the private key of {where} cannot be passed to OpenSSL in a temporary file ({error.strerror}); "
-            "set TMPDIR to a writable folder with free space."
+            f"the private key of {where} cannot be passed to OpenSSL in a temporary file "
+            f"({error.strerror}). Set TMPDIR to a writable directory with free space."
         ) from None
 
 
@@ -177,8 +182,8 @@ def _load_trust(context: ssl.SSLContext, options: TlsOptions, truststore: Trusts
             return
         # Java would trust every public authority here: a client of anybody's could come in.
         raise StartError(
-            f"ssl.client.auth={options.client_auth} needs the certificates to trust; "
-            "set ssl.truststore.location, and ssl.truststore.type=PEM for a PEM file."
+            f"ssl.client.auth={options.client_auth} requires a truststore. Set ssl.truststore.location, and "
+            "ssl.truststore.type=PEM for a PEM file."
         )
     _load_certificates(context, truststore)
     context.verify_mode = mode
@@ -196,7 +201,7 @@ def _load_certificates(context: ssl.SSLContext, truststore: Truststore) -> None:
     except (ssl.SSLError, TypeError) as error:  # TypeError: a block that is not ASCII
         reason = getattr(error, "reason", None) or "a damaged certificate"
         raise StartError(
-            f"{truststore.where} does not load ({reason}); check it with `openssl x509`."
+            f"{truststore.where} cannot be loaded ({reason}). Check it with `openssl x509`."
         ) from None
     if truststore.crls or truststore.unusable_crls:
         _load_revocations(context, truststore)
@@ -214,7 +219,7 @@ def _load_revocations(context: ssl.SSLContext, truststore: Truststore) -> None:
         check = ChainCheck(truststore)
     except (OSError, ValueError) as error:
         raise StartError(
-            f"the revocation list in {truststore.where} does not load ({error}); check it with `openssl crl`."
+            f"the revocation list in {truststore.where} cannot be loaded ({error}). Check it with `openssl crl`."
         ) from None
     context.sslsocket_class, context.sslobject_class = check.connection_classes()
 

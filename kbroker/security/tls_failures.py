@@ -7,7 +7,7 @@ import ssl
 _CRL_CURES = (
     (
         (3,),
-        "ssl.truststore.* holds a revocation list, so it needs one of every authority that issues certificates",
+        "ssl.truststore.* contains a revocation list, so it needs a list from every CA that issues certificates",
     ),
     ((8, 11, 12), "put a current revocation list into ssl.truststore.*"),
 )
@@ -19,35 +19,40 @@ _ACCEPT_CURES = (
     ),
     (
         ("PEER_DID_NOT_RETURN_A_CERTIFICATE",),
-        "the client needs a certificate (ssl.keystore.*), or set ssl.client.auth to requested or none",
+        "configure a client certificate (ssl.keystore.*), or set ssl.client.auth to requested or none",
     ),
     (
         ("ALERT_UNKNOWN_CA", "ALERT_CERTIFICATE_UNKNOWN"),
-        "the client does not trust this broker's certificate: give it the CA (ssl.ca.location, ssl.truststore.*)",
+        "the client does not trust this broker's certificate. Configure the client with the CA certificate "
+        "(ssl.ca.location, ssl.truststore.*)",
     ),
     (
         ("ALERT_BAD_CERTIFICATE",),
-        "the client does not accept this broker's certificate, most often for its names: the host that it connects to, or "
-        "advertised.listeners, must be in subjectAltName",
+        "the client does not accept this broker's certificate, usually because of a host name mismatch. "
+        "The host that the client connects to, or the host in advertised.listeners, must be in "
+        "subjectAltName",
     ),
     (
         ("ALERT_CERTIFICATE_EXPIRED",),
-        "the client says that this broker's certificate has expired: renew ssl.keystore.location, or see to its clock",
+        "the client reports that this broker's certificate has expired. Renew the certificate in "
+        "ssl.keystore.location, or check the client's clock",
     ),
 )
 # Cures where a client's certificate is not accepted, by OpenSSL's codes.
 _CLIENT_CERTIFICATE_CURES = (
     (
         (10,),
-        "renew the client's certificate, or its authority's, in ssl.truststore.* too, or set this machine's clock right",
+        "renew the client's certificate or its CA certificate, including any copy in ssl.truststore.*, or "
+        "correct this machine's clock",
     ),
-    ((9,), "set the clocks of both machines right"),
+    ((9,), "synchronize the clocks of both machines"),
     (
         (2, 18, 19, 20, 21),
-        "put the client's certificate into ssl.truststore.*, or that of the authority that issued it, which lets in all "
-        "whom it signs; or give the client one that an authority there has signed, with its chain",
+        "add the client's certificate or its CA certificate to ssl.truststore.*. Adding the CA admits "
+        "every client that the CA signs. Alternatively, configure the client with a certificate and chain "
+        "from a trusted CA",
     ),
-    ((26,), "give the client a certificate that is for clients: extendedKeyUsage=clientAuth"),
+    ((26,), "issue the client a certificate with extendedKeyUsage=clientAuth"),
     ((23,), "issue a new certificate for the client, if it should still have access"),
     *_CRL_CURES,
 )
@@ -55,13 +60,18 @@ _CLIENT_CERTIFICATE_CURES = (
 _BROKER_CERTIFICATE_CURES = (
     (
         (10,),
-        "renew that broker's certificate or its authority's (kbroker certs renew), or set this machine's clock right",
+        "renew that broker's certificate or its CA certificate with `kbroker certs renew`, or correct this "
+        "machine's clock",
     ),
-    ((9,), "set the clocks of both machines right"),
-    ((2, 18, 19, 20, 21), "put the authority of that broker's certificate into ssl.truststore.* here"),
+    ((9,), "synchronize the clocks of both machines"),
+    (
+        (2, 18, 19, 20, 21),
+        "add the CA that issued that broker's certificate to ssl.truststore.* on this broker",
+    ),
     (
         (23, 26),
-        "give that broker a new certificate with extendedKeyUsage=serverAuth,clientAuth (kbroker certs broker)",
+        "issue that broker a new certificate with extendedKeyUsage=serverAuth,clientAuth, using `kbroker "
+        "certs broker`",
     ),
     *_CRL_CURES,
 )
@@ -69,16 +79,17 @@ _BROKER_CERTIFICATE_CURES = (
 _CONNECT_CURES = (
     (
         ("WRONG_VERSION_NUMBER",),
-        "that port speaks no TLS: name the port of that broker's inter-broker listener",
+        "that port does not use TLS. Specify the port of that broker's inter-broker listener",
     ),
     (
         ("ALERT_UNKNOWN_CA",),
-        "put the authority of this broker's certificate into ssl.truststore.* of that broker",
+        "add the CA that issued this broker's certificate to ssl.truststore.* on the other broker",
     ),
-    (("ALERT_CERTIFICATE_EXPIRED",), "renew this broker's certificate (kbroker certs renew)"),
+    (("ALERT_CERTIFICATE_EXPIRED",), "renew this broker's certificate with `kbroker certs renew`"),
     (
         ("ALERT_CERTIFICATE_REVOKED", "ALERT_UNSUPPORTED_CERTIFICATE"),
-        "give this broker a new certificate with extendedKeyUsage=serverAuth,clientAuth (kbroker certs broker)",
+        "issue this broker a new certificate with extendedKeyUsage=serverAuth,clientAuth, using `kbroker "
+        "certs broker`",
     ),
 )
 
@@ -98,7 +109,9 @@ def explain_connect(error: ssl.SSLError) -> tuple[str, str]:
     if isinstance(error, ssl.SSLCertVerificationError):
         cures = (cure for codes, cure in _BROKER_CERTIFICATE_CURES if error.verify_code in codes)
         why = f"its certificate is not accepted: {error.verify_message.rstrip('.')}"
-        return why, next(cures, "see ssl.truststore.* here and ssl.keystore.* of that broker")
+        return why, next(
+            cures, "check ssl.truststore.* on this broker and ssl.keystore.* on the other broker"
+        )
     reason = _reason(error)
     cures = (cure for ends, cure in _CONNECT_CURES if reason.endswith(ends))
     return f"the TLS handshake failed: {reason}", next(cures, "see that broker's log")

@@ -28,7 +28,9 @@ def check_options(settings: Settings, listener: str, options: TlsOptions) -> Non
     keystore, truststore = read_keystore(options), read_truststore(options)
     server_context(options, keystore, truststore)
     if truststore is None and settings.links_brokers(listener):
-        raise StartError("brokers connect to this listener by mutual TLS; keep its ssl.truststore.location.")
+        raise StartError(
+            "brokers connect to this listener with mutual TLS, so its ssl.truststore.location cannot be removed."
+        )
     try:
         former = read_keystore(settings.tls(listener))
         server_context(options, former, truststore)
@@ -65,7 +67,8 @@ class KeystoreTrials:
             self._shake_hands(keystore, self._truststore, mutual=True)
         except ssl.SSLError as error:
             return (
-                f"would be refused by the other brokers ({_why(error)}); use one that ssl.truststore.* trusts"
+                f"would be refused by the other brokers ({_why(error)}). Use a certificate that "
+                "ssl.truststore.* trusts"
             )
         return None
 
@@ -74,8 +77,8 @@ class KeystoreTrials:
             self._shake_hands(keystore, _trusting(keystore))
         except ssl.SSLError as error:
             return (
-                f"would be refused by clients ({_why(error)}); use one with extendedKeyUsage=serverAuth, a valid chain, "
-                "and a key that fits ssl.cipher.suites"
+                f"would be refused by clients ({_why(error)}). Use a certificate with "
+                "extendedKeyUsage=serverAuth, a valid chain, and a key that fits ssl.cipher.suites"
             )
         return None
 
@@ -84,21 +87,27 @@ class KeystoreTrials:
         try:
             self._shake_hands(keystore, _trusting(keystore), host=host)
         except (ssl.SSLError, ValueError):
-            return f"is not for {host}, which clients connect to; add that name to subjectAltName, or restart the broker"
+            return (
+                f"is not valid for {host}, which clients connect to. Add that name to subjectAltName, or "
+                "restart the broker"
+            )
         return None
 
     def _as_broker(self, keystore: Keystore) -> str | None:
         node_id = self._settings.node_id
-        fix = f"use one from `kbroker certs broker HOST --node-id {node_id}`"
+        fix = f"Use a certificate from `kbroker certs broker HOST --node-id {node_id}`"
         try:
             certificate = self._shake_hands(keystore, _trusting(keystore), mutual=True)
         except ssl.SSLError as error:
-            return f"is not a broker's ({_why(error)}), which needs extendedKeyUsage=serverAuth,clientAuth; {fix}"
+            return (
+                f"is not a broker certificate ({_why(error)}). Brokers need "
+                f"extendedKeyUsage=serverAuth,clientAuth. {fix}"
+            )
         if is_of_broker(certificate, node_id, self._settings.kbroker_cluster_certificate_names):
             return None
         other = uri_with_id(uris_of(certificate))
-        fault = f"is for {other:.64}" if other else "is not a broker's"
-        return f"{fault}, and the other brokers would refuse it; {fix}"
+        fault = f"is for {other:.64}" if other else "is not a broker certificate"
+        return f"{fault}, and the other brokers would refuse it. {fix}"
 
     def _shake_hands(
         self,
@@ -134,7 +143,9 @@ def usable_truststore(new: Truststore, former: Truststore, now: float) -> tuple[
         dates = validity(pem)
         if dates and not dates.holds(now) and (kept := list(_valid_versions(pem, former, now))):
             if not any(_valid_versions(pem, new, now)):
-                faults.append(f"{new.where}: a renewed certificate {dates.fault(now)}; supply a valid one.")
+                faults.append(
+                    f"{new.where}: a renewed certificate {dates.fault(now)}. Supply a valid certificate."
+                )
                 certificates += kept
         else:
             certificates.append(pem)
@@ -142,7 +153,7 @@ def usable_truststore(new: Truststore, former: Truststore, now: float) -> tuple[
         pem: fault for pem in new.crls if pem not in former.crls and (fault := _crl_fault(pem, new, now))
     }
     faults += [
-        f"{new.where}: the revocation list of {crl_of(pem).issuer} {fault}; supply a current one."
+        f"{new.where}: the revocation list of {crl_of(pem).issuer} {fault}. Supply a current list."
         for pem, fault in unusable.items()
     ]
     issuers = {crl_of(pem).issuer for pem in unusable}

@@ -111,7 +111,8 @@ class WatchedTls:
         now, dates = self._clock.wall_ms() / 1000, validity(new.chain[0])
         if dates is not None and not dates.holds(now) and self.own is not None and self.own.holds(now):
             raise StartError(
-                f"{new.where}: the new certificate {dates.fault(now)}; supply a valid one, or set the clock right."
+                f"{new.where}: the new certificate {dates.fault(now)}. Supply a valid certificate, or "
+                "correct the clock."
             )
         from kbroker.security.tls_trials import KeystoreTrials
 

@@ -71,18 +71,18 @@ def test_a_jks_truststore_needs_no_password():
 @pytest.mark.parametrize(
     ("keystore", "changed", "why"),
     [
-        ("broker.jks", {"ssl.keystore.password": "hunter2"}, "check ssl.keystore.password"),
-        ("broker.p12", {"ssl.keystore.password": "hunter2"}, "check ssl.keystore.password"),
-        ("broker.jks", {"ssl.key.password": "hunter2"}, "set ssl.key.password"),
-        ("key-only.jks", {"ssl.keystore.password": ""}, "needs a password; set ssl.keystore.password"),
-        ("broker.p12", {"ssl.keystore.password": ""}, "needs a password; set ssl.keystore.password"),
-        ("trust.jks", {}, "holds no private key"),
-        ("trust.p12", {}, "holds no private key"),
-        ("two-keys.jks", {}, "holds 2 private keys"),
-        ("two-keys.p12", {}, "holds 2 private keys"),
-        ("dsa.jks", {}, "holds a DSA key"),
-        ("broker.jceks", {}, "is a JCEKS store; convert it"),
-        ("make.sh", {}, "is neither JKS, PKCS12 nor PEM"),
+        ("broker.jks", {"ssl.keystore.password": "hunter2"}, "Check ssl.keystore.password"),
+        ("broker.p12", {"ssl.keystore.password": "hunter2"}, "Check ssl.keystore.password"),
+        ("broker.jks", {"ssl.key.password": "hunter2"}, "Set ssl.key.password"),
+        ("key-only.jks", {"ssl.keystore.password": ""}, "needs a password. Set ssl.keystore.password"),
+        ("broker.p12", {"ssl.keystore.password": ""}, "needs a password. Set ssl.keystore.password"),
+        ("trust.jks", {}, "contains no private key"),
+        ("trust.p12", {}, "contains no private key"),
+        ("two-keys.jks", {}, "contains 2 private keys"),
+        ("two-keys.p12", {}, "contains 2 private keys"),
+        ("dsa.jks", {}, "contains a DSA key"),
+        ("broker.jceks", {}, "is a JCEKS store. Convert it"),
+        ("make.sh", {}, "is not in JKS, PKCS12 or PEM format"),
     ],
 )
 def test_an_unusable_keystore_is_refused_in_one_line_without_a_password(keystore, changed, why):
@@ -97,7 +97,7 @@ def test_an_unusable_keystore_is_refused_in_one_line_without_a_password(keystore
 def test_a_wrong_password_of_a_truststore_names_its_option(truststore):
     options = options_of("broker.jks", truststore, changed={"ssl.truststore.password": "hunter2"})
 
-    assert f"{truststore} has another password, or is damaged; check ssl.truststore.password" in refusal(
+    assert f"{truststore} has a different password, or is damaged. Check ssl.truststore.password" in refusal(
         options
     )
 
@@ -108,7 +108,7 @@ def test_a_store_that_is_cut_off_anywhere_says_so(tmp_path, name):
     for size in (*range(40), *range(40, len(data), 97), len(data) - 1):
         (tmp_path / name).write_bytes(data[:size])
 
-        assert "is cut off; copy the whole file again" in refusal(options), size
+        assert "is truncated. Copy the complete file again" in refusal(options), size
 
 
 def test_a_replaced_store_is_taken_once_it_is_whole(tmp_path):
@@ -119,7 +119,7 @@ def test_a_replaced_store_is_taken_once_it_is_whole(tmp_path):
     )
 
     path.write_bytes(renewed[:-1])
-    with pytest.raises(StartError, match="is cut off"):
+    with pytest.raises(StartError, match="is truncated"):
         watched.reload()
     assert "CN=localhost" == served_by(watched.context())
 

@@ -170,7 +170,7 @@ def test_an_unusable_keystore_does_not_hold_back_a_revocation(files):
 
     files.keystore.write_text("")
     files.trust(ROOT, crl(ROOT, BOB))
-    with pytest.raises(StartError, match="holds no private key"):
+    with pytest.raises(StartError, match="contains no private key"):
         watched.reload()
 
     assert {"ann"} == admitted(watched)
@@ -188,7 +188,7 @@ def test_an_unusable_truststore_does_not_hold_back_a_renewal(files):
 
 
 def test_a_list_that_is_cut_off_stops_the_start(files):
-    with pytest.raises(StartError, match="a revocation list without its end"):
+    with pytest.raises(StartError, match="a truncated revocation list"):
         files.watch(ROOT, crl(ROOT, BOB)[:100])
 
 
@@ -211,9 +211,9 @@ SERVER_ONLY = issue("renewed", ROOT, purposes=[ExtendedKeyUsageOID.SERVER_AUTH])
     [
         ({}, [issue("renewed", ROOT, purposes=[ExtendedKeyUsageOID.CLIENT_AUTH])], "refused by clients"),
         ({}, [issue("renewed", ENDED_CA), ENDED_CA], "certificate has expired"),
-        ({}, [issue("renewed", ROOT, host="elsewhere")], "is not for localhost"),
+        ({}, [issue("renewed", ROOT, host="elsewhere")], "is not valid for localhost"),
         (CLUSTER, [SERVER_ONLY], "serverAuth,clientAuth"),
-        (CLUSTER, [issue("unlisted", ROOT)], "is not a broker's"),
+        (CLUSTER, [issue("unlisted", ROOT)], "is not a broker certificate"),
         (CLUSTER, [issue("renewed", STRANGER)], "refused by the other brokers"),
         (CLUSTER, [issue("renewed", ISSUING)], "refused by the other brokers"),
     ],

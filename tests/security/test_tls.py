@@ -164,20 +164,20 @@ def test_a_listener_without_a_certificate_says_what_to_set():
 
 
 def test_a_missing_file_is_named(tmp_path):
-    expected = f"ssl.keystore.location={tmp_path}/gone.pem cannot be read: No such file or directory; "
+    expected = f"ssl.keystore.location={tmp_path}/gone.pem cannot be read: No such file or directory. "
     assert refusal(pem(f"{tmp_path}/gone.pem")).startswith(expected)
 
 
 def test_a_pem_file_without_its_type_asks_for_the_type(keystore):
-    assert "set ssl.keystore.type=PEM" in refusal(replace(NOTHING_SET, keystore_location=keystore))
+    assert "Set ssl.keystore.type=PEM" in refusal(replace(NOTHING_SET, keystore_location=keystore))
 
 
 def test_an_encrypted_key_without_a_password_asks_for_it_and_not_on_the_terminal(encrypted):
-    assert "is encrypted; set ssl.key.password." in refusal(pem(encrypted))
+    assert "is encrypted. Set ssl.key.password." in refusal(pem(encrypted))
 
 
 def test_a_wrong_password_says_so(encrypted):
-    assert "check ssl.key.password" in refusal(pem(encrypted, key_password="wrong"))
+    assert "Check ssl.key.password" in refusal(pem(encrypted, key_password="wrong"))
 
 
 def test_a_key_of_another_certificate_says_so(authority, identity, tmp_path):
@@ -185,7 +185,7 @@ def test_a_key_of_another_certificate_says_so(authority, identity, tmp_path):
     other = authority.issue_cert("localhost")
     path.write_bytes(other.private_key_pem.bytes() + identity.cert_chain_pems[0].bytes())
 
-    assert "does not belong to its first certificate" in refusal(pem(str(path)))
+    assert "does not match its first certificate" in refusal(pem(str(path)))
 
 
 @pytest.mark.parametrize("kept", ["PRIVATE KEY", "CERTIFICATE"])
@@ -194,32 +194,32 @@ def test_the_error_names_the_missing_key_or_certificate(identity, tmp_path, kept
     key = kept == "PRIVATE KEY"
     path.write_bytes(identity.private_key_pem.bytes() if key else identity.cert_chain_pems[0].bytes())
 
-    assert f"holds no {'certificate' if key else 'private key'} in PEM" in refusal(pem(str(path)))
+    assert f"contains no {'certificate' if key else 'private key'} in PEM" in refusal(pem(str(path)))
 
 
 def test_damaged_pem_names_the_file(identity, tmp_path):
     path = tmp_path / "damaged.pem"
     path.write_bytes(identity.private_key_and_cert_chain_pem.bytes().replace(b"M", b"N"))
 
-    assert f"ssl.keystore.location={path} does not load" in refusal(pem(str(path)))
+    assert f"ssl.keystore.location={path} cannot be loaded" in refusal(pem(str(path)))
 
 
 def test_required_without_a_truststore_says_what_to_set(keystore):
-    assert "needs the certificates to trust" in refusal(pem(keystore, client_auth="required"))
+    assert "requires a truststore" in refusal(pem(keystore, client_auth="required"))
 
 
 def test_an_empty_truststore_is_refused(keystore, tmp_path):
     empty = tmp_path / "empty.pem"
     empty.write_bytes(b"")
 
-    assert "holds no certificate" in refusal(
+    assert "contains no certificate" in refusal(
         pem(keystore, truststore_location=str(empty), client_auth="required")
     )
 
 
 @pytest.mark.parametrize("names", [("TLSv1.1",), ("TLS1.3", "TLSv1.2"), ()])
 def test_old_protocols_are_refused(keystore, names):
-    assert "kbroker speaks TLSv1.2 and TLSv1.3" in refusal(pem(keystore, enabled_protocols=names))
+    assert "kbroker supports only TLSv1.2 and TLSv1.3" in refusal(pem(keystore, enabled_protocols=names))
 
 
 def test_old_protocols_beside_a_newer_one_stay_off(keystore):
@@ -231,13 +231,13 @@ def test_old_protocols_beside_a_newer_one_stay_off(keystore):
 def test_suites_of_no_enabled_version_are_refused(keystore):
     options = pem(keystore, enabled_protocols=("TLSv1.2",), cipher_suites=("TLS_AES_128_GCM_SHA256",))
 
-    assert "belongs to a version in ssl.enabled.protocols" in refusal(options)
+    assert "works with a version in ssl.enabled.protocols" in refusal(options)
 
 
 def test_unknown_suites_are_refused(keystore):
     suites = ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_MOON_WITH_CHEESE")
 
-    assert "does not offer MOON-CHEESE; " in refusal(pem(keystore, cipher_suites=suites))
+    assert "does not offer MOON-CHEESE. " in refusal(pem(keystore, cipher_suites=suites))
 
 
 def test_options_of_a_listener_override_the_brokers(authority, keystore):
@@ -278,5 +278,5 @@ def test_a_client_without_a_truststore_trusts_the_systems_authorities(monkeypatc
 
 
 def test_a_clients_own_certificate_must_have_its_key(truststore):
-    with pytest.raises(StartError, match="holds no private key"):
+    with pytest.raises(StartError, match="contains no private key"):
         build_client_context(pem(truststore))

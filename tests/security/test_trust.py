@@ -97,7 +97,7 @@ def test_a_client_without_a_truststore_trusts_the_systems_certificates_in_the_sa
 
 
 def test_a_truststore_without_a_usable_certificate_is_refused_with_the_cure():
-    with pytest.raises(StartError, match="make an authority's anew with basicConstraints=critical,CA:TRUE"):
+    with pytest.raises(StartError, match="Reissue CA certificates with basicConstraints=critical,CA:TRUE"):
         let_in(SIGNING_CLIENT)
 
 
@@ -106,7 +106,7 @@ def test_a_certificate_with_openssls_own_notes_of_trust_is_refused_with_the_cure
     pem = ROOT.pem.replace("CERTIFICATE", "TRUSTED CERTIFICATE")
     options = replace(options_of([SIBLING, ISSUING], []), client_auth="required", truststore_certificates=pem)
 
-    with pytest.raises(StartError, match="write it as a plain one with `openssl x509 -in FILE"):
+    with pytest.raises(StartError, match="Convert it to a plain certificate with `openssl x509 -in FILE"):
         build_server_context(options)
 
 

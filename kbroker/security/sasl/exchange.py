@@ -65,7 +65,7 @@ def wrong_password(user: str, *, known: bool, message: str = "") -> Refused:
 
 OTHER_AUTHZID = Refused(
     "credentials",
-    "the client asks to act as another user (authzid)",
+    "the client requested to act as another user (authzid)",
     "leave the client's authorization id empty",
     message="Authentication failed: Client requested an authorization id that is different from username",
 )

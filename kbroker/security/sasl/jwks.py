@@ -123,7 +123,7 @@ def read_keys(source: KeySource, on_left_out: Callable[[str], None] = no_warning
         data = _read_file(source.url) if source.url.startswith("file:") else _download(source)
     except (OSError, HTTPException, ValueError) as error:
         why = getattr(error, "strerror", None) or getattr(error, "reason", error)
-        raise StartError(f"{where} cannot be read ({why}): check that the broker can reach it") from None
+        raise StartError(f"{where} cannot be read ({why}). Check that the broker can reach it") from None
     try:
         return parse_keys(data, on_left_out)
     except ValueError as error:
@@ -132,17 +132,17 @@ def read_keys(source: KeySource, on_left_out: Callable[[str], None] = no_warning
 
 def parse_keys(data: bytes, on_left_out: Callable[[str], None] = no_warning) -> list[Key]:
     """Return the signing keys of a JWKS, and report the others. ValueError ends the sentence "FILE is ..."."""
-    cure = "name the provider's jwks_uri, or a copy of that document"
+    cure = "Specify the provider's jwks_uri, or a copy of that document"
     if len(data) > JWKS_BYTES_MAX:
-        raise ValueError(f"larger than {JWKS_BYTES_MAX >> 20} MiB: {cure}")
+        raise ValueError(f"larger than {JWKS_BYTES_MAX >> 20} MiB. {cure}")
     text = decode_text(data)
     try:
         document = json.loads(nesting.checked(text))
     except (ValueError, RecursionError) as error:
-        raise ValueError(f"not JSON ({error}): {cure}") from None
+        raise ValueError(f"not JSON ({error}). {cure}") from None
     entries = document.get("keys") if isinstance(document, dict) else None
     if not isinstance(entries, list):
-        raise ValueError(f'JSON without a list "keys": {cure}')
+        raise ValueError(f'JSON without a "keys" list. {cure}')
     keys, faults = [], []
     for number, entry in enumerate(entries, 1):
         try:
@@ -153,7 +153,7 @@ def parse_keys(data: bytes, on_left_out: Callable[[str], None] = no_warning) -> 
             )
     left_out = "; ".join(faults[:FAULTS_SHOWN_MAX])
     if entries and not keys:
-        raise ValueError(f"without a usable signing key ({left_out}): {cure}")
+        raise ValueError(f"missing a usable signing key ({left_out}). {cure}")
     on_left_out(left_out)
     return keys
 
@@ -161,15 +161,15 @@ def parse_keys(data: bytes, on_left_out: Callable[[str], None] = no_warning) -> 
 def _signing_key(entry: Any) -> Key:
     """Return the public key of an entry. Members that do not verify a signature are not looked at, as in Kafka."""
     if not isinstance(entry, dict):
-        raise ValueError("it is no JSON object")
+        raise ValueError("it is not a JSON object")
     if (entry.get("use") or "sig") != "sig" or "verify" not in (entry.get("key_ops") or ["verify"]):
-        raise ValueError("it is not for signatures")
+        raise ValueError("it is not a signing key")
     if entry.get("kty") not in ("RSA", "EC") and (entry.get("kty"), entry.get("crv")) != ("OKP", "Ed25519"):
         raise ValueError("it is neither RSA, EC nor Ed25519")
     # Some providers write padding, or base64 with + and /.
     texts = {name: entry[name] for name in ("n", "e", "x", "y") if entry.get(name)}
     if not all(isinstance(each, str) for each in texts.values()):
-        raise ValueError("its numbers are no strings of base64")
+        raise ValueError("its numeric parameters are not base64 strings")
     numbers = {name: base64url.decode(each) for name, each in texts.items()}
     if entry["kty"] == "RSA" and len(numbers.get("n", b"").lstrip(b"\0")) < RSA_BITS_MIN // 8:
         raise ValueError(f"it has fewer than {RSA_BITS_MIN} bits")
@@ -199,7 +199,7 @@ def _download(source: KeySource) -> bytes:
         token = read_text(source.bearer_token_file).strip()
         if not (token.isascii() and token.isprintable()):  # http.client would repeat it in its error
             raise StartError(
-                f"{source.bearer_token_file} holds more than a token: name a file with the token alone"
+                f"{source.bearer_token_file} contains more than a token. Specify a file that contains only the token"
             )
         request.add_header("Authorization", f"Bearer {token}")
     with opener.open(request, timeout=HTTP_SECONDS_MAX) as response:

@@ -85,12 +85,12 @@ class OAuthServer:
         header = None if token is None else _decode(token[1], _Header)
         if token is None or header is None or header.crit:
             return _invalid(
-                "the token is not a signed JWT", "let the identity provider issue JWT access tokens"
+                "the token is not a signed JWT", "configure the identity provider to issue JWT access tokens"
             )
         if header.alg not in ALGORITHMS:
             return _invalid(
                 f"the token's algorithm is {header.alg!r:.40}",
-                f"have it signed with one of {', '.join(ALGORITHMS)}",
+                f"sign tokens with one of {', '.join(ALGORITHMS)}",
             )
         authzid = unescape_name(found[1] or "")
         if self._keys.find(header.kid):
@@ -109,8 +109,8 @@ class OAuthServer:
         user = claims.get(self._options.subject_claim)
         if not isinstance(user, str) or not (user := user.strip(_TRIMMED)).strip():
             return _invalid(
-                f"the token has no claim {self._options.subject_claim!r} with a text",
-                "name the claim that holds the user in sasl.oauthbearer.sub.claim.name",
+                f"the token has no claim {self._options.subject_claim!r} with a string value",
+                "set sasl.oauthbearer.sub.claim.name to the claim that contains the user name",
             )
         if refusal := self._check_times(claims) or self._check_parties(claims):
             return refusal._replace(user=user)
@@ -125,15 +125,18 @@ class OAuthServer:
         begins, ends = claims.get("nbf") or 0, claims.get("exp", -1)
         if not all(type(each) in (int, float) and 0 <= each < TIME_MAX for each in (begins, ends)):
             return _invalid(
-                "the token has no valid exp or nbf", "issue tokens that expire, in seconds since 1970"
+                "the token has no valid exp or nbf",
+                "issue tokens with an expiration time, in seconds since 1970",
             )
         now, skew = self._wall_ms() / 1000, self._options.clock_skew_seconds
         if ends + skew <= now:
             return _invalid(
-                f"the token expired {now - ends:.0f} s ago", "get a new one, or set the clocks right"
+                f"the token expired {now - ends:.0f} s ago", "get a new token, or synchronize the clocks"
             )
         if begins - skew > now:
-            return _invalid(f"the token is valid only in {begins - now:.0f} s", "set the clocks right")
+            return _invalid(
+                f"the token is not valid for another {begins - now:.0f} s", "synchronize the clocks"
+            )
         return None
 
     def _check_parties(self, claims: dict[str, Any]) -> Refused | None:
@@ -149,7 +152,7 @@ class OAuthServer:
         if (audiences or options.audiences) and not any(each in options.audiences for each in audiences):
             return _invalid(
                 f"the token's audience is {audience!r:.200}",
-                "get a token for this cluster, or name that audience in sasl.oauthbearer.expected.audience",
+                "get a token for this cluster, or add that audience to sasl.oauthbearer.expected.audience",
             )
         return None
 

@@ -32,7 +32,7 @@ class PlainServer:
         try:
             authzid, user, password = message.decode().split("\0")
         except ValueError:
-            return malformed("the PLAIN message is not three fields of UTF-8")
+            return malformed("the PLAIN message does not consist of three UTF-8 fields")
         if not (user and password):
             why = f"{'password' if user else 'username'} not specified"
             return malformed(why)._replace(message=f"Authentication failed: {why}")

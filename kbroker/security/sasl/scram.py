@@ -111,7 +111,7 @@ class ScramServer:
 
     def _challenge(self, text: str) -> Outcome:
         if text.startswith("p="):
-            return malformed("the client demands channel binding, which Kafka's SCRAM does not have")
+            return malformed("the client requires channel binding, which Kafka's SCRAM does not support")
         found = _CLIENT_FIRST.fullmatch(text)
         if found is None:
             return malformed("the client's first SCRAM message is malformed")
@@ -135,7 +135,7 @@ class ScramServer:
         if found is None or len(proof := b64decode(found[4])) != mechanism.key_size:
             return malformed("the client's final SCRAM message is malformed")
         if b64decode(found[2]) != first.header:
-            return malformed("the channel binding is not that of the client's first SCRAM message")
+            return malformed("the channel binding does not match the client's first SCRAM message")
         nonce = first.client_nonce + self._nonce
         # CVE-2024-56128. Older versions of librdkafka put their own nonce in front once more.
         if found[3] not in (nonce, first.client_nonce + nonce):
@@ -164,7 +164,7 @@ class ScramClient:
         """Return the answer to the server's challenge. `salted_password` gets the salt and the iterations."""
         found = _SERVER_FIRST.fullmatch(challenge.decode())
         if found is None or not found[1].startswith(self._nonce):
-            raise ValueError("its SCRAM challenge is malformed or has another nonce")
+            raise ValueError("its SCRAM challenge is malformed or has a different nonce")
         mechanism, salt, iterations = self._mechanism, b64decode(found[2]), int(found[3])
         if not ITERATIONS_MIN <= iterations <= ITERATIONS_MAX:
             raise ValueError(f"it asks for {iterations} iterations, not {ITERATIONS_MIN} to {ITERATIONS_MAX}")

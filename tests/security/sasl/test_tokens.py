@@ -70,7 +70,7 @@ def test_usual_forms_of_claims_and_a_small_clock_skew_are_accepted(claims):
         ({"exp": NOW - 30}, "expired 30 s ago"),
         ({"exp": None}, "no valid exp"),
         ({"exp": NOW * 1000}, "no valid exp"),
-        ({"nbf": NOW + 31}, "valid only in 31 s"),
+        ({"nbf": NOW + 31}, "not valid for another 31 s"),
         ({"sub": " "}, "no claim 'sub'"),
     ],
 )
@@ -139,7 +139,7 @@ def test_keys_that_cannot_sign_are_left_out(encoding):
 def test_a_file_that_is_no_key_set_stops_the_start(tmp_path, data):
     (tmp_path / "a b").write_bytes(data)
 
-    with pytest.raises(StartError, match="name the provider's jwks_uri"):
+    with pytest.raises(StartError, match="Specify the provider's jwks_uri"):
         KeySet(KeySource((tmp_path / "a b").as_uri(), 1, 1, 1), clock=None, threads=None)
 
 
@@ -257,7 +257,7 @@ def test_each_key_that_is_left_out_is_logged_once_with_the_reason(tmp_path, capl
 
     assert ["k"] == [key.kid for key in following.keys.find(None)]
     assert 1 == caplog.text.count(
-        "key 'short': it has fewer than 2048 bits; key 'wraps': it is not for signatures"
+        "key 'short': it has fewer than 2048 bits; key 'wraps': it is not a signing key"
     )
 
 
