@@ -235,13 +235,13 @@ def _check_lz4(data: memoryview, *, is_strict: bool) -> None:
     """Raise KafkaError for what Java's reader refuses (KIP-57): more than one frame, linked blocks, a dictionary."""
     size = len(data)
     if size < LZ4_HEADER_BYTES:
-        raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: header cut off")
+        raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: header is truncated")
     flags = data[4]
     if data[:4] != LZ4_MAGIC or flags & _LZ4_VERSION != LZ4_VERSION_1 or flags & _LZ4_UNKNOWN:
         raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: not a frame that Java clients can read")
     if not flags & LZ4_INDEPENDENT:
         raise KafkaError(
-            ErrorCode.INVALID_RECORD, "lz4: blocks depend on each other, Java clients cannot read that"
+            ErrorCode.INVALID_RECORD, "lz4: blocks depend on each other, which Java clients do not support"
         )
     behind = 4 if flags & LZ4_BLOCK_CHECKSUM else 0
     position = LZ4_HEADER_BYTES + (8 if flags & LZ4_SIZED else 0) + 1
@@ -252,15 +252,15 @@ def _check_lz4(data: memoryview, *, is_strict: bool) -> None:
             position += 4 if flags & LZ4_CONTENT_CHECKSUM else 0
             break
         if block == LZ4_STORED:
-            raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: a block of no bytes")
+            raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: a block is empty")
         position += (block & ~LZ4_STORED) + behind
         # A block of one byte decodes to nothing, which Java mistakes for the end of the data.
         if is_strict and block == 1 and any(data[position : position + 4]):
             raise _undecodable(LZ4, "a block other than the last is empty")
     else:
-        raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: the frame is cut off")
+        raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: the frame is truncated")
     if position != size:
-        raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: the data does not end with its frame")
+        raise KafkaError(ErrorCode.INVALID_RECORD, "lz4: the data does not end where its frame ends")
 
 
 def _snappy_into(data: memoryview, out: bytearray | mmap, *, is_strict: bool) -> int:
@@ -268,12 +268,12 @@ def _snappy_into(data: memoryview, out: bytearray | mmap, *, is_strict: bool) ->
     if data[:8] != XERIAL_MAGIC:
         return _raw_snappy_into(data, out, is_strict=is_strict)
     if len(data) < len(XERIAL_HEADER):
-        raise KafkaError(ErrorCode.INVALID_RECORD, "snappy: framing header cut off")
+        raise KafkaError(ErrorCode.INVALID_RECORD, "snappy: framing header is truncated")
     filled, position, end = 0, len(XERIAL_HEADER), len(data)
     with memoryview(out) as target:
         while position < end:
             if end - position < 4:
-                raise KafkaError(ErrorCode.INVALID_RECORD, "snappy: block length cut off")
+                raise KafkaError(ErrorCode.INVALID_RECORD, "snappy: block length is truncated")
             (size,) = _INT32.unpack_from(data, position)
             position += 4
             if not 0 < size <= end - position:

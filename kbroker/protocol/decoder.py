@@ -65,7 +65,7 @@ def read_string_size(buf: bytes | memoryview, at: int) -> tuple[int, int]:
     """Return the size + 1 of a compact string of more than 126 bytes, and the position after it."""
     size, at = read_uvarint(buf, at)
     if size > STRING_BYTES_MAX + 1:
-        raise ProtocolError(f"string of {size - 1} bytes, {STRING_BYTES_MAX} are allowed")
+        raise ProtocolError(f"string of {size - 1} bytes exceeds the limit of {STRING_BYTES_MAX}")
     return size, at
 
 
@@ -76,7 +76,9 @@ def too_short(name: str, size: int, left: int) -> ProtocolError:
 def too_many(name: str, count: int, left: int) -> ProtocolError:
     # The count includes the elements before this array, which were within the limit.
     if 0 < count - ARRAY_ELEMENTS_MAX <= left:
-        return TooManyElements(f"{name} of {count} elements, where a message may have {ARRAY_ELEMENTS_MAX}")
+        return TooManyElements(
+            f"{name} of {count} elements exceeds the per-message limit of {ARRAY_ELEMENTS_MAX}"
+        )
     return ProtocolError(f"{name} of {count} elements, {left} bytes left")
 
 
@@ -342,7 +344,7 @@ class _Decoder:
             source.depth += 1
             self.read_field(field, f"{target}.{field.name}")
             self.flush()
-            message = f"tagged field {field.name} has another size than its content"
+            message = f"the size of tagged field {field.name} does not match its content"
             source.add(f"if p != {end}:", f" raise ProtocolError({message!r})")
             source.depth -= 1
         source.add("else:", f" keep_unknown({target}, {tag}, bytes(c[p:{end}]))", f" p = {end}")

@@ -54,7 +54,7 @@ def uvarint(value: int) -> bytes:
 def string_size(size: int) -> bytes:
     """Return the size + 1 of a compact string, encoded."""
     if size > STRING_BYTES_MAX + 1:
-        raise ValueError(f"string of {size - 1} bytes, {STRING_BYTES_MAX} are allowed")
+        raise ValueError(f"string of {size - 1} bytes exceeds the limit of {STRING_BYTES_MAX}")
     return uvarint(size)
 
 
@@ -162,7 +162,9 @@ class _Encoder:
         if field.ignorable:
             return
         self.source.add(f"if {self.is_set(field, f'{target}.{field.name}')}:")
-        what = f"{cls.__name__}.{field.name} is set, and this version of {self.cls.__name__} lacks it"
+        what = (
+            f"{cls.__name__}.{field.name} is set, but this version of {self.cls.__name__} does not support it"
+        )
         self.source.add(f" raise ValueError({what!r})")
 
     def is_set(self, field: Field, value: str) -> str:

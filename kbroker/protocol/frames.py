@@ -98,9 +98,9 @@ def _skip_tags(buf: memoryview, at: int, end: int) -> int:
             size, at = read_uvarint(buf, at)
             at += size
     except IndexError:
-        raise ProtocolError("request header ends too early") from None
+        raise ProtocolError("request header is truncated") from None
     if at > end:
-        raise ProtocolError("request header ends too early")
+        raise ProtocolError("request header is truncated")
     return at
 
 

@@ -88,7 +88,7 @@ class PlainWalk:
         if left := len(self._data) - self._position:
             raise invalid(f"The batch has {left} bytes after the last of its {count} records.")
         if self._errors:
-            message = f"{self._error_count} records rejected, the first: {self._errors[0][1]}"
+            message = f"{self._error_count} records rejected. First error: {self._errors[0][1]}"
             raise RecordsRejected(self._error_code, message, self._errors)
         return self._newest
 
@@ -103,11 +103,11 @@ class PlainWalk:
         length = self._read_int("length")
         left = self._end - self._position
         if not 0 < length <= left:
-            raise self._malformed("length", f"is {length}, and the batch has {left} bytes left")
+            raise self._malformed("length", f"is {length}, but the batch has only {left} bytes left")
         if self._batch.codec and length > self._record_bytes_max:
             raise invalid(
-                f"record {self._index} has {length} bytes when decompressed; "
-                f"max.decompressed.message.bytes of the topic is {self._record_bytes_max}"
+                f"record {self._index} has {length} bytes when decompressed, but the topic's "
+                f"max.decompressed.message.bytes is {self._record_bytes_max}"
             )
         self._end = self._position + length
 
@@ -123,8 +123,8 @@ class PlainWalk:
         self._skip_bytes("value length")
         if self._is_compacted and not has_key:
             self._add_error(
-                f"compacted topic partition {self._topic_partition} takes no record without a key, "
-                "as its cleanup.policy has compact"
+                f"compacted topic partition {self._topic_partition} cannot accept a record without a key, "
+                "because its cleanup.policy includes compact"
             )
         elif self._timestamp_limits is not None and timestamp != NO_TIMESTAMP:
             earliest, latest = self._timestamp_limits

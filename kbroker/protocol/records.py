@@ -247,7 +247,9 @@ def split_batches(view: memoryview, *, cut_tail: bool = False) -> list[RecordBat
     while position < end:
         left = end - position
         if left >= 17 and view[position + 16] != 2:
-            raise ProtocolError(f"batch of magic {view[position + 16]} at byte {position}; only 2 is known")
+            raise ProtocolError(
+                f"batch with magic {view[position + 16]} at byte {position}. Only magic 2 is supported"
+            )
         size = (
             _LENGTH_AT.unpack_from(view, position + 8)[0] + LOG_OVERHEAD
             if left >= LOG_OVERHEAD
@@ -255,7 +257,7 @@ def split_batches(view: memoryview, *, cut_tail: bool = False) -> list[RecordBat
         )
         if size < HEADER_BYTES:
             raise ProtocolError(
-                f"batch of {size} bytes at byte {position}; a header alone has {HEADER_BYTES}"
+                f"batch of {size} bytes at byte {position} is shorter than the {HEADER_BYTES}-byte header"
             )
         if size > left:
             if cut_tail:
@@ -304,7 +306,7 @@ def decode_body(
             length, at = read_varint(body, end)
             end = at + length
             if length < 0 or end > size:
-                raise ValueError(f"it has {length} bytes, {size - at} left in its batch")
+                raise ValueError(f"it has {length} bytes, but only {size - at} are left in its batch")
             has_length = True
             timestamp_delta, at = read_varint(body, at + 1)
             offset_delta, at = read_varint(body, at)
@@ -315,7 +317,7 @@ def decode_body(
         except (IndexError, ValueError) as error:
             if not previous < offset <= batch.last_offset:  # its offset delta is damaged too
                 offset = previous + 1
-            reason = "it is cut off" if isinstance(error, IndexError) else str(error)
+            reason = "it is truncated" if isinstance(error, IndexError) else str(error)
             damage = DamagedRecord(offset, offset + 1 if has_length else batch.next_offset, reason)
             if damaged is None:
                 raise damage from None
@@ -332,7 +334,7 @@ def decode_body(
 def _headers(body: bytes, at: int, end: int, name_errors: str) -> tuple[tuple[str, bytes | None], ...]:
     """Decode the headers that begin with their number at `at`. ValueError unless they end at `end`."""
     if at >= end:
-        raise ValueError("it ends before its number of headers")
+        raise ValueError("it ends before its header count")
     count, at = read_varint(body, at)
     if not 0 <= count <= end - at:
         raise ValueError(f"{count} headers, {end - at} bytes left")

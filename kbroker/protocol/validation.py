@@ -184,13 +184,15 @@ def check_header(view: memoryview, config: ProduceConfig) -> RecordBatch:
     if size > config.max_message_bytes:
         raise KafkaError(
             ErrorCode.MESSAGE_TOO_LARGE,
-            f"batch of {size} bytes; max.message.bytes of the topic is {config.max_message_bytes}",
+            f"the batch has {size} bytes, but the topic's max.message.bytes is {config.max_message_bytes}",
         )
     if _CRC(view[21:]) != batch.crc:
         raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "the batch's CRC does not match its bytes")
     count = batch.count
     if count <= 0 or batch.last_offset_delta != count - 1:
-        raise invalid(f"batch of {count} records whose last offset delta is {batch.last_offset_delta}")
+        raise invalid(
+            f"the batch has {count} records, but its last offset delta is {batch.last_offset_delta}"
+        )
     if batch.attributes & _NOT_A_CLIENTS:
         _refuse_or_clear(batch, config)
     if batch.base_sequence < 0 <= batch.producer_id:
@@ -368,16 +370,22 @@ def _no_batch(view: memoryview) -> KafkaError:
     """Return the error for a view that is not exactly one batch of magic 2 at offset 0. Kafka checks in the same order."""
     left = len(view)
     if left < _SIZE_UP_TO_MAGIC:
-        return invalid(f"no record batch in {left} bytes; a partition needs exactly one")
+        return invalid(f"no record batch in {left} bytes. Send exactly one batch per partition")
     length, magic = int.from_bytes(view[8:12], "big", signed=True), view[16]
     if length < HEADER_BYTES - LOG_OVERHEAD and (magic == 2 or length < 14):
-        return KafkaError(ErrorCode.CORRUPT_MESSAGE, f"batch of {length} bytes, less than its own header")
+        return KafkaError(
+            ErrorCode.CORRUPT_MESSAGE, f"batch of {length} bytes is shorter than its own header"
+        )
     if magic > 2:
-        return KafkaError(ErrorCode.CORRUPT_MESSAGE, f"batch of unknown magic {magic}")
+        return KafkaError(ErrorCode.CORRUPT_MESSAGE, f"batch with unknown magic {magic}")
     if magic < 2:
-        return invalid(f"records in message format {magic}; only record batches (magic 2) are taken")
+        return invalid(f"records in message format {magic}. Only record batches (magic 2) are accepted")
     if length + LOG_OVERHEAD > left:
-        return invalid(f"batch of {length + LOG_OVERHEAD} bytes cut off after {left}")
+        return invalid(f"batch of {length + LOG_OVERHEAD} bytes is truncated after {left} bytes")
     if length + LOG_OVERHEAD < left:
-        return invalid(f"{left - length - LOG_OVERHEAD} bytes after the batch; a partition needs exactly one")
-    return invalid(f"base offset {int.from_bytes(view[:8], 'big', signed=True)}; a producer must send 0")
+        return invalid(
+            f"{left - length - LOG_OVERHEAD} bytes after the batch. Send exactly one batch per partition"
+        )
+    return invalid(
+        f"the base offset is {int.from_bytes(view[:8], 'big', signed=True)}, but a producer must send 0"
+    )

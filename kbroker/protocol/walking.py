@@ -47,7 +47,7 @@ def check_lengths(batch: RecordBatch, decompressed_max: int) -> None:
     except IndexError:
         raise invalid(f"the batch ends before the last of its {count} records") from None
     if position > len(body):
-        raise invalid(f"the last of {count} records goes {position - len(body)} bytes beyond the batch")
+        raise invalid(f"the last of {count} records extends {position - len(body)} bytes beyond the batch")
     if position < len(body):
         raise invalid(f"{len(body) - position} bytes after the last of {count} records")
 
@@ -56,7 +56,7 @@ def _time(data: bytes | memoryview, position: int, end: int) -> int:
     """Return the time of a record that ends at `end`."""
     time, after = varint64_at(data, position)
     if after > end:
-        raise invalid("record that ends in its time")
+        raise invalid("a record is truncated within its timestamp")
     return time
 
 

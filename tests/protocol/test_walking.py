@@ -74,7 +74,7 @@ def test_records_that_are_cut_off_are_noticed(data, times, size):
 def test_a_time_that_reaches_into_the_next_record_is_refused():
     record_of_six = b"\x0c\x00" + b"\xff" * 5
 
-    with pytest.raises(KafkaError, match="ends in its time"):
+    with pytest.raises(KafkaError, match="truncated within its timestamp"):
         walk_records(memoryview(record_of_six + b"\x0c" + bytes(6)), 0, 2, 0)
 
 
