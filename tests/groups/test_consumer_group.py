@@ -216,7 +216,7 @@ def test_a_subscription_that_fits_no_batch_is_refused_and_leaves_the_group_alone
 
     answer = a.beat(topics=frozenset(f"topic-{number}" for number in range(1000)))
 
-    assert (E.INVALID_REQUEST, True) == (answer.error, "subscribe by a pattern" in answer.message)
+    assert (E.INVALID_REQUEST, True) == (answer.error, "Subscribe with a pattern" in answer.message)
     assert (2, 6) == (a.beat().epoch, len(a.partitions))
 
 

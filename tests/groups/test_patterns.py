@@ -177,8 +177,8 @@ def test_a_pattern_matches_whole_names(pattern, expected):
         ("a++", "nested repetition"),
         ("a{1001}", "at most 1000"),
         ("a" * 8193, "longer than 8192 characters"),
-        ("((a{99}){99}){99}", "use smaller counts"),
-        ("(" * 1000 + "a" + "){249}" * 1000, "use smaller counts"),
+        ("((a{99}){99}){99}", "Use smaller counts"),
+        ("(" * 1000 + "a" + "){249}" * 1000, "Use smaller counts"),
     ],
     ids=lambda each: each[:30],
 )

@@ -142,7 +142,7 @@ def test_a_member_whose_partitions_fit_no_batch_is_refused_and_no_other_loses_an
     small = Consumer(house, "small").join()
     large = Consumer(house, "large", topics=frozenset({"t", "wide"}))
 
-    assert_refused(large.beat(**large.join_fields()), "partitions that the member would get")
+    assert_refused(large.beat(**large.join_fields()), "member's partition assignment would exceed")
     assert list(range(6)) == small.partitions
     assert None is small.acknowledge().assignment
     assert (1, "Stable") == (house.groups.group("g").members, state_of(house))
@@ -159,7 +159,7 @@ def test_a_member_whose_topic_grows_hears_the_reason_at_its_next_heartbeat(house
 
     converge(small)
 
-    assert_refused(large.beat(), "partitions that the member would get")
+    assert_refused(large.beat(), "member's partition assignment would exceed")
     assert E.UNKNOWN_MEMBER_ID == large.beat().error
     assert (6, "Stable") == (len(small.partitions), state_of(house))
 
@@ -195,7 +195,7 @@ def test_the_matches_of_all_patterns_of_a_group_have_a_limit(house, monkeypatch)
 
     answer = third.beat(**third.join_fields())
 
-    assert (E.INVALID_REQUEST, True) == (answer.error, "match over 2 topics" in answer.message)
+    assert (E.INVALID_REQUEST, True) == (answer.error, "match more than 2 topics" in answer.message)
 
 
 def test_a_group_keeps_a_limited_number_of_reasons():

@@ -135,7 +135,7 @@ def test_a_grown_source_topic_stops_all_tasks_and_names_the_fix(caplog):
     [status] = a.beat().statuses
 
     assert ([], "NotReady") == (a.active, state_of(house))
-    assert status.detail.startswith("Internal topic log has 6 partitions, and the topology needs 8: reset")
+    assert status.detail.startswith("Internal topic log has 6 partitions, but the topology needs 8. Reset")
     assert 1 == caplog.text.count(status.detail)
 
 
@@ -165,7 +165,7 @@ def test_an_empty_group_takes_another_topology_and_keeps_its_offsets():
     [a] = joined(house, "a")
     house.commit("g", {("t", 0): 7}, generation=a.epoch, member="a")
     b = Streamer(house, "b", topology=topology_of(subtopology("0", ["t"]), subtopology("1", ["u"])))
-    assert "stop them all first" in b.try_to_join().message
+    assert "Stop them all first" in b.try_to_join().message
 
     a.beat(epoch=-1)
     b.join()
@@ -246,13 +246,16 @@ BEYOND = subtopology("0", ["t"])
 BEYOND.copartition_groups = [CopartitionGroup(source_topics=[-1])]
 INVALID = {
     "subtopologies": [subtopology(str(n), ["t"]) for n in range(SUBTOPOLOGIES_MAX + 1)],
-    "names topics over": [subtopology("0", ["t"] * (TOPIC_MENTIONS_MAX + 1))],
+    "refers to topics more than": [subtopology("0", ["t"] * (TOPIC_MENTIONS_MAX + 1))],
     "the same id": [subtopology("0", ["t"]), subtopology("0", ["u"])],
-    "reads no topic": [subtopology("0")],
-    "does not read": [BEYOND],
+    "does not read any topic": [subtopology("0")],
+    "the subtopology does not read": [BEYOND],
     "has -1 partitions": [subtopology("0", reads=[internal("r", -1)])],
     "both a source topic": [subtopology("0", ["t"], reads=["t"])],
-    "closed loop": [subtopology("0", reads=["r"], writes=["s"]), subtopology("1", reads=["s"], writes=["r"])],
+    "part of a cycle": [
+        subtopology("0", reads=["r"], writes=["s"]),
+        subtopology("1", reads=["s"], writes=["r"]),
+    ],
 }
 
 
@@ -265,12 +268,14 @@ def test_an_invalid_topology_is_refused_with_its_fault(words):
 
 
 TOO_LARGE = {
-    f"may have {TASKS_MAX}": {"topology": topology_of(subtopology("0", reads=[internal("r", 2**31 - 1)]))},
-    "tasks take over": {"topology": topology_of(subtopology("0", reads=[internal("r", 1000)]))},
-    "topology takes over": {
+    f"may have at most {TASKS_MAX}": {
+        "topology": topology_of(subtopology("0", reads=[internal("r", 2**31 - 1)]))
+    },
+    "tasks need more than": {"topology": topology_of(subtopology("0", reads=[internal("r", 1000)]))},
+    "topology exceeds": {
         "topology": topology_of(subtopology("0", ["t"], changelogs=[internal("log", a="x" * 9000)]))
     },
-    "ids and tags take": {"tags": (("zone", "x" * 5000),)},
+    "ids and tags exceed": {"tags": (("zone", "x" * 5000),)},
 }
 
 

@@ -40,11 +40,11 @@ def _why(event: Event) -> str:
             who = f"{first.instance_id or first.member_id}{f' and {others} more' if others else ''}"
             return _said(f"{who} leaves", first.reason)
         case Tick():
-            return "a member was silent for too long"
+            return "a member timed out"
         case Written():
-            return "the generation could not be written down"
+            return "the generation could not be persisted"
         case Sync():
-            return f"{event.instance_id or event.member_id} has another assignment"
+            return f"{event.instance_id or event.member_id} has a different assignment"
     return type(event).__name__
 
 

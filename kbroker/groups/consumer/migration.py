@@ -46,7 +46,7 @@ def upgrade(classic: ClassicGroup, env: GroupEnvironment, now: Now) -> tuple[Gro
     """Return a classic group's members as a consumer group, and its effects. KafkaError if it cannot be one."""
     settings = env.settings
     if settings.group_consumer_migration_policy.lower() not in UPGRADES:
-        raise _refusal(classic, "group.consumer.migration.policy allows no online upgrade")
+        raise _refusal(classic, "group.consumer.migration.policy does not allow an online upgrade")
     if classic.protocol_type != CONSUMER_PROTOCOL_TYPE:
         raise _refusal(classic, "the group does not use the consumer embedded protocol")
     if classic.members >= settings.group_consumer_max_size:
@@ -61,7 +61,7 @@ def upgrade(classic: ClassicGroup, env: GroupEnvironment, now: Now) -> tuple[Gro
     records = classic.tombstones() + state.all_records()
     if size_of(records) > env.batch_bytes():
         raise _refusal(
-            classic, "its members do not fit one batch: raise max.message.bytes of __consumer_offsets"
+            classic, "its members do not fit in one batch. Raise max.message.bytes of __consumer_offsets"
         )
     return state, [
         Save(records),

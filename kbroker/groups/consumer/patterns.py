@@ -41,7 +41,7 @@ def check(pattern: str) -> None:
         raise _invalid(pattern, str(error)) from None
     if code.size > SIZE_MAX:
         raise _invalid(
-            pattern, "it is too large with its repetitions written out; use smaller counts, * or +"
+            pattern, "it is too large when its repetitions are expanded. Use smaller counts, * or +"
         )
 
 

@@ -94,7 +94,7 @@ class GroupState:
         if max(map(len, filter(None, record))) > (bytes_max := self.env.batch_bytes() // 2):
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST,
-                f"The subscription takes more than {bytes_max} bytes: subscribe by a pattern, or {RAISE_LIMIT}.",
+                f"The subscription exceeds {bytes_max} bytes. Subscribe with a pattern, or {RAISE_LIMIT}.",
             )
 
     def set_profile(self, member_id: str, profile: Profile) -> Member:
@@ -172,18 +172,21 @@ class GroupState:
             )
         elif self._subscriptions.set_matches(pattern, matches):
             self.changes.save(record)
-            self.members.rebalance_for(None, "a pattern matches other topics")
+            self.members.rebalance_for(None, "the topics that match a pattern have changed")
 
     def _why_too_many(self, matched: Matched, record: Record) -> str | None:
         count, bytes_max = len(matched.matches.topics), self.env.batch_bytes()
         if size_of([record]) > bytes_max:
-            why = f"The names of the {count} topics that the pattern matches take more than {bytes_max} bytes"
-            return f"{why}: use a narrower pattern, or {RAISE_LIMIT}."
+            why = f"The names of the {count} topics that the pattern matches exceed {bytes_max} bytes"
+            return f"{why}. Use a narrower pattern, or {RAISE_LIMIT}."
         others = [
             len(each.topics) for name, each in self._subscriptions.matches.items() if name != matched.pattern
         ]
         if count + sum(others) > MATCHES_MAX:
-            return f"The patterns of the group match over {MATCHES_MAX} topics in all: let members use the same pattern."
+            return (
+                f"The group's patterns match more than {MATCHES_MAX} topics in total. Use the same pattern "
+                "for all members."
+            )
         return None
 
     # -- epochs and assignments
@@ -216,8 +219,8 @@ class GroupState:
             return
         members = self.members.by_id
         if refused := [members[id] for id in planned.too_large if id in members]:
-            why = f"The partitions that the member would get take more than {self.env.batch_bytes()} bytes"
-            return self._refuse(refused, f"{why}: subscribe to fewer topics, or {RAISE_LIMIT}.")
+            why = f"The member's partition assignment would exceed {self.env.batch_bytes()} bytes"
+            return self._refuse(refused, f"{why}. Subscribe to fewer topics, or {RAISE_LIMIT}.")
         self.target.install(planned, members, now.wall_ms)
 
     def reconcile(self, member: Member, owned: Partitions | None, now: Now) -> Member:

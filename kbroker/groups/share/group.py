@@ -33,8 +33,8 @@ from kbroker.groups.share.planning import SharePlanned
 from kbroker.groups.target import NOTHING, TARGET_MARGIN_MS, Target
 
 _LIST_TOO_LARGE = (
-    "The list of the share group's topics and partitions would take more than {} bytes: use fewer topics in one group, "
-    f"delete its offsets of topics that it reads no more, or {RAISE_LIMIT}."
+    "The list of the share group's topics and partitions would exceed {} bytes. Use fewer topics in one "
+    f"group, delete its offsets for topics that it no longer reads, or {RAISE_LIMIT}."
 )
 
 
@@ -149,13 +149,13 @@ class ShareGroup:
         if beat.epoch == JOIN_EPOCH:  # KAFKA-19233: also of a known member, which was fenced
             size_max = self._env.settings.group_share_max_size
             if member is None and len(self._members) >= size_max:
-                why = f"The share group has its maximum of {size_max} members: raise group.share.max.size."
+                why = f"The share group has reached its maximum of {size_max} members. Raise group.share.max.size."
                 raise KafkaError(ErrorCode.GROUP_MAX_SIZE_REACHED, why)
         elif member is None:
             why = f"Member {beat.member_id} is not a member of group {self.group_id}."
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, why)
         elif beat.epoch not in (LEAVE_EPOCH, member.epoch, member.previous_epoch):  # its answer may be lost
-            why = f"The member has epoch {member.epoch}, not {beat.epoch}: it must join again."
+            why = f"The member has epoch {member.epoch}, not {beat.epoch}. It must join again."
             raise KafkaError(ErrorCode.FENCED_MEMBER_EPOCH, why)
 
     def _update_profile(self, before: Member | None, beat: ShareHeartbeat) -> Member:
@@ -168,7 +168,7 @@ class ShareGroup:
         member = member._replace(profile=profile)
         record = records.profile(self.group_id, member)
         if size_of([record]) > self._env.batch_bytes():
-            why = f"The subscription fits no batch: subscribe to fewer topics, or {RAISE_LIMIT}."
+            why = f"The subscription does not fit in one batch. Subscribe to fewer topics, or {RAISE_LIMIT}."
             raise KafkaError(ErrorCode.INVALID_REQUEST, why)
         self._changes.save(record)
         self._members[member.id] = member
@@ -236,7 +236,7 @@ class ShareGroup:
 
     def _change_partitions(self, change: ChangePartitions) -> PartitionsChanged:
         if self._members:
-            raise KafkaError(ErrorCode.NON_EMPTY_GROUP, "The group has members: stop its consumers first.")
+            raise KafkaError(ErrorCode.NON_EMPTY_GROUP, "The group has members. Stop its consumers first.")
         listed = ListingBuilder(self.group_id, self.listing, self._env.topics)
         run_now(listed.keep(but=change.remove))
         size_before, batch_bytes = listed.size_bytes, self._env.batch_bytes()

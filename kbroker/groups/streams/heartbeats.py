@@ -78,20 +78,24 @@ def _waiting_interval_ms(state: GroupState, member: Member, now: Now) -> int | N
 def _statuses(state: GroupState, member: Member) -> Iterator[Status]:
     planning, profile = state.planning, member.profile
     if profile.topology_epoch < planning.topology.epoch:
-        why = f"The member has topology epoch {profile.topology_epoch}, and the group {planning.topology.epoch}."
+        why = (
+            f"The member has topology epoch {profile.topology_epoch}, but the group has epoch "
+            f"{planning.topology.epoch}."
+        )
         yield Status(StatusCode.STALE_TOPOLOGY, why)
     if planning.delay is not None:
         yield planning.delay
     if planning.layout.problem is not None:
         yield planning.layout.problem
     if state.shutdown_by is not None:
-        why = f"Member {state.shutdown_by} has failed, and asks the whole application to shut down."
+        why = f"Member {state.shutdown_by} has failed and requested a shutdown of the entire application."
         yield Status(StatusCode.SHUTDOWN_APPLICATION, why)
     tags = state.env.config_of(state.group_id).streams_rack_aware_assignment_tags
     if tags and (lacking := set(tags) - dict(profile.tags).keys()):
         settings = ", ".join(f"client.tag.{tag}" for tag in sorted(lacking))
         yield Status(
-            StatusCode.MISSING_CLIENT_TAGS, f"The group asks for tags: set {settings} in the application."
+            StatusCode.MISSING_CLIENT_TAGS,
+            f"The group requires client tags. Set {settings} in the application.",
         )
 
 
@@ -104,7 +108,7 @@ def check_first(group_id: str, request: StreamsHeartbeat, env: GroupEnvironment)
     _check_size(group_id, request.member_id, _updated(Profile(), request), env)
     if size_of([records.topology(group_id, request.topology)]) > env.batch_bytes():
         raise invalid(
-            f"The topology takes over {env.batch_bytes()} bytes: split the application, or {RAISE_LIMIT}."
+            f"The topology exceeds {env.batch_bytes()} bytes. Split the application, or {RAISE_LIMIT}."
         )
     layout = layout_of(request.topology, env.topics, env.batch_bytes())
     if layout.is_too_large and layout.problem is not None:
@@ -119,12 +123,15 @@ def _join(state: GroupState, request: StreamsHeartbeat, now: Now) -> Member:
     if rival := members.rival_of(member_id, request.instance_id):
         raise KafkaError(
             ErrorCode.UNRELEASED_INSTANCE_ID,
-            f"Member {rival.id} still has instance id {request.instance_id}: stop it, or wait for its session to end.",
+            f"Member {rival.id} still has instance id {request.instance_id}. Stop it, or wait for its "
+            "session to expire.",
         )
     before = members.by_id.get(member_id) or members.holder_of(request.instance_id)
     size_max = state.env.settings.group_streams_max_size
     if before is None and len(members.by_id) >= size_max:
-        why = f"The streams group has its maximum of {size_max} members: raise group.streams.max.size."
+        why = (
+            f"The streams group has reached its maximum of {size_max} members. Raise group.streams.max.size."
+        )
         raise KafkaError(ErrorCode.GROUP_MAX_SIZE_REACHED, why)
     profile = _updated(Profile() if before is None else before.profile._replace(endpoint=None), request)
     if members.by_id:
@@ -142,14 +149,14 @@ def _check_topology(running: Topology, brought: Topology) -> None:
     if brought.epoch > running.epoch or not brought.has_subtopologies_of(running):
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            "The group's members run another topology: stop them all first, or use another application.id.",
+            "The group's members run a different topology. Stop them all first, or use another application.id.",
         )
 
 
 def _check_size(group_id: str, member_id: str, profile: Profile, env: GroupEnvironment) -> None:
     """Raise INVALID_REQUEST if a member's record would take more than half of a batch."""
     if size_of([records.profile(group_id, member_id, profile)]) > (bytes_max := env.batch_bytes() // 2):
-        why = f"The member's ids and tags take more than {bytes_max} bytes: shorten them, or {RAISE_LIMIT}."
+        why = f"The member's ids and tags exceed {bytes_max} bytes. Shorten them, or {RAISE_LIMIT}."
         raise KafkaError(ErrorCode.INVALID_REQUEST, why)
 
 
@@ -177,7 +184,7 @@ def _stay(state: GroupState, request: StreamsHeartbeat, now: Now) -> Member:
     member = state.members.find(request.member_id, request.instance_id)
     current, owned = member.current, request.owned
     if is_fenced(member, request.epoch, owned, runs_only):
-        why = f"The member has epoch {current.epoch}, not {request.epoch}: it must give up its tasks and join again."
+        why = f"The member has epoch {current.epoch}, not {request.epoch}. It must give up its tasks and join again."
         raise KafkaError(ErrorCode.FENCED_MEMBER_EPOCH, why)
     if owned is not None and state.planning.layout.problem is None:
         _check_tasks(owned, member, state.planning.layout)

@@ -43,7 +43,7 @@ def _why_refused(group_id: str, found: Group | None) -> str:
     if found is None:
         return not_found(group_id, found)
     if found.kind == CLASSIC and not found.is_empty:
-        cure = "Stop its members of the classic protocol, and wait until their sessions have ended."
+        cure = "Stop the members that use the classic protocol, and wait until their sessions have expired."
         return f"{not_found(group_id, found)} {cure}"
     return not_found(group_id, found) + ("" if found.kind == CLASSIC else " Use another application.id.")
 

@@ -38,7 +38,7 @@ def layout_of(topology: Topology, catalog: TopicCatalog, batch_bytes: int) -> La
     """Count partitions and tasks, and compare the internal topics with those that exist."""
     found = {name: shape.partitions for name in topology.topics if (shape := catalog.get(name)) is not None}
     if absent := topology.sources - found.keys():
-        why = f"Source topics are missing: create {_listed(absent)}."
+        why = f"Source topics are missing. Create {_listed(absent)}."
         return Layout({}, {}, Status(StatusCode.MISSING_SOURCE_TOPICS, why))
     counts = {name: found[name] for name in topology.sources}
     try:
@@ -116,8 +116,9 @@ def _missing(topology: Topology, counts: Mapping[str, int], found: Mapping[str, 
                 missing[name] = counted(topic, counts[name])
             elif found[name] != counts[name]:
                 raise _MismatchError(
-                    f"Internal topic {name} has {found[name]} partitions, and the topology needs {counts[name]}: "
-                    "reset the application with kafka-streams-application-reset, or use another application.id."
+                    f"Internal topic {name} has {found[name]} partitions, but the topology needs "
+                    f"{counts[name]}. Reset the application with kafka-streams-application-reset, or use "
+                    "another application.id."
                 )
     return missing
 
@@ -125,12 +126,12 @@ def _missing(topology: Topology, counts: Mapping[str, int], found: Mapping[str, 
 def _why_too_many(tasks: Mapping[str, int], batch_bytes: int) -> str | None:
     total = sum(tasks.values())
     if total > TASKS_MAX:
-        return f"The topology has {total} tasks, and a group may have {TASKS_MAX}: use fewer partitions."
+        return (
+            f"The topology has {total} tasks, but a group may have at most {TASKS_MAX}. Use fewer partitions."
+        )
     held_bytes = _TASK_BYTES * total + 4 * sum(_SUBTOPOLOGY_BYTES + len(id.encode()) for id in tasks)
     if held_bytes > batch_bytes // 2:
-        return (
-            f"The {total} tasks take over {batch_bytes // 2} bytes: use fewer partitions, or {RAISE_LIMIT}."
-        )
+        return f"The {total} tasks need more than {batch_bytes // 2} bytes. Use fewer partitions, or {RAISE_LIMIT}."
     return None
 
 

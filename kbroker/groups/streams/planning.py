@@ -21,10 +21,10 @@ from kbroker.protocol.messages.streams_groups import TopicInfo
 CREATION_PAUSE_S = 1.0
 
 _FIRST_DELAY = Status(
-    StatusCode.ASSIGNMENT_DELAYED, "The group waits for more members before it assigns tasks."
+    StatusCode.ASSIGNMENT_DELAYED, "The group is waiting for more members before it assigns tasks."
 )
 _INTERVAL = Status(
-    StatusCode.ASSIGNMENT_DELAYED, "The group waits for streams.assignment.interval.ms to pass."
+    StatusCode.ASSIGNMENT_DELAYED, "The group is waiting for streams.assignment.interval.ms to pass."
 )
 
 

@@ -62,7 +62,7 @@ class GroupState:
         member = Member(member_id, profile, Current() if before is None else before.current)
         self.members.save_profile(member)
         if before is not None and before.profile.process_id != profile.process_id:
-            self.members.rebalance_for(member, "has another process")
+            self.members.rebalance_for(member, "has a new process id")
         return member
 
     def replace(self, old: Member, member_id: str, profile: Profile, now: Now) -> Member:
@@ -82,7 +82,7 @@ class GroupState:
         kept = Current(state=MemberState.UNRELEASED, assigned=Held(*map(free, old.current.assigned)))
         member = self.members.save_current(Member(member_id, profile, kept), now)
         if profile.process_id != old.profile.process_id:
-            self.members.rebalance_for(member, "has another process")
+            self.members.rebalance_for(member, "has a new process id")
         return member
 
     def keep_for_successor(self, member: Member, now: Now) -> None:

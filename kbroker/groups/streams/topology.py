@@ -85,7 +85,7 @@ def _mentions(subtopology: Subtopology) -> Iterator[str]:
 
 def _check_size(subtopologies: Sequence[Subtopology]) -> None:
     if len(subtopologies) > SUBTOPOLOGIES_MAX:
-        raise invalid(f"The topology has over {SUBTOPOLOGIES_MAX} subtopologies: split the application.")
+        raise invalid(f"The topology has over {SUBTOPOLOGIES_MAX} subtopologies. Split the application.")
     mentions = 0
     for each in subtopologies:
         mentions += len(each.source_topics) + len(each.repartition_sink_topics)
@@ -94,13 +94,13 @@ def _check_size(subtopologies: Sequence[Subtopology]) -> None:
             mentions += len(group.source_topics) + len(group.repartition_source_topics) or 1
         if mentions > TOPIC_MENTIONS_MAX:
             raise invalid(
-                f"The topology names topics over {TOPIC_MENTIONS_MAX} times: split the application."
+                f"The topology refers to topics more than {TOPIC_MENTIONS_MAX} times. Split the application."
             )
 
 
 def _check_name(name: str) -> None:
     if name in INTERNAL_TOPICS:
-        raise invalid(f"A topology may not use {name}, which belongs to the brokers.")
+        raise invalid(f"A topology may not use {name}, which is reserved for the brokers.")
     try:
         check_topic_name(name)
     except KafkaError as error:
@@ -112,20 +112,24 @@ def _check_subtopology(subtopology: Subtopology) -> None:
     if subtopology.source_topic_regex:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            "A streams group cannot read topics by a pattern: name the topics, or set group.protocol=classic.",
+            "A streams group cannot subscribe with a pattern. List the topics explicitly, or set "
+            "group.protocol=classic.",
         )
     if not subtopology.source_topics and not subtopology.repartition_source_topics:
-        raise invalid(f"Subtopology {name} reads no topic.")
+        raise invalid(f"Subtopology {name} does not read any topic.")
     for topic in subtopology.state_changelog_topics:
         if topic.partitions:
             raise invalid(
-                f"Changelog {topic.name} has a partition count: the number of its tasks decides that."
+                f"Changelog {topic.name} must not specify a partition count, because the number of tasks "
+                "determines it."
             )
     for topic in subtopology.repartition_source_topics:
         if topic.partitions < 0:
             raise invalid(f"Repartition topic {topic.name} has {topic.partitions} partitions.")
     if not all(_is_within(group, subtopology) for group in subtopology.copartition_groups):
-        raise invalid(f"A copartition group of subtopology {name} names a topic that it does not read.")
+        raise invalid(
+            f"A copartition group of subtopology {name} refers to a topic that the subtopology does not read."
+        )
 
 
 def _is_within(group: CopartitionGroup, subtopology: Subtopology) -> bool:
@@ -164,7 +168,7 @@ def _upstream_first(
                     heapq.heappush(due, (round + (reader < writer), reader))
     if unknown := readers.keys() - known:
         raise invalid(
-            f"No source topic leads to repartition topic {min(unknown)}, so it has no number of partitions: "
-            "no subtopology writes it, or it is part of a closed loop."
+            f"No source topic leads to repartition topic {min(unknown)}, so its partition count cannot be "
+            "determined. Either no subtopology writes to it, or it is part of a cycle."
         )
     return ordered
