@@ -380,12 +380,12 @@ class SharePartition:
         """
         if self._window is None:
             raise KafkaError(
-                ErrorCode.INVALID_RECORD_STATE, "The locks have ended with a change of the leader."
+                ErrorCode.INVALID_RECORD_STATE, "The locks were released because the leader changed."
             )
         if not self.config.share_renew_acknowledge_enable and any(
             each.type == RENEW for each in acknowledgements
         ):
-            why = "The group may not renew locks: set its share.renew.acknowledge.enable to true."
+            why = "The group is not allowed to renew locks. Set its share.renew.acknowledge.enable to true."
             raise KafkaError(ErrorCode.INVALID_RECORD_STATE, why)
         backoff = None if leaves else self._backoff()
         self._window.acknowledge(holder, acknowledgements, self._new_deadline(), backoff)

@@ -54,7 +54,7 @@ def read_record(key: bytes, value: bytes | None) -> Entry:
         kind = _INT16.unpack_from(key)[0]
         version = VERSION if value is None else _INT16.unpack_from(value)[0]
     except error as torn:
-        raise ProtocolError(f"a record of {len(key)} bytes of key: {torn}") from torn
+        raise ProtocolError(f"cannot decode a record with a {len(key)}-byte key: {torn}") from torn
     if kind not in (_SNAPSHOT, _UPDATE) or version != VERSION:
         raise ProtocolError(f"a record of type {kind} and version {version}")
     named = decode(ShareStateKey, 0, key, _INT16.size)

@@ -332,7 +332,7 @@ class Shares:
     def check_not_changing(self, group_id: str) -> None:
         """Raise COORDINATOR_LOAD_IN_PROGRESS, after which clients ask again, while `changing` marks a group."""
         if group_id in self._changing:
-            why = "An admin is changing the start offsets of the group: try again."
+            why = "An admin is changing the start offsets of the group. Try again."
             raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, why)
 
     def _new_shard(self, partition: Partition) -> StateShard:

@@ -428,5 +428,8 @@ class Window:
 
 
 def _not_held(offset: int) -> KafkaError:
-    why = f"The member does not hold offset {offset}: it was never acquired, is acknowledged, or its lock is over."
+    why = (
+        f"The member does not hold offset {offset}. It was never acquired, is already acknowledged, or its "
+        "lock has expired."
+    )
     return KafkaError(ErrorCode.INVALID_RECORD_STATE, why)

@@ -123,9 +123,9 @@ def test_a_record_waits_for_its_letter_until_the_topic_takes_it(scene, start, re
     [
         (
             {"topic": None, "name": "dlq.bad name!"},
-            "set the group's errors.deadletterqueue.topic.name to at most",
+            "Set the group's errors.deadletterqueue.topic.name to at most",
         ),
-        ({"topic": COMPACTED}, "its cleanup.policy has compact"),
+        ({"topic": COMPACTED}, "its cleanup.policy includes compact"),
     ],
     ids=["impossible name", "compacted"],
 )
@@ -167,7 +167,7 @@ def test_the_log_the_metrics_and_group_describe_say_why_letters_wait(scene, capl
     scene.reject()
 
     eventually(scene.waiting)
-    why = "the topic dlq.jobs does not exist: create it with errors.deadletterqueue.group.enable=true"
+    why = "the topic dlq.jobs does not exist. Create it with errors.deadletterqueue.group.enable=true"
     assert (
         f"jobs-0: 2 dead letters from offset 0 on cannot be written: {why}\n"
         == scene.command("group describe jobs").stderr

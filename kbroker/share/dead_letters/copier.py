@@ -217,7 +217,7 @@ class Copier:
         try:
             yield wait_for_code(self._source.when_written)
         except KafkaError as error:
-            why = f"{SHARE_STATE_TOPIC} takes no writes: see kbroker cluster status"
+            why = f"{SHARE_STATE_TOPIC} is not accepting writes. Check `kbroker cluster status`"
             raise Obstacle(Reason.UNAVAILABLE, why) from error
 
     def _copy(self, discarded: list[Discarded]) -> Steps[None]:
@@ -274,6 +274,7 @@ class Copier:
             passes = error.code not in (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.MESSAGE_TOO_LARGE)
             raise Obstacle(
                 Reason.UNAVAILABLE if passes else Reason.UNREADABLE,
-                f"offset {offset} of {tp} cannot be read ({error.message or error.code.name}): see kbroker "
-                "cluster status, or set the group's errors.deadletterqueue.copy.record.enable to false",
+                f"offset {offset} of {tp} cannot be read ({error.message or error.code.name}). Check "
+                "`kbroker cluster status`, or set the group's errors.deadletterqueue.copy.record.enable to "
+                "false",
             ) from error

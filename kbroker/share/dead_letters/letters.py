@@ -51,7 +51,7 @@ def find_topic(name: str, cluster: ClusterState, settings: Settings) -> Topic | 
     if not name.startswith(prefix):
         raise Obstacle(
             Reason.PREFIX,
-            f"the name {shown} does not begin with {prefix[:TOPIC_NAME_LENGTH_MAX]}: change the group's "
+            f"the name {shown} does not begin with {prefix[:TOPIC_NAME_LENGTH_MAX]}. Change the group's "
             "errors.deadletterqueue.topic.name, or the brokers' errors.deadletterqueue.topic.name.prefix",
         )
     try:
@@ -59,17 +59,17 @@ def find_topic(name: str, cluster: ClusterState, settings: Settings) -> Topic | 
     except KafkaError:
         raise Obstacle(
             Reason.NO_TOPIC,
-            f"no topic can have the name {shown}: set the group's errors.deadletterqueue.topic.name to at most "
-            f"{TOPIC_NAME_LENGTH_MAX} ASCII letters, digits, '.', '_' and '-'",
+            f"{shown} is not a valid topic name. Set the group's errors.deadletterqueue.topic.name to at "
+            f"most {TOPIC_NAME_LENGTH_MAX} ASCII letters, digits, '.', '_' and '-'",
         ) from None
     if topic is None and not settings.errors_deadletterqueue_auto_create_topics_enable:
-        raise Obstacle(Reason.NO_TOPIC, f"the topic {shown} does not exist: create it with {ENABLE}=true")
+        raise Obstacle(Reason.NO_TOPIC, f"the topic {shown} does not exist. Create it with {ENABLE}=true")
     if (
         topic is not None
         and not settings.topic_config(cluster.topic_config(name)).errors_deadletterqueue_group_enable
     ):
         raise Obstacle(
-            Reason.NOT_ENABLED, f"the topic {shown} takes no dead letters: set its {ENABLE} to true"
+            Reason.NOT_ENABLED, f"the topic {shown} does not accept dead letters. Set its {ENABLE} to true"
         )
     return topic
 

@@ -92,7 +92,9 @@ class Originals:
             if now is None:
                 return
             if now.file is not region.file:
-                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"{log.tp} was compacted meanwhile") from error
+                raise KafkaError(
+                    ErrorCode.REQUEST_TIMED_OUT, f"{log.tp} was compacted in the meantime"
+                ) from error
             raise (log.unreadable(error) if isinstance(error, OSError) else log.damaged(error)) from error
         self._check()
         self._batches.extend(found)
@@ -185,7 +187,7 @@ class _Records:
         try:
             length, at = read_varint(self._data, at)
         except (IndexError, ValueError) as error:
-            raise Malformed("a length is cut off") from error
+            raise Malformed("a length is truncated") from error
         if not -1 <= length <= end - at:
             raise Malformed(f"a field of {length} bytes does not fit the record")
         return (None, at) if length < 0 else (bytes(self._data[at : at + length]), at + length)

@@ -28,10 +28,10 @@ _CREATED_WITH = {ENABLE: "true", "message.timestamp.type": "CreateTime"}
 
 # The fixes for the errors with which a topic refuses a batch for its content.
 _REFUSALS = {
-    ErrorCode.MESSAGE_TOO_LARGE: "raise that limit",
-    ErrorCode.RECORD_LIST_TOO_LARGE: "raise that limit",
-    ErrorCode.INVALID_RECORD: "change that config of the topic",
-    ErrorCode.INVALID_TIMESTAMP: "set the brokers' clocks right",
+    ErrorCode.MESSAGE_TOO_LARGE: "Raise that limit",
+    ErrorCode.RECORD_LIST_TOO_LARGE: "Raise that limit",
+    ErrorCode.INVALID_RECORD: "Change that topic config",
+    ErrorCode.INVALID_TIMESTAMP: "Synchronize the brokers' clocks",
 }
 
 
@@ -65,7 +65,7 @@ class LetterTopics:
         topic = find_topic(name, self._cluster, self._settings)
         if topic is not None:
             return topic
-        why = "the cluster has not decided"
+        why = "the cluster has not confirmed the request"
         try:
             yield wait(self._create, name, min(source.max_message_bytes + HEADERS_BYTES, INT_MAX))
         except KafkaError as error:  # another broker may have created it
@@ -73,7 +73,7 @@ class LetterTopics:
         topic = find_topic(name, self._cluster, self._settings)
         if topic is None:
             raise Obstacle(
-                Reason.NO_TOPIC, f"the topic cannot be created ({why}): create it with {ENABLE}=true"
+                Reason.NO_TOPIC, f"the topic cannot be created ({why}). Create it with {ENABLE}=true"
             )
         return topic
 
@@ -100,18 +100,18 @@ class LetterTopics:
         index = source_partition % len(topic.partitions)
         view, place = self._partitions.view_of(topic.id.bytes, index), f"{topic.name}-{index}"
         if view is None or view.leader == NO_BROKER:
-            raise Obstacle(Reason.UNAVAILABLE, f"{place} has no leader: see kbroker cluster status")
+            raise Obstacle(Reason.UNAVAILABLE, f"{place} has no leader. Check `kbroker cluster status`")
         request = AppendRequest(topic.id.bytes, index, batch)
         answer: AppendAnswer | None = yield lambda resume: self._calls.call(
             view.leader, APPEND_LETTERS, request, lambda told: resume(told, None)
         )
         if answer is None:
-            why = f"broker {view.leader}, the leader of {place}, does not answer: see kbroker cluster status"
+            why = f"broker {view.leader}, the leader of {place}, is not responding. Check `kbroker cluster status`"
             raise Obstacle(Reason.UNAVAILABLE, why)
         if fix := _REFUSALS.get(answer.error):
-            raise Obstacle(Reason.REFUSED, f"{place} refuses the letter ({answer.message}): {fix}")
+            raise Obstacle(Reason.REFUSED, f"{place} rejected the dead letter ({answer.message}). {fix}")
         if answer.error:
-            why = f"{place} takes no writes ({answer.error.name}): see kbroker cluster status"
+            why = f"{place} is not accepting writes ({answer.error.name}). Check `kbroker cluster status`"
             raise Obstacle(Reason.UNAVAILABLE, why)
 
     # -- at the leader of a dead-letter topic's partition
