@@ -40,12 +40,13 @@ def check_hello(own: Hello, other: Hello, linked: UUID | None) -> Refusal | None
     """Return why `other` is refused, or None. `linked`: the incarnation that has a link under the id of `other`."""
     me, peer = own.node_id, other.node_id
     if other.incarnation == own.incarnation:
-        return Refusal(Kind.ITSELF, f"the address is that of broker {me} itself")
+        return Refusal(Kind.ITSELF, f"the address belongs to broker {me} itself")
     if max(own.version_min, other.version_min) > min(own.version_max, other.version_max):
         return Refusal(
             Kind.VERSION,
-            f"broker {peer} speaks versions {other.version_min}-{other.version_max} between brokers, "
-            f"and broker {me} speaks {own.version_min}-{own.version_max}",
+            f"broker {peer} supports inter-broker protocol versions "
+            f"{other.version_min}-{other.version_max}, but broker {me} supports "
+            f"{own.version_min}-{own.version_max}",
             "upgrade the older broker",
         )
     if refusal := check_cluster(own, peer, other.cluster_id):
@@ -56,7 +57,7 @@ def check_hello(own: Hello, other: Hello, linked: UUID | None) -> Refusal | None
         return Refusal(
             Kind.VOTERS,
             f"broker {peer} has the voters {_listed(other.voters)}, and broker {me} has {_listed(own.voters)}",
-            "give every broker the same kbroker.cluster.voters, or the same --voters",
+            "configure every broker with the same kbroker.cluster.voters, or the same --voters",
         )
     if peer == me:
         return Refusal(Kind.ID_TAKEN, f"two running brokers have node.id={me}", _OWN_ID_CURE)
@@ -81,8 +82,9 @@ def check_cluster(own: Hello, peer: int, cluster_id: str | None) -> Refusal | No
     return Refusal(
         Kind.CLUSTER,
         f"broker {peer} belongs to cluster {cluster_id}, and broker {own.node_id} to cluster {own.cluster_id}",
-        "correct --seed or the addresses of the voters; only a broker with an empty log.dirs joins another cluster. "
-        "If the voters have lost their disks, delete nothing: run `kbroker recover` on a directory that is left",
+        "correct --seed or the voters' addresses. A broker can join another cluster only if its log.dirs "
+        "is empty. If the voters have lost their disks, do not delete anything. Run `kbroker recover` on a "
+        "surviving data directory",
     )
 
 
@@ -90,8 +92,9 @@ def displacing(node_id: int) -> Refusal:
     """Return the refusal of a broker whose default id is registered with another directory."""
     return Refusal(
         Kind.ID_DEFAULT,
-        f"a broker with --seed and without node.id would take the place of broker {node_id}, which has another directory",
-        f"give it an id of its own (--set node.id=N), or --set node.id={node_id} if it replaces that broker",
+        f"a broker with --seed and without node.id would replace broker {node_id}, which has a different "
+        "data directory",
+        f"assign a unique id with --set node.id=N, or pass --set node.id={node_id} to replace that broker",
     )
 
 
@@ -103,19 +106,18 @@ def check_certificate(certificate: Mapping[str, Any], node_id: int, names: Colle
     if is_of_broker(certificate, node_id, names):
         return None
     common = common_names_of(certificate)
-    shown = f"the certificate{f' CN={common[0]:.64}' if common else ''} that was shown for broker {node_id}"
+    shown = f"the certificate{f' CN={common[0]:.64}' if common else ''} presented for broker {node_id}"
     if other := uri_with_id(uris_of(certificate)):
         return Refusal(
             Kind.CERTIFICATE,
             f"{shown} is for {other:.64}",
-            "give each broker the certificate of its node.id",
+            "configure each broker with the certificate issued for its node.id",
         )
     return Refusal(
         Kind.CERTIFICATE,
-        f"{shown} is not a broker's",
-        f"use one from `kbroker certs broker HOST --node-id {node_id}`, "
-        f"or one with the URI {BROKER_URI} in subjectAltName, "
-        "or list its name in kbroker.cluster.certificate.names",
+        f"{shown} is not a broker certificate",
+        f"use a certificate from `kbroker certs broker HOST --node-id {node_id}`, or one with the URI "
+        f"{BROKER_URI} in subjectAltName, or list its name in kbroker.cluster.certificate.names",
     )
 
 
@@ -123,8 +125,8 @@ def protocol_mismatch() -> Refusal:
     """Return the refusal of a connection of which only one end speaks TLS."""
     return Refusal(
         Kind.PROTOCOL,
-        "one broker speaks TLS on this port and the other does not",
-        "the ports of the voters or the seed must be those of the listener that inter.broker.listener.name names",
+        "one broker uses TLS on this port and the other does not",
+        "the voter and seed addresses must use the port of the listener set in inter.broker.listener.name",
     )
 
 

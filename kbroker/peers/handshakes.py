@@ -206,7 +206,7 @@ class _Handshake:
             if self._admits(wire, self._admitted):
                 self._begin(wire, self._admitted)
         else:
-            raise ProtocolError(f"{type(message).__name__} out of its order")
+            raise ProtocolError(f"{type(message).__name__} arrived out of order")
 
     def _on_hello(self, wire: Wire, other: Hello) -> None:
         if not self._admits(wire, other):
@@ -219,7 +219,7 @@ class _Handshake:
             self.close()
             return self._tell(None)
         if own.node_id < other.node_id and host.has_link(other.node_id):
-            return self._refuse(wire, Refusal(Kind.BUSY, f"broker {own.node_id} still has the link before"))
+            return self._refuse(wire, Refusal(Kind.BUSY, f"broker {own.node_id} still has the previous link"))
         if answer:
             wire.send(answer)
         if own.node_id > other.node_id:
@@ -280,13 +280,13 @@ def _refusal_of(error: BaseException | None) -> Refusal:
     if isinstance(error, ConnectionRefusedError):
         return Refusal(Kind.CLOSED, "refuses connections")
     if isinstance(error, TimeoutError):
-        return Refusal(Kind.NETWORK, "does not answer")
+        return Refusal(Kind.NETWORK, "does not respond")
     if error is None or isinstance(error, ConnectionError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
         return Refusal(
             Kind.NETWORK,
-            "closes the connection without an answer",
-            "the port must be that of the inter-broker listener of a broker of this cluster; "
-            "a single broker admits others only with kbroker.cluster.open=true",
+            "closed the connection without responding",
+            "use the inter-broker listener port of a broker in this cluster. A single broker accepts other "
+            "brokers only with kbroker.cluster.open=true",
         )
     if isinstance(error, ssl.SSLError):
         return _tls_refusal(error)
@@ -296,7 +296,7 @@ def _refusal_of(error: BaseException | None) -> Refusal:
         return Refusal(Kind.UNUSABLE if unusable else Kind.NETWORK, f"cannot be reached: {error.strerror}")
     if not isinstance(error, ProtocolError):
         logger.exception("handshake between brokers failed", error)
-    return Refusal(Kind.PROTOCOL, str(error), "the port must be that of a kbroker's inter-broker listener")
+    return Refusal(Kind.PROTOCOL, str(error), "use the port of a kbroker inter-broker listener")
 
 
 def _tls_refusal(error: ssl.SSLError) -> Refusal:

@@ -17,12 +17,13 @@ SIGHTING_SECONDS = 30.0
 SIGHTINGS_MAX = 64
 
 _REPLACED_CURE = (
-    "if its id has been started on a new disk since, do not use its old disk again. "
-    "Otherwise remove the folder `cluster` from its data directory, and it joins the recovered cluster"
+    "if a broker with the same id has since been started on a new disk, do not use the old disk again. "
+    "Otherwise, remove the folder `cluster` from the broker's data directory so that it joins the "
+    "recovered cluster"
 )
 _RIVAL_CURE = (
-    "they never merge. Choose one, stop the brokers of the other, and start those on empty data directories: "
-    "see docs/recovery.md#two-histories-run"
+    "the histories cannot be merged. Choose one, stop the brokers that have the other history, and restart "
+    "them with empty data directories. See docs/recovery.md#two-histories-run"
 )
 
 
@@ -75,7 +76,10 @@ class Histories:
             case Relation.EARLIER:
                 return _replaced(peer, self.own)
             case Relation.RIVAL:  # rule L7
-                why = f"brokers {peer} and {self._node_id} hold two histories of a cluster, and neither replaces the other"
+                why = (
+                    f"brokers {peer} and {self._node_id} have two different histories of the cluster, and "
+                    "neither replaces the other"
+                )
                 return Refusal(Kind.HISTORY, why, _RIVAL_CURE, history=self.own)
         return None
 
@@ -92,5 +96,5 @@ class Histories:
 
 
 def _replaced(broker: int, by: History) -> Refusal:
-    why = f"broker {broker} holds a log that `kbroker recover` has replaced"
+    why = f"broker {broker} has a log that `kbroker recover` has replaced"
     return Refusal(Kind.HISTORY, why, _REPLACED_CURE, history=by)

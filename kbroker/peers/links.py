@@ -444,7 +444,7 @@ class Links:
         is_foreign = refusal or check_cluster(self._hello, other.node_id, other.cluster_id)
         claimant = other.cluster_id if is_foreign and self._is_meant_by(other) else None
         if claimant and self._on_claimed(other.node_id, history or History(claimant, 0), other.applied_index):
-            return Refusal(Kind.BUSY, f"broker {self.node_id} gives up the cluster that it has founded")
+            return Refusal(Kind.BUSY, f"broker {self.node_id} is abandoning the cluster that it created")
         return refusal
 
     def _is_meant_by(self, caller: Hello) -> bool:

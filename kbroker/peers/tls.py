@@ -70,18 +70,18 @@ class LinkTls:
 def _check(settings: Settings, name: str, protocols: dict[str, str]) -> None:
     if name not in protocols:
         raise StartError(
-            f"kbroker.cluster.listeners names {name}, which is none of the listeners: "
-            f"name one of {', '.join(protocols)}"
+            f"kbroker.cluster.listeners contains {name}, which is not a configured listener. Use one of "
+            f"{', '.join(protocols)}"
         )
     if protocols[name] == "SASL_PLAINTEXT":
         raise StartError(
-            f"listener {name} is SASL_PLAINTEXT, and brokers authenticate each other by certificates only: "
-            "set inter.broker.listener.name to a listener with SSL or SASL_SSL"
+            f"listener {name} is SASL_PLAINTEXT, but brokers authenticate each other only with "
+            "certificates. Set inter.broker.listener.name to a listener with SSL or SASL_SSL"
         )
     if protocols[name] != "PLAINTEXT":
         options = settings.tls(name)
         if not (options.truststore_location or options.truststore_certificates):
             raise StartError(
-                f"listener {name} connects the brokers by mutual TLS and has no certificates to trust: "
-                "set ssl.truststore.location, and ssl.truststore.type=PEM for a PEM file"
+                f"listener {name} connects the brokers with mutual TLS but has no truststore. Set "
+                "ssl.truststore.location, and ssl.truststore.type=PEM for a PEM file"
             )

@@ -99,7 +99,7 @@ class Wire:
         if not self._full:
             self._write()
         if self._unsent_bytes > QUEUED_BYTES_MAX:
-            raise TimeoutError(f"more than {QUEUED_BYTES_MAX} bytes wait to be sent")
+            raise TimeoutError(f"more than {QUEUED_BYTES_MAX} bytes are waiting to be sent")
 
     def failed(self, error: BaseException | None) -> None:
         """Stop, and tell the owner. Also called by the Turn."""
@@ -111,7 +111,7 @@ class Wire:
     def detach(self) -> tuple[Any, Stream | None]:
         """Give up the socket, with its stream if it has TLS."""
         if self._received:
-            raise ProtocolError("bytes behind a Hello, before its answer")
+            raise ProtocolError("unexpected bytes after a Hello, before its response")
         self._stop()
         return self._sock, self._stream if self._tls else None
 
@@ -195,7 +195,9 @@ class Wire:
         while self._owner is not None and len(received) >= HEADER.size:
             size, channel = HEADER.unpack_from(received)
             if not 1 <= size <= self._frame_bytes_max:
-                raise ProtocolError(f"a frame of {size} bytes: allowed are 1 to {self._frame_bytes_max}")
+                raise ProtocolError(
+                    f"a frame of {size} bytes is outside the allowed range of 1 to {self._frame_bytes_max}"
+                )
             end = HEADER.size - 1 + size
             if len(received) < end:
                 return

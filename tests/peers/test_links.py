@@ -91,7 +91,7 @@ def test_a_peer_that_reads_nothing_holds_a_bounded_queue(stage, monkeypatch):
         stage.until(lambda: 7 in a.connected)
         stage.until(lambda: not a.links.send(7, Channel.RAFT, bytes(1 << 19)))
 
-    assert "wait to be sent" in a.links.why_missing(7)
+    assert "are waiting to be sent" in a.links.why_missing(7)
 
 
 def test_a_name_is_resolved_anew_for_each_attempt(stage):
@@ -249,7 +249,7 @@ def test_a_hello_on_a_listener_for_clients_makes_no_link(stage):
     )
     member = stage.start(3)
 
-    stage.until(lambda: "must be that of the inter-broker listener" in member.links.why_missing(0))
+    stage.until(lambda: "use the inter-broker listener port" in member.links.why_missing(0))
 
     assert [] == a.events
 

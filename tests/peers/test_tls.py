@@ -40,9 +40,9 @@ def test_brokers_exchange_large_messages_and_kafka_frames_over_tls(stage, certif
 @pytest.mark.parametrize(
     ("issue", "logged", "told"),
     [
-        (BrokerCertificates.of_client, "CN=alice", "is not a broker's"),
-        (BrokerCertificates.of_client, "certs broker HOST --node-id 3", "is not a broker's"),
-        (lambda certificates: certificates.of_broker(1), "is for urn:kbroker:broker:1", "of its node.id"),
+        (BrokerCertificates.of_client, "CN=alice", "is not a broker certificate"),
+        (BrokerCertificates.of_client, "certs broker HOST --node-id 3", "is not a broker certificate"),
+        (lambda certificates: certificates.of_broker(1), "is for urn:kbroker:broker:1", "for its node.id"),
         (BrokerCertificates.of_another_authority, "certificate is not accepted", "UNKNOWN_CA"),
         (BrokerCertificates.expired, "has expired", "EXPIRED"),
     ],
@@ -103,7 +103,7 @@ def test_a_listed_name_counts_as_a_brokers(stage, certificates):
 def test_a_plain_broker_and_one_with_tls_both_learn_why_they_have_no_link(stage, certificates):
     a, b = stage.start(0, certificates.of_broker(), protocol="SSL"), stage.start(1)
 
-    stage.until(lambda: "speaks TLS" in a.links.why_missing(1) and "speaks TLS" in b.links.why_missing(0))
+    stage.until(lambda: "uses TLS" in a.links.why_missing(1) and "uses TLS" in b.links.why_missing(0))
 
     assert [] == a.events == b.events
 
@@ -125,9 +125,9 @@ def test_a_broker_accepts_both_listeners_while_the_cluster_moves(stage, certific
 @pytest.mark.parametrize(
     ("protocol", "options", "sentence"),
     [
-        ("SSL", {}, "has no certificates to trust"),
-        ("SASL_PLAINTEXT", {"sasl.enabled.mechanisms": "SCRAM-SHA-256"}, "by certificates only"),
-        ("PLAINTEXT", {"kbroker.cluster.listeners": "OLD"}, "OLD, which is none of the listeners"),
+        ("SSL", {}, "has no truststore"),
+        ("SASL_PLAINTEXT", {"sasl.enabled.mechanisms": "SCRAM-SHA-256"}, "only with certificates"),
+        ("PLAINTEXT", {"kbroker.cluster.listeners": "OLD"}, "OLD, which is not a configured listener"),
     ],
 )
 def test_a_listener_that_cannot_connect_brokers_stops_the_start(stage, protocol, options, sentence):
@@ -140,7 +140,7 @@ def test_a_listener_that_cannot_connect_brokers_stops_the_start(stage, protocol,
     ("listener", "issue", "names", "fault"),
     [
         ("BROKERS", lambda certificates: certificates.of_broker(1), "", "is for urn:kbroker:broker:1"),
-        ("BROKERS", BrokerCertificates.of_client, "", "is not a broker's"),
+        ("BROKERS", BrokerCertificates.of_client, "", "is not a broker certificate"),
         ("BROKERS", BrokerCertificates.of_client, "alice", "extendedKeyUsage=serverAuth,clientAuth"),
         ("BROKERS", BrokerCertificates.of_broker, "", None),
         ("BROKERS", lambda certificates: certificates.of_broker(2), "", None),
