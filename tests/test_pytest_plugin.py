@@ -190,7 +190,7 @@ def test_a_port_that_is_taken_fails_the_tests_that_need_the_broker(tmp_path):
         out = run(tmp_path, tests, "-o", f"kbroker_port={port}", plugins=ALONE, status=1)
 
     assert "1 passed, 4 errors" in out
-    assert re.search(rf"kbroker_port={port}: .*is taken.*--kbroker-port=0 takes any free port", out)
+    assert re.search(rf"kbroker_port={port}: .*is already in use.*--kbroker-port=0 takes any free port", out)
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ class Calls:
 
     def _handle(self, number: int, data: bytes, answer: Callable[[bytes], None]) -> None:
         if number not in self._served:
-            raise ProtocolError(f"a call of the unknown method {number}")
+            raise ProtocolError(f"a call to unknown method {number}")
         method, handle = self._served[number]
         handle(_decode(data, method.request), lambda value: answer(_encoder.encode(value)))
 
@@ -88,4 +88,4 @@ def _decode(data: bytes, kind: type[Q]) -> Q:
     try:
         return msgspec.msgpack.decode(data, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise ProtocolError(f"not a message of a call: {error}") from None
+        raise ProtocolError(f"invalid call message: {error}") from None

@@ -29,7 +29,7 @@ OnRequired = Callable[[KafkaError | None], None]
 # need no majority.
 WAIT_SECONDS = 2.0
 
-_NO_MAJORITY = "This broker does not reach a majority of the cluster's voters: try again."
+_NO_MAJORITY = "This broker cannot reach a majority of the cluster's voters. Try again."
 
 
 class FeatureGate:
@@ -89,7 +89,7 @@ class FeatureGate:
             return True
         if self._logged.get(topic) != str(error):
             self._logged[topic] = str(error)
-            cure = "start the brokers that are missing; clients ask again by themselves"
+            cure = "start the missing brokers. Clients retry automatically"
             logger.warning("internal topic not created", topic=topic, error=str(error), cure=cure)
         return False
 

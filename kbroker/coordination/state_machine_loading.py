@@ -317,7 +317,7 @@ class Loading:
                 "batches left out", partition=partition, why=self._first_damage, count=self._damaged_batches
             )
         if self._newest.misplaced:
-            self._leave_out("a transaction holds a record that is no offset", self._newest.misplaced)
+            self._leave_out("a transaction contains a record that is not an offset", self._newest.misplaced)
         for why, count in self._left_out.items():
             logger.warning("records left out", partition=partition, why=why, count=count)
 

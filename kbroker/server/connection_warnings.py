@@ -48,7 +48,7 @@ class ConnectionWarnings:
             return self.log("connection closed: TLS", peer, *explain_accept(error))
         if isinstance(error, TooManyElements):
             return self.log(
-                "connection closed: request too large", peer, str(error), "send several smaller ones"
+                "connection closed: request too large", peer, str(error), "send several smaller requests"
             )
         if isinstance(error, ProtocolError):
             return self.log("connection closed: not the Kafka protocol", peer, str(error))

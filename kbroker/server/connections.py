@@ -196,8 +196,8 @@ class Connections:
         if limits.sockets_max is not None and len(self._open) + len(self._held) >= limits.sockets_max:
             return (
                 "file_descriptors",
-                f"{limits.sockets_max} are open, as many as the process's file descriptors allow",
-                "raise the limit of open files: ulimit -n, or LimitNOFILE= of a systemd unit",
+                f"{limits.sockets_max} connections are open, which is the most that the file descriptor limit allows",
+                "raise the open file limit with `ulimit -n`, or with LimitNOFILE= in the systemd unit",
             )
         allowed = limits.per_ip_overrides.get(ip, limits.per_ip_max)
         if self._per_ip[ip] >= allowed:
@@ -260,8 +260,8 @@ class Connections:
         for connection in list(self._open):
             if connection.is_too_slow():
                 why = (
-                    f"a request in pieces comes at less than {FRAME_BYTES_PER_SECOND_MIN} bytes/s "
-                    f"for {FRAME_SECONDS_MAX} s"
+                    f"an incomplete request has been arriving at less than {FRAME_BYTES_PER_SECOND_MIN} "
+                    f"bytes/s for {FRAME_SECONDS_MAX} s"
                 )
                 self._warnings.log("connection closed: request too slow", connection.peer, why)
                 self.counts.count_failed("slow_request")

@@ -313,15 +313,15 @@ class Dispatcher:
             return connection.responses.put(encode_response(response, 0, correlation_id))
         if client_id == "kbroker-peer" and key not in NAMES:  # the preamble of `peers.messages`
             raise ProtocolError(
-                "another broker wants to join: a single broker admits others only with kbroker.cluster.open=true, "
-                "and a cluster only on its inter-broker listener"
+                "another broker tried to join. A single broker accepts other brokers only with "
+                "kbroker.cluster.open=true, and a cluster accepts them only on its inter-broker listener"
             )
         name = NAMES[key][1] if key in NAMES else f"api key {key}"
         api = self._apis.get(key)
         have = f"versions {api.served[0]}-{api.served[1]}" if api else "not served"
         raise ProtocolError(
-            f"{name} version {version} from client id {client_id!r}: {have}; "
-            "if the client has a Kafka version setting, raise it. Otherwise see docs/not-supported.md"
+            f"{name} version {version} from client id {client_id!r}: {have}. If the client has a Kafka "
+            "version setting, raise it. Otherwise see docs/not-supported.md"
         )
 
     def _failed(

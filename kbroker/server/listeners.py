@@ -184,15 +184,19 @@ def _sentence_of(endpoint: Endpoint, error: OSError) -> str:
     where = f"{endpoint.listener}://{host_port(endpoint.host, endpoint.port)}"
     if isinstance(error, socket.gaierror):
         return (
-            f"listeners: the host {endpoint.host} has no address here ({error.strerror}): name one that has"
+            f"listeners: the host {endpoint.host} cannot be resolved ({error.strerror}). Use a host name "
+            "that resolves on this machine"
         )
     if error.errno == errno.EADDRINUSE:
-        return f"port {endpoint.port} of {where} is taken: stop who has it ({LIST_PORTS}), or choose another (--port)"
+        return (
+            f"port {endpoint.port} of {where} is already in use. Stop the other process, or choose another "
+            f"port with --port. To find the process, run `{LIST_PORTS}`"
+        )
     if error.errno == errno.EADDRNOTAVAIL:
         return (
-            f"listener {where} names an address that this machine does not have: "
-            f"use localhost, or one of `{LIST_ADDRESSES}`"
+            f"listener {where} uses an address that this machine does not have. Use localhost, or an "
+            f"address listed by `{LIST_ADDRESSES}`"
         )
     if error.errno == errno.EACCES:
-        return f"listener {where} needs a port above 1023, or the right to use lower ones"
+        return f"listener {where} needs a port above 1023, or permission to bind to privileged ports"
     return f"listener {where} cannot be opened: {error.strerror}"

@@ -164,7 +164,10 @@ class ShareSessions:
         if former is not None:
             self._remove(former)
         if len(self._sessions) >= self._slots:
-            why = f"This broker has {self._slots} share sessions: raise group.share.max.share.sessions."
+            why = (
+                f"This broker has reached its limit of {self._slots} share sessions. Raise "
+                "group.share.max.share.sessions."
+            )
             raise KafkaError(ErrorCode.SHARE_SESSION_LIMIT_REACHED, why)
         session = self._sessions[member] = ShareSession(member)
         self._bind(session, connection)
@@ -186,7 +189,10 @@ class ShareSessions:
     def check_partitions(self) -> None:
         """Raise SHARE_SESSION_LIMIT_REACHED if the sessions have more than ALL_PARTITIONS_MAX partitions."""
         if sum([len(session.entries) for session in self._sessions.values()]) > ALL_PARTITIONS_MAX:
-            why = f"The share sessions of this broker have {ALL_PARTITIONS_MAX} partitions: add brokers."
+            why = (
+                f"The share sessions on this broker have reached the limit of {ALL_PARTITIONS_MAX} "
+                "partitions. Add brokers."
+            )
             raise KafkaError(ErrorCode.SHARE_SESSION_LIMIT_REACHED, why)
 
     def close(self, session: ShareSession) -> None:
@@ -229,5 +235,5 @@ class ShareSessions:
 
 def too_many_partitions() -> KafkaError:
     """Return the error for a session or a request beyond PARTITIONS_MAX."""
-    why = f"A share consumer may fetch {PARTITIONS_MAX} partitions from one broker: start more consumers."
+    why = f"A share consumer may fetch at most {PARTITIONS_MAX} partitions from one broker. Start more consumers."
     return KafkaError(ErrorCode.INVALID_REQUEST, why)

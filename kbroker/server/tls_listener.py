@@ -76,21 +76,30 @@ class TlsListener:
     def _warnings(self, now: float) -> Iterator[tuple[str, dict[str, Any]]]:
         tls = self._tls
         if tls.own is not None and (fault := tls.own.fault(now)):
-            cure = "put a new one into ssl.keystore.location (kbroker certs renew); clients refuse an expired one"
+            cure = (
+                "replace the certificate in ssl.keystore.location, because clients reject an expired "
+                "certificate. To renew it, run `kbroker certs renew`"
+            )
             yield f"this broker's certificate {fault}", {"cure": cure}
         for where, found in (("the chain of ssl.keystore.*", tls.chain), ("ssl.truststore.*", tls.trusted)):
             by_end = sorted(set(found), key=lambda each: each.ends)
             if faults := [fault for each in by_end if (fault := each.fault(now))]:
                 others = {"others": len(faults) - 1} if len(faults) > 1 else {}
-                cure = "put the renewed one there: certificates that lead to an expired one are refused"
+                cure = "replace it with the renewed certificate. Chains that contain an expired certificate are rejected"
                 yield f"a certificate in {where} {faults[0]}", {**others, "cure": cure}
         for issuer, dates in tls.crls.items():
             is_near = dates.ends - now < max((dates.ends - dates.begins) / 4, CRL_WARNING_SECONDS_MIN)
             if (is_near or now < dates.begins) and (fault := dates.fault(now)):
-                cure = "put a current one there: without it, all certificates that this CA has issued are refused"
+                cure = (
+                    "replace it with a current revocation list. Otherwise, all certificates issued by this "
+                    "CA are rejected"
+                )
                 yield f"a revocation list in ssl.truststore.* {fault}", {"ca": issuer, "cure": cure}
         if missing := tls.issuers_without_crl:
-            cure = "add its list: without it, this CA's own clients are refused, and CAs below it are not checked"
+            cure = (
+                "add the CA's revocation list. Otherwise, clients with certificates from this CA are "
+                "rejected, and its subordinate CAs are not checked"
+            )
             yield (
                 "ssl.truststore.* has no revocation list of a CA",
                 {"ca": "; ".join(missing)[:500], "cure": cure},

@@ -320,7 +320,7 @@ class HostedId:
                 "transaction timed out, and is aborted",
                 transactional_id=self.transactional_id,
                 timeout_ms=state.timeout_ms,
-                cure="if its producer still runs, commit sooner or raise its transaction.timeout.ms",
+                cure="if its producer is still running, commit sooner or raise its transaction.timeout.ms",
             )
 
     def _send_markers(self, state: Transaction) -> None:

@@ -109,13 +109,17 @@ class MarkerSender:
         if delivery.backoff == BACKOFF_SECONDS_MAX and not delivery.logged:
             delivery.logged = True
             is_copy = state_of(self._state.topic_config(tp.topic)).is_mirrored
-            cure = "promote the topic, a mirror's copy" if is_copy else "bring the partition's replicas back"
+            cure = (
+                "promote the topic, which is a read-only mirror copy"
+                if is_copy
+                else "bring the partition's replicas back"
+            )
             logger.warning(
                 "marker of a transaction not written yet: read_committed consumers wait for it",
                 partition=str(tp),
                 producer_id=delivery.marker.producer_id,
                 error=error.name,
-                cure=f"{cure}; the marker is sent until it is taken",
+                cure=f"{cure}. The marker is retried until it is accepted",
             )
         when = self._clock.monotonic() + delivery.backoff
         delivery.timer = self._clock.call_at(when, partial(self._retry, delivery))

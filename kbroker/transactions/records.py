@@ -37,7 +37,7 @@ def read_state(key: bytes, value: bytes | None) -> tuple[str, Transaction | None
             raise ProtocolError(f"the state of {transactional_id!r} has version {version}")
         return transactional_id, _state_of(decode(TransactionLogValue, version, value, _INT16.size))
     except (error, ValueError) as torn:
-        raise ProtocolError(f"a record of {len(key)} bytes of key: {torn}") from torn
+        raise ProtocolError(f"cannot decode a record with a {len(key)}-byte key: {torn}") from torn
 
 
 def _state_of(value: TransactionLogValue) -> Transaction:

@@ -256,15 +256,15 @@ def test_files_that_do_not_fit_are_one_sentence(files, flags, words):
 @pytest.mark.parametrize(
     ("flags", "blamed"),
     [
-        ({"ca": "broken.pem"}, "--ca {0}/broken.pem does not load"),
+        ({"ca": "broken.pem"}, "--ca {0}/broken.pem cannot be loaded"),
         (
             {"cert": "broken.pem", "key": "key.pem"},
-            "--cert {0}/broken.pem and --key {0}/key.pem does not load",
+            "--cert {0}/broken.pem and --key {0}/key.pem cannot be loaded",
         ),
         ({"cert": "ca.pem", "key": "key.pem"}, "the private key of --cert {0}/ca.pem and --key {0}/key.pem "),
         (
             {"cert": "sealed.pem"},
-            "the private key of --cert {0}/sealed.pem is encrypted; set ssl.key.password in a file for --command-config.",
+            "the private key of --cert {0}/sealed.pem is encrypted. Set ssl.key.password in a file for --command-config.",
         ),
     ],
 )

@@ -15,7 +15,7 @@ WITHIN_LIMIT = ("--timeout", LIMIT_S)
 def test_a_single_broker_is_balanced_and_cannot_be_removed(cli):
     assert [] == cli("cluster", "balance", "--dry-run").rows
     assert "the balance has ended" in cli("cluster", "balance").out
-    assert "runs alone" in cli("cluster", "remove", 0, code=1).err
+    assert "is the only broker" in cli("cluster", "remove", 0, code=1).err
 
 
 @pytest.mark.parametrize("words", ["balance --dry-run --cancel", "remove 3 --no-wait --timeout 5", "remove"])
@@ -44,7 +44,7 @@ def test_a_fourth_broker_is_filled_emptied_and_unregistered(cli, monkeypatch):
         assert [(3, 1)] * 4 == [(each["replicas"], each["preferred_leaders"]) for each in balanced["brokers"]]
         assert [] == cli("cluster", "balance", "--dry-run").rows
 
-        assert "replicas cannot move" in cli("cluster", "remove", 2, 3, code=1).err
+        assert "replicas cannot be moved" in cli("cluster", "remove", 2, 3, code=1).err
         with monkeypatch.context() as typed:
             typed.setattr(questions, "find_caller", lambda: questions.Caller.TYPED_WITH_PIPE)
             typed.setattr(plans, "deletions", lambda plan: "the other disks are full")

@@ -364,7 +364,7 @@ def test_a_certificate_of_ours_that_is_signed_by_somebody_else(cli, strict, tmp_
     assert "it does not trust the authority of our certificate" in detail
     assert "in its ssl.truststore" in cure
     assert "the client's certificate is not accepted: unable to get local issuer certificate" in caplog.text
-    assert "put the client's certificate into ssl.truststore.*, or that of the authority" in caplog.text
+    assert "add the client's certificate or its CA certificate to ssl.truststore.*" in caplog.text
 
 
 def test_a_key_or_a_certificate_that_is_not_in_the_file(cli, authority, tmp_path):

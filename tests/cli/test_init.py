@@ -104,7 +104,7 @@ def test_a_folder_with_any_letters_is_read_back_as_it_is_named(cli, tmp_path):
     [
         ("--secure .", "kcat.conf exists, and nothing was written"),
         ("--host a.test", "add --secure"),
-        ("--secure --host a.test:9092", "without scheme and port"),
+        ("--secure --host a.test:9092", "omit the scheme and port"),
         ("--secure --host *.test", "no wildcard"),
         ("--secure --host a.test,b.test", "name one, or three"),
         ("--secure --host a.test,b.test,localhost", "leave localhost out"),

@@ -27,14 +27,14 @@ WRONG = {
     "kbroker.bucket.url=ftp://backups": "kbroker.bucket.url",
     "kbroker.restore.url=file:///backups kbroker.restore.at=teatime": "kbroker.restore.at",
     f"{TLS}.missing": "broker.pem.missing cannot be read",
-    f"{TLS} ssl.enabled.protocols=TLSv1": "kbroker speaks TLSv1.2",
+    f"{TLS} ssl.enabled.protocols=TLSv1": "kbroker supports only TLSv1.2",
     f"{TLS} {ACLS} ssl.principal.mapping.rules=RULE": "ssl.principal.mapping.rules",
-    "kbroker.cluster.open=true kbroker.cluster.listeners=OTHER": "none of the listeners",
+    "kbroker.cluster.open=true kbroker.cluster.listeners=OTHER": "not a configured listener",
     f"{SASL}GSSAPI": "GSSAPI",
     f"{SASL}PLAIN kbroker.sasl.users.file={{folder}}/users": "kbroker.sasl.users.file",
     f"{SASL}OAUTHBEARER sasl.oauthbearer.jwks.endpoint.url=file:{{folder}}/keys": "keys cannot be read",
-    f"{ACLS} super.users=anne": "super.users has anne",
-    "kbroker.audit.log={folder}/nowhere/audit": "a folder that this process may write to",
+    f"{ACLS} super.users=anne": "super.users contains the invalid entry anne",
+    "kbroker.audit.log={folder}/nowhere/audit": "a directory that this process can write to",
     "kbroker.tracing.endpoint=collector": "kbroker.tracing.endpoint",
 }
 

@@ -105,7 +105,7 @@ def test_brokers_with_mutual_tls_refuse_one_with_a_clients_certificate(new_clust
     cluster[2].config.update(certificates.of_client())
     cluster.start(2, wait=False)
 
-    line = "the certificate CN=alice that was shown for broker 2 is not a broker's"
+    line = "the certificate CN=alice presented for broker 2 is not a broker certificate"
     eventually(lambda: line in cluster[2].log(), "the refused broker says why")
     eventually(lambda: "link between brokers refused" in cluster[0].log(), "the others say so")
     assert_goes_on(cluster)

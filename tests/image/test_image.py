@@ -219,7 +219,7 @@ def test_a_java_keystore_that_is_cut_off_ends_the_container_with_one_line(docker
         "-eKAFKA_SSL_KEYSTORE_FILENAME=kafka.jks",
     )
 
-    assert "kafka.jks is cut off" in refusal(container)
+    assert "kafka.jks is truncated" in refusal(container)
 
 
 def test_a_volume_that_the_user_cannot_write_is_refused(docker):

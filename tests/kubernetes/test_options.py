@@ -141,7 +141,7 @@ def preflight(job):
             "num.partitions=many",
             marks=pytest.mark.long,
         ),
-        (r"overrideConfiguration.ssl\.enabled\.protocols=TLSv1", "kbroker speaks TLSv1.2"),
+        (r"overrideConfiguration.ssl\.enabled\.protocols=TLSv1", "kbroker supports only TLSv1.2"),
         (
             "extraEnvVars[0].name=KAFKA_SSL_KEY_PASSWORD_FILE,extraEnvVars[0].value=/vault/key",
             "/vault/key cannot be read",

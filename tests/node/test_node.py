@@ -451,7 +451,7 @@ async def test_a_port_that_is_taken_during_the_start_ends_it_and_frees_the_direc
 
     with (
         socket.create_server(("127.0.0.1", port)),
-        pytest.raises(StartError, match=f"port {port} .* is taken"),
+        pytest.raises(StartError, match=f"port {port} .* is already in use"),
     ):
         await starting
 

@@ -390,7 +390,7 @@ def test_an_audit_log_needs_no_authorizer(tmp_path):
         ("super.users", "admin", "User:anne;User:bob"),
         ("super.users", "User:a,User:b", "semicolons"),
         ("kbroker.audit.log", "true", "absolute path"),
-        ("kbroker.audit.log", "{folder}/missing/audit", "may write"),
+        ("kbroker.audit.log", "{folder}/missing/audit", "can write"),
     ],
 )
 def test_an_option_that_would_not_be_obeyed_stops_the_start(tmp_path, name, value, cure):

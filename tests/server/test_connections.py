@@ -397,7 +397,7 @@ def test_a_request_with_too_many_elements_is_logged_with_its_limit(caplog):
 
     [line] = lines(caplog)
     assert "request too large" in line
-    assert "may have 1000000" in line
+    assert "per-message limit of 1000000" in line
 
 
 def test_log_lines_of_many_broken_clients_are_limited(caplog):

@@ -94,7 +94,7 @@ def test_no_listener_stays_open_when_one_cannot_bind(monkeypatch):
         one = endpoints(Net(), 0, taken.getsockname()[1])
         bind = socket.socket.bind
         monkeypatch.setattr(socket.socket, "bind", lambda sock, *rest: made.append(sock) or bind(sock, *rest))
-        with pytest.raises(StartError, match="is taken"):
+        with pytest.raises(StartError, match="is already in use"):
             one.bind()
 
     assert [-1] == [sock.fileno() for sock in made[:1]]

@@ -125,8 +125,8 @@ def test_a_certificate_whose_file_is_replaced_is_taken_without_being_told(certif
     ("name", "value", "said"),
     [
         (KEYSTORE, "/nowhere.pem", "ssl.keystore.location=/nowhere.pem cannot be read: No such file"),
-        ("listener.name.ssl.ssl.client.auth", "required", "needs the certificates to trust"),
-        ("ssl.cipher.suites", "NONSENSE", "this OpenSSL does not offer NONSENSE"),
+        ("listener.name.ssl.ssl.client.auth", "required", "requires a truststore"),
+        ("ssl.cipher.suites", "NONSENSE", "this OpenSSL build does not offer NONSENSE"),
     ],
 )
 def test_tls_options_that_cannot_be_used_are_refused_and_not_kept(certificates, tmp_path, name, value, said):
@@ -266,7 +266,7 @@ def test_a_renewal_that_fails_for_a_while_is_logged_once_and_tried_again(
             assert ["one", "one"] == [shown(broker, authority) for _ in range(2)]
 
         assert "two" == shown(broker, authority)
-    assert 1 == caplog.text.count("set TMPDIR")
+    assert 1 == caplog.text.count("Set TMPDIR")
 
 
 def test_a_keystore_whose_path_cannot_be_examined_stops_the_start_with_the_cause(tmp_path):

@@ -101,10 +101,10 @@ def test_a_swapped_secret_serves_new_connections_and_drops_no_open_one(secret, c
     [
         (NOW - YEAR, {}, "the new certificate has expired"),
         (NOW + YEAR, {}, "the new certificate is not valid before"),
-        (NOW, {"key": ALICE.key_pem()}, "does not belong to its first certificate"),
+        (NOW, {"key": ALICE.key_pem()}, "does not match its first certificate"),
         (NOW, {"trusted": STRANGER.pem() + AUTHORITY.pem()[:200]}, "ends inside a PEM block"),
-        (NOW, {"trusted": AUTHORITY.pem().replace(b"MII", b"\xff\xff\xff")}, "does not load"),
-        (NOW, {"key": ALICE.key_pem().replace(b"MI", b"\xff\xff")}, "does not load"),
+        (NOW, {"trusted": AUTHORITY.pem().replace(b"MII", b"\xff\xff\xff")}, "cannot be loaded"),
+        (NOW, {"key": ALICE.key_pem().replace(b"MI", b"\xff\xff")}, "cannot be loaded"),
     ],
     ids=["expired", "not yet valid", "another key", "half written", "damaged truststore", "damaged key"],
 )
@@ -122,9 +122,9 @@ def test_an_unusable_store_leaves_the_former_one(secret, connect, caplog, issued
     ("identity", "trusted", "why", "cure"),
     [
         (AUTHORITY.issue_client("a", now=NOW - YEAR), None, "has expired", "renew the client's certificate"),
-        (AUTHORITY.issue_client("a", now=NOW + YEAR), None, "not yet valid", "set the clocks"),
-        (STRANGER.issue_client("a", now=NOW), None, "issuer certificate", "into ssl.truststore"),
-        (ALICE, AUTHORITY.issue_client("b", now=NOW).certificate_pem(), "certificate", "into ssl.truststore"),
+        (AUTHORITY.issue_client("a", now=NOW + YEAR), None, "not yet valid", "synchronize the clocks"),
+        (STRANGER.issue_client("a", now=NOW), None, "issuer certificate", "to ssl.truststore"),
+        (ALICE, AUTHORITY.issue_client("b", now=NOW).certificate_pem(), "certificate", "to ssl.truststore"),
         (
             ALICE,
             AUTHORITY.pem() + AUTHORITY.revocation_list({ALICE.certificate.serial_number: NOW}, now=NOW),
@@ -135,7 +135,7 @@ def test_an_unusable_store_leaves_the_former_one(secret, connect, caplog, issued
             ALICE,
             AUTHORITY.pem() + STRANGER.pem() + STRANGER.revocation_list({}, now=NOW),
             "certificate CRL",
-            "one of every authority",
+            "a list from every CA",
         ),
     ],
     ids=["expired", "not yet valid", "wrong authority", "removed", "revoked", "no revocation list"],
@@ -188,4 +188,4 @@ def test_both_ends_of_a_link_follow_the_files(secret):
     assert ("broker-2", "broker-2") == shake_hands(server.context(), client.context())
     with pytest.raises(ssl.SSLError) as refused:
         shake_hands(former, client.context())
-    assert "put the authority of that broker's certificate into" in explain_connect(refused.value)[1]
+    assert "add the CA that issued that broker's certificate to" in explain_connect(refused.value)[1]

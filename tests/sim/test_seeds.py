@@ -156,7 +156,7 @@ def test_a_single_broker_that_is_not_open_admits_nobody(single, options):
 
     assert ([0], False) == (list(sim[0].state.brokers), sim[1].serving)
     assert "kbroker.cluster.open=true" in sim[1].lines("waiting for the cluster")[0]
-    assert sim[0].lines("admits others only with kbroker.cluster.open=true")
+    assert sim[0].lines("accepts other brokers only with kbroker.cluster.open=true")
 
 
 def test_an_open_broker_grows_to_three_voters_without_a_restart(single):
@@ -343,7 +343,7 @@ def test_the_disk_of_a_removed_broker_does_not_stop_a_broker_that_ran_alone_sinc
     sim.run(5)
 
     assert (True, False) == (sim[0].serving, removed.serving)
-    assert "on empty data directories" in removed.lines("link between brokers refused")[0]
+    assert "with empty data directories" in removed.lines("link between brokers refused")[0]
     sim.stop(removed)
     removed.wipe()
     sim.start(removed)
@@ -422,7 +422,7 @@ def test_a_broker_without_an_id_takes_the_place_of_broker_0_only_when_it_is_told
     newcomer = sim.add_broker(seed_of(sim[1]))
     del newcomer.options["node.id"]
 
-    with pytest.raises(StartError, match=r"--set node\.id=0 if it replaces that broker"):
+    with pytest.raises(StartError, match=r"--set node\.id=0 to replace that broker"):
         sim.start(newcomer)
 
     assert registered == sim[1].state.brokers[0].directory
@@ -444,7 +444,7 @@ def test_a_starting_member_that_calls_a_broker_without_an_id_refuses_it_and_goes
     assert None is sim[1].error
     sim.start(sim[2])
     sim.until(lambda: sim[1].serving and not sim[0].running, 10)
-    assert "--set node.id=0 if it replaces that broker" in str(sim[0].error)
+    assert "--set node.id=0 to replace that broker" in str(sim[0].error)
 
 
 def test_broker_0_needs_no_id_on_its_own_directory_or_where_the_id_is_free():

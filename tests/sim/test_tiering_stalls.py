@@ -44,7 +44,7 @@ def test_an_open_transaction_is_named_as_the_cause():
         write(sim, *numbered(4))
         sim.run(5)
 
-        assert "a transaction is open since offset 0" in tiers(sim).reason
+        assert "a transaction has been open since offset 0" in tiers(sim).reason
 
 
 def test_the_wait_grows_without_a_controller():

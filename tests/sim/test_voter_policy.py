@@ -263,7 +263,7 @@ def test_a_vote_that_does_not_move_in_time_is_told_and_a_repeated_request_waits_
     again = four.wait(unregister(four, 2, 0))
 
     assert (ErrorCode.REQUEST_TIMED_OUT, 0) == (late.error_code, again.error_code)
-    assert "still has its vote" in late.error_message
+    assert "is still a voter" in late.error_message
     assert (0, 1, 3) == four[0].node.cluster.committed_voters
 
 

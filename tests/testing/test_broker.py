@@ -253,7 +253,7 @@ def test_a_start_that_fails_raises_in_the_caller_and_leaves_nothing(broker, left
     before = left_open()
     taken = Broker(listeners=f"PLAINTEXT://{broker.bootstrap_servers}")
 
-    with pytest.raises(StartError, match="is taken"):
+    with pytest.raises(StartError, match="is already in use"):
         taken.start()
     with pytest.raises(StartError, match=r"num\.partitions"):
         Broker({"num.partitionz": 3}).start()

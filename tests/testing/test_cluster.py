@@ -138,7 +138,7 @@ def test_dev_ends_with_the_sentence_of_a_broker_that_cannot_start():
         done = subprocess.run([*DEV, *arguments], capture_output=True, text=True, timeout=60, check=False)
 
     assert 1 == done.returncode
-    assert re.match(r"broker 0: kbroker cannot start: port \d+ .* is taken", done.stderr)
+    assert re.match(r"broker 0: kbroker cannot start: port \d+ .* is already in use", done.stderr)
 
 
 @pytest.mark.parametrize(("text", "cure"), [("log.dirs=x", "use --data-dir"), ("many", "NAME=VALUE")])

@@ -70,7 +70,7 @@ class Authenticator:
         try:
             return MappingRules(text)
         except ValueError as error:
-            cure = "write for example RULE:^CN=([^,]+).*$/$1/,DEFAULT"
+            cure = "use rules such as RULE:^CN=([^,]+).*$/$1/,DEFAULT"
             if self._names_matter:
                 raise StartError(f"{RULES}: {error}: {cure}") from None
             logger.warning(f"{RULES} is not used", why=str(error), cure=cure)
@@ -89,7 +89,7 @@ class Authenticator:
             if not (
                 self.configured_users or self._stored.scram_users or options.oauth or options.plain_passwords
             ):
-                cure = "name the first one in kbroker.sasl.users.file, or run `kbroker user create` on another listener"
+                cure = "add the first user to kbroker.sasl.users.file, or run `kbroker user create` on another listener"
                 logger.warning("a SASL listener has no user yet", listener=listener, cure=cure)
 
     def stop(self) -> None:
@@ -124,8 +124,12 @@ class Authenticator:
             subject = ""
         user = subject and self._rules[peer.listener].user_of(subject)
         if not user and self._names_matter:
-            why = f"{RULES} make no user name of the certificate's subject {subject!r:.300}"
-            cure = "add a rule for it, or DEFAULT" if subject else "issue a certificate with a common name"
+            why = f"{RULES} produced no user name for the certificate's subject {subject!r:.300}"
+            cure = (
+                "add a rule for this subject, or add DEFAULT"
+                if subject
+                else "issue a certificate with a common name"
+            )
             self.reports.failed(connection, "credentials", why, cure, mechanism=CERTIFICATE)
             connection.close(None)
             return

@@ -106,7 +106,7 @@ class Login:
         """Check the size of a frame, and count its memory, before it is received."""
         self._check_size(size)
         if not self._context.pending.charge(self._connection, size):
-            raise ProtocolError(f"a frame of {size} bytes, and the memory for logins is used up: try again")
+            raise ProtocolError(f"not enough login memory is left for a frame of {size} bytes. Try again")
 
     def _check_size(self, size: int) -> None:
         least, most = 1 if self._bare else FRAME_SIZE_MIN, self._options.frame_size_max
@@ -115,7 +115,8 @@ class Login:
             most, limit = SMALL_FRAME_BYTES_MAX, ""
         if not least <= size <= most:
             raise ProtocolError(
-                f"a frame of {size} bytes before the SASL login: allowed are {least} to {most}{limit}"
+                f"received a frame of {size} bytes before the SASL login, but the allowed size is {least} "
+                f"to {most}{limit}"
             )
 
     def _on_frame(self, connection: Connection, buffer: memoryview, start: int, end: int) -> None:
@@ -136,11 +137,11 @@ class Login:
     def _close_for(self, request: str) -> None:
         """Close the connection for a request that must not come now."""
         if self._state is State.EXPIRED:
-            reason, why = "expired", f"{request} after the end of the session"
+            reason, why = "expired", f"{request} after the session expired"
             cure = "the client must re-authenticate in time (KIP-368), or connect again"
         else:
             reason, why = "protocol", f"unexpected {request} before the SASL login is complete"
-            cure = "give the client security.protocol=SASL_SSL or SASL_PLAINTEXT, a sasl.mechanism and a user"
+            cure = "configure the client with security.protocol=SASL_SSL or SASL_PLAINTEXT, a sasl.mechanism and a user"
         if self._refusal is None:  # else it is reported already
             self._report(reason, why, cure, self._user)
         self._connection.close(None)
@@ -156,7 +157,7 @@ class Login:
         offered = [name for name in self._options.mechanisms if self._mechanism in ("", name)]
         if mechanism not in offered:
             cure = f"set the client's sasl.mechanism to one of {', '.join(offered)}"
-            self._report("mechanism", f"the client asks for {mechanism!r:.40}", cure, self._user)
+            self._report("mechanism", f"the client requested {mechanism!r:.40}", cure, self._user)
             slot = Slot()
             refusal = SaslHandshakeResponse(
                 error_code=ErrorCode.UNSUPPORTED_SASL_MECHANISM, mechanisms=offered

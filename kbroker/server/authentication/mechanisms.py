@@ -91,7 +91,8 @@ class Mechanisms:
                 logger.warning(
                     "keys for tokens are read without TLS",
                     listener=listener,
-                    cure="use https in sasl.oauthbearer.jwks.endpoint.url: forged keys would let anybody log in",
+                    cure="use https in sasl.oauthbearer.jwks.endpoint.url, because forged keys would let "
+                    "anybody log in",
                 )
         return options
 

@@ -61,7 +61,11 @@ class PendingConnections:
             oldest = next((each for each, entry in self._entries.items() if not entry.held), None)
             if oldest is None:
                 return limit
-            self._expel(oldest, f"it is the oldest of {limit}", "raise that limit if these are real clients")
+            self._expel(
+                oldest,
+                f"it is the oldest pending login, and the broker has reached {limit}",
+                "raise that limit if these are real clients",
+            )
         return None
 
     def add(self, connection: Connection, ip: str) -> None:
@@ -93,7 +97,7 @@ class PendingConnections:
             if self._entries[largest].frame_bytes <= frame_bytes:
                 return False
             self._expel(
-                largest, "its unfinished frame is the largest, and the memory for logins is used up", ""
+                largest, "login memory is exhausted, and this connection has the largest incomplete frame", ""
             )
         self._frame_bytes += frame_bytes - entry.frame_bytes
         entry.frame_bytes = frame_bytes

@@ -19,8 +19,8 @@ def super_users_of(settings: Settings) -> list[str]:
     """Return the super users of a broker with an authorizer. StartError for options that it would not obey."""
     if settings.authorizer_class_name not in _AUTHORIZERS:
         raise StartError(
-            f"authorizer.class.name={settings.authorizer_class_name} is a Java class that kbroker does not have: "
-            f"name {STANDARD_AUTHORIZER} for Kafka's ACLs"
+            f"authorizer.class.name={settings.authorizer_class_name} is a Java class that kbroker does not "
+            f"support. Set the option to {STANDARD_AUTHORIZER} to use Kafka's ACLs"
         )
     for name, builder in settings.static.items():
         if (
@@ -29,14 +29,15 @@ def super_users_of(settings: Settings) -> list[str]:
             and "DefaultKafkaPrincipalBuilder" not in builder
         ):
             raise StartError(
-                f"{name}={builder} is a Java class, and ACLs would miss the names that it makes: "
-                "leave it out, and use ssl.principal.mapping.rules"
+                f"{name}={builder} is a Java class that kbroker cannot run, so ACLs would not match its "
+                "principal names. Remove the option, and use ssl.principal.mapping.rules"
             )
     users = [user for part in settings.super_users.split(";") if (user := part.strip())]
     for user in users:
         if not re.fullmatch(r"[A-Z]\w*:.+", user) or re.search(r"[,\s]User:", user):
             raise StartError(
-                f"super.users has {user}: write principals with semicolons between, as in User:anne;User:bob"
+                f"super.users contains the invalid entry {user}. Separate principals with semicolons, as in "
+                "User:anne;User:bob"
             )
     if not users and not settings.allow_everyone_if_no_acl_found:
         logger.warning("no super user can create the first ACL", cure="set super.users=User:NAME")
@@ -50,5 +51,5 @@ def warn_of_open_links(settings: Settings) -> None:
             logger.warning(
                 "anybody who reaches this listener can act as a broker, past all ACLs",
                 listener=at.listener,
-                cure="name SSL listeners in inter.broker.listener.name and kbroker.cluster.listeners",
+                cure="use SSL listeners in inter.broker.listener.name and kbroker.cluster.listeners",
             )

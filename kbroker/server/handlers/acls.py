@@ -45,7 +45,7 @@ from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason
 from kbroker.server.services import Services
 
-WHY = "No Authorizer is configured: set authorizer.class.name on the brokers to use ACLs"
+WHY = "No Authorizer is configured. Set authorizer.class.name on the brokers to use ACLs"
 # ACLs that a request may create or delete, as in Kafka: they are one command, which is applied in one go.
 ACLS_PER_REQUEST_MAX = 10_000
 
@@ -119,7 +119,7 @@ def _allow_networks(services: Services, acls: list[Acl]) -> Steps[KafkaError | N
             yield from use_level(services, NETWORK_ACLS)
     except KafkaError as error:
         code = error.code if error.code is ErrorCode.UNSUPPORTED_VERSION else ErrorCode.NOT_CONTROLLER
-        return KafkaError(code, f"An ACL of the request names a network. {error.message}")
+        return KafkaError(code, f"An ACL in the request specifies a network. {error.message}")
     return None
 
 
@@ -165,7 +165,9 @@ def _choose(acls: list[Acl], request: DeleteAclsRequest) -> Work[list[list[Acl] 
         candidates = acls if wanted.name is None or wanted.pattern == MATCH else by_name[wanted.name]
         found = yield from _matching(candidates, wanted)
         if len(found) > room:
-            outcomes.append(_invalid(f"A request may delete {ACLS_PER_REQUEST_MAX} ACLs: narrow the filter."))
+            outcomes.append(
+                _invalid(f"A request may delete at most {ACLS_PER_REQUEST_MAX} ACLs. Narrow the filter.")
+            )
         else:
             room -= len(found)
             outcomes.append(_unknown_code(wanted) or found)
@@ -200,7 +202,8 @@ def _refusal(services: Services, count: int) -> KafkaError | None:
         return KafkaError(ErrorCode.SECURITY_DISABLED, WHY)
     if count > ACLS_PER_REQUEST_MAX:
         return KafkaError(
-            ErrorCode.POLICY_VIOLATION, f"A request may name {ACLS_PER_REQUEST_MAX} ACLs: send several."
+            ErrorCode.POLICY_VIOLATION,
+            f"A request may contain at most {ACLS_PER_REQUEST_MAX} ACLs. Send several requests.",
         )
     return None
 
@@ -225,7 +228,7 @@ def _invalid_text(acl: Acl) -> KafkaError | None:
     if acl.resource == Resource.CLUSTER and acl.name != CLUSTER_NAME:
         return _invalid(f"The only valid name for the CLUSTER resource is {CLUSTER_NAME}")
     if ":" not in acl.principal:
-        return _invalid("A principal has a type and a name, as in User:anne.")
+        return _invalid("A principal must have a type and a name, as in User:anne.")
     if why := why_invalid(acl.host):
         return _invalid(f"Invalid ACL: {why}.")
     return None

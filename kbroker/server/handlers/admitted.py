@@ -30,5 +30,5 @@ def until_granted(ticket: Ticket, partition: Partition, clock: Clock, deadline: 
 
 def disk_is_behind(partition: Partition) -> KafkaError:
     """Return the error for a batch that has waited in vain. It was not appended."""
-    why = f"the broker's disk is behind with the writes of {partition.tp}: send the batch again"
+    why = f"the broker's disk cannot keep up with writes to {partition.tp}. Send the batch again"
     return KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)

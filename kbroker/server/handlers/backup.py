@@ -62,7 +62,10 @@ def handle_create_restore_point(
     if services.cluster.leader != services.node_id:
         return _refusal(KafkaError(ErrorCode.NOT_CONTROLLER))
     if backup is None:
-        why = f"Broker {services.node_id} has no backup: set kbroker.bucket.url on every broker."
+        why = (
+            f"Broker {services.node_id} has no backup configured. To enable backups, set kbroker.bucket.url "
+            "on every broker."
+        )
         return _refusal(KafkaError(ErrorCode.INVALID_CONFIG, why))
 
     def done(error: KafkaError | None) -> None:

@@ -57,12 +57,13 @@ def handle_describe_clients(
     """
     if not 0 < request.interval_ms <= INTERVAL_MS_MAX:
         return DescribeClientsResponse(
-            error_code=ErrorCode.INVALID_REQUEST, error_message=f"the interval is 1 to {INTERVAL_MS_MAX} ms"
+            error_code=ErrorCode.INVALID_REQUEST,
+            error_message=f"the interval must be between 1 and {INTERVAL_MS_MAX} ms",
         )
     if services.quotas.measurements >= MEASUREMENTS_MAX:
         return DescribeClientsResponse(
             error_code=ErrorCode.THROTTLING_QUOTA_EXCEEDED,
-            error_message=f"{MEASUREMENTS_MAX} others are listing its clients; try again",
+            error_message=f"{MEASUREMENTS_MAX} other requests are already listing this broker's clients. Try again later",
         )
     with services.quotas.measuring():
         began = services.clock.monotonic()

@@ -110,7 +110,8 @@ def _check_allowed(call: Call, kind: int, name: str) -> None:
 def _check_count(kind: int, *, too_many: bool) -> None:
     if too_many and kind in _UNSEEN:
         raise KafkaError(
-            ErrorCode.INVALID_REQUEST, f"A request may name {UNSEEN_MAX} groups and client metrics."
+            ErrorCode.INVALID_REQUEST,
+            f"A request may specify at most {UNSEEN_MAX} groups and client metrics.",
         )
 
 
@@ -123,7 +124,9 @@ def _described(
     try:
         _check_allowed(call, asked.resource_type, asked.resource_name)
         if times > TIMES_MAX:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, f"A resource may be named {TIMES_MAX} times.")
+            raise KafkaError(
+                ErrorCode.INVALID_REQUEST, f"A resource may appear at most {TIMES_MAX} times in a request."
+            )
         _check_count(asked.resource_type, too_many=too_many)
         result.configs = rows.of(asked)
     except KafkaError as error:
@@ -160,7 +163,9 @@ class _Rows:
             _check_broker(self._services, name, "Broker id must not be empty")
             return list(logger_rows(frozenset(keys)))
         if kind != ResourceType.BROKER:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, f"Resources of type {kind} have no configs here.")
+            raise KafkaError(
+                ErrorCode.INVALID_REQUEST, f"This broker has no configs for resources of type {kind}."
+            )
         from kbroker.config.describe import describe_all_brokers, describe_broker
 
         settings = self._services.settings
@@ -220,7 +225,8 @@ def _check_broker(services: Services, name: str, empty: str = "") -> None:
     if name != str(services.node_id):
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            f"This is broker {services.node_id}: send it to broker {name}, or name no broker for all of them.",
+            f"This is broker {services.node_id}. Send the request to broker {name}, or omit the broker id "
+            "to address all brokers.",
         )
 
 
@@ -337,7 +343,7 @@ def _altering(
                 raise KafkaError(behind.code, behind.message)
             _check_count(each.resource_type, too_many=named.too_many)
             if named.times[each.resource_type, each.resource_name] > 1:
-                raise KafkaError(ErrorCode.INVALID_REQUEST, "A resource may be named once in a request.")
+                raise KafkaError(ErrorCode.INVALID_REQUEST, "A resource may appear only once in a request.")
             change = change_of(services, each)
             if isinstance(change, LevelChange):
                 levels.append(change)
@@ -420,7 +426,7 @@ def _check_topic_state(services: Services, call: Call, change: ConfigChange) -> 
     check_marks(call, topic, setting=setting, deleting=[op.name for op in change.ops if op.op == DELETE])
     is_closed = not state_of(services.cluster.state.topic_config(topic)).is_readable
     if change.replace and is_closed and RESTORE_SOURCE not in setting:
-        why = f"The topic {topic} is being restored: replace its configs afterwards, or use IncrementalAlterConfigs."
+        why = f"The topic {topic} is being restored. Replace its configs afterwards, or use IncrementalAlterConfigs."
         raise KafkaError(ErrorCode.INVALID_CONFIG, why)
 
 

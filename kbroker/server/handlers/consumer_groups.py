@@ -74,7 +74,7 @@ def _subscribe(
         if may_create:
             _check_enabled(services)
         if len(names) > SUBSCRIBED_NAMES_MAX:
-            why = f"A member may name {SUBSCRIBED_NAMES_MAX} topics: subscribe by a pattern."
+            why = f"A member may subscribe to at most {SUBSCRIBED_NAMES_MAX} topics. Subscribe with a pattern instead."
             raise KafkaError(ErrorCode.INVALID_REQUEST, why)
         yield from check_topics(call, names)
         _check(services, call.version, request)
@@ -109,7 +109,7 @@ def _check_enabled(services: Services) -> None:
     if CONSUMER not in services.settings.group_coordinator_rebalance_protocols:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,
-            "The consumer protocol is off: add consumer to the broker's group.coordinator.rebalance.protocols.",
+            "The consumer protocol is disabled. Add consumer to the broker's group.coordinator.rebalance.protocols.",
         )
     services.gate.check(features.CONSUMER_GROUPS)
 

@@ -73,7 +73,9 @@ def _coordinator(services: Services, call: Call, key_type: int, key: str) -> Coo
         return _no_coordinator(key, error.code, reason(error))
     topic = _TOPICS.get(key_type)
     if topic is None:
-        return _no_coordinator(key, ErrorCode.INVALID_REQUEST, f"This broker has no keys of type {key_type}.")
+        return _no_coordinator(
+            key, ErrorCode.INVALID_REQUEST, f"This broker does not support coordinator key type {key_type}."
+        )
     if not _is_served(services, key_type):
         return _coordinator_at(services, call, key, services.node_id)
     if topic not in services.cluster.state.shard_counts:
@@ -87,7 +89,7 @@ def _coordinator_at(services: Services, call: Call, key: str, node_id: BrokerId)
     endpoint = endpoint_of(services.cluster.state, node_id, call.listener)
     if endpoint is None:
         return _no_coordinator(
-            key, ErrorCode.COORDINATOR_NOT_AVAILABLE, "No broker answers for this key now."
+            key, ErrorCode.COORDINATOR_NOT_AVAILABLE, "No coordinator is currently available for this key."
         )
     return Coordinator(key=key, node_id=node_id, host=endpoint.host, port=endpoint.port, error_message="")
 

@@ -14,7 +14,7 @@ from kbroker.server.services import Services
 
 # The characters of a message. Its parts may be a client's text.
 MESSAGE_MAX = 1000
-HIDDEN = "the details need DESCRIBE on the dead-letter topic"
+HIDDEN = "viewing the details requires DESCRIBE on the dead-letter topic"
 
 
 def handle_describe_dead_letters(

@@ -95,7 +95,8 @@ def _obstacle(services: Services, name: str, index: int, kind: int) -> KafkaErro
         return None
     return KafkaError(
         ErrorCode.POLICY_VIOLATION,
-        "An unclean election may lose acknowledged records: set unclean.leader.election.enable=true on the topic first.",
+        "An unclean election may lose acknowledged records. To allow it, set "
+        "unclean.leader.election.enable=true on the topic.",
     )
 
 

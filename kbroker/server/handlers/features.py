@@ -65,7 +65,8 @@ def _refusal(services: Services, update: FeatureUpdateKey) -> str | None:
     if kind == UPGRADE and level == _EARLIER_LEVELS.get(update.feature) and level <= current:
         return None
     follows = (
-        f"{invalid} It is {current}, and follows the brokers' versions; clients of every level are served."
+        f"{invalid} The current level is {current}, which is determined by the brokers' versions. Clients "
+        "of every level are supported."
     )
     if update.feature in FOLLOWING_BROKERS:
         return None if level == current else follows
@@ -84,6 +85,6 @@ def _refusal(services: Services, update: FeatureUpdateKey) -> str | None:
             "safe or unsafe downgrade."
         )
     return (
-        f"Unsupported metadata.version downgrade from {current} to {level}: what the cluster knows may not "
-        "fit into the older form."
+        f"Unsupported metadata.version downgrade from {current} to {level}. The cluster's metadata may not "
+        "fit the older format."
     )

@@ -62,10 +62,10 @@ def matching_ids(pattern: str, names: list[str]) -> Work[list[str]]:
 def _linear_code(pattern: str) -> Code:
     """Return a pattern's code for the linear matcher, or raise InvalidPattern."""
     if count := _PYTHON_COUNT.search(pattern):
-        raise InvalidPattern(f"RE2 has no count {count[0]}")
+        raise InvalidPattern(f"RE2 does not support the repetition count {count[0]}")
     code = parse(pattern)
     if code.size > INSTRUCTIONS_MAX:
-        raise InvalidPattern("the counts of the repetitions are too large")
+        raise InvalidPattern("the repetition counts are too large")
     return code
 
 
@@ -88,7 +88,7 @@ class _PythonPattern:
 
     def __init__(self, pattern: str) -> None:
         if len(_WIDE_RANGE.findall(pattern)) > WIDE_RANGES_MAX:
-            raise _refusal(f"use a pattern with at most {WIDE_RANGES_MAX} ranges beyond ASCII")
+            raise _refusal(f"use a pattern with at most {WIDE_RANGES_MAX} non-ASCII ranges")
         form = _ATOM.sub("a", pattern)
         if _UNBOUNDED.search(form):
             raise _refusal("use a pattern without repeated groups, look-arounds and back-references")

@@ -298,7 +298,7 @@ def _no_such_endpoints(endpoint_type: int) -> DescribeClusterResponse:
     if endpoint_type == CONTROLLERS:
         return DescribeClusterResponse(
             error_code=ErrorCode.MISMATCHED_ENDPOINT_TYPE,
-            error_message="This is an endpoint of a broker, and one of a controller was asked for.",
+            error_message="The request asked for a controller endpoint, but was sent to a broker endpoint.",
         )
     return DescribeClusterResponse(
         error_code=ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,

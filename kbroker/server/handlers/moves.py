@@ -181,7 +181,7 @@ def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Seq
     if mover is None or services.seat is None:
         if remove:
             raise KafkaError(
-                ErrorCode.INVALID_REQUEST, f"Broker {remove[0]} runs alone, and is the whole cluster."
+                ErrorCode.INVALID_REQUEST, f"Broker {remove[0]} is the only broker in the cluster."
             )
         return (yield from plan(state, Aims(), {}))
     if remove:
@@ -198,11 +198,11 @@ def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Seq
 
 def _check_registered(services: Services, brokers: Sequence[int]) -> Work[None]:
     if len(brokers) > BROKERS_MAX:
-        raise KafkaError(ErrorCode.INVALID_REQUEST, f"A request may name {BROKERS_MAX} brokers.")
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"A request may specify at most {BROKERS_MAX} brokers.")
     known = services.cluster.state.brokers
     for broker in brokers:
         if broker not in known:
-            message = f"There is no broker {broker}: the cluster has {', '.join(map(str, known))}."
+            message = f"There is no broker {broker}. The cluster's brokers are {', '.join(map(str, known))}."
             if topics := (yield from _topics_with_replicas_on(services, broker)):
                 message = (
                     f"Broker {broker} is unregistered, but still has replicas of {some(topics)}. "
@@ -231,5 +231,6 @@ def _check_can_leave(planned: Plan, brokers: set[int]) -> None:
     if by_reason:
         reasons = [f"{some(list(names))}: {why}." for why, names in list(by_reason.items())[:REASONS_MAX]]
         raise KafkaError(
-            ErrorCode.INVALID_REQUEST, f"Nothing is removed, since replicas cannot move. {' '.join(reasons)}"
+            ErrorCode.INVALID_REQUEST,
+            f"Nothing was removed, because replicas cannot be moved. {' '.join(reasons)}",
         )

@@ -95,13 +95,11 @@ def _refusal(error: ErrorCode, version: int) -> KafkaError:
     """Return a coordinator's error as producers of this version know it in Produce."""
     if error is ErrorCode.PRODUCER_FENCED:
         return KafkaError(
-            ErrorCode.INVALID_PRODUCER_EPOCH, "a newer producer or a time-out has ended the transaction"
+            ErrorCode.INVALID_PRODUCER_EPOCH, "a newer producer or a timeout has ended the transaction"
         )
     if error is ErrorCode.TRANSACTION_ABORTABLE:
         code = error if version >= ABORTABLE_FROM else ErrorCode.INVALID_TXN_STATE
         return KafkaError(code, "the partition was not added to the transaction")
     if error in _COORDINATOR_IS_AWAY or (error is ErrorCode.CONCURRENT_TRANSACTIONS and version < ADDS_FROM):
-        return KafkaError(
-            ErrorCode.NOT_ENOUGH_REPLICAS, f"the transaction's coordinator answers {error.name}"
-        )
+        return KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, f"the transaction coordinator returned {error.name}")
     return KafkaError(error)

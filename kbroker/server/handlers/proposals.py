@@ -23,9 +23,7 @@ T = TypeVar("T")
 BRIEF_SECONDS = 2.0
 
 _UNDECIDED = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
-_NO_MAJORITY = (
-    "This broker does not reach a majority of the cluster's voters. Nothing was changed: try again."
-)
+_NO_MAJORITY = "This broker cannot reach a majority of the cluster's voters. Nothing was changed. Try again."
 
 
 def catch_up_if_allowed(services: Services, call: Call, *resources: Resource) -> Steps[KafkaError | None]:

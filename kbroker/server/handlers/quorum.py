@@ -91,7 +91,8 @@ def _quorum(services: Services, version: int) -> DescribeQuorumPartitionData:
     if leader == NO_BROKER:
         return DescribeQuorumPartitionData(
             error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER,
-            error_message="This broker knows no leader of the cluster's log: a majority of the voters must be running.",
+            error_message="This broker does not know of a leader for the metadata log. A majority of the voters must "
+            "be running.",
             leader_id=leader,
             leader_epoch=status.term,
         )
@@ -153,8 +154,8 @@ def _await_vote(services: Services, broker: int, count: int, until: float) -> St
     ):
         return KafkaError(
             ErrorCode.REQUEST_TIMED_OUT,
-            f"Broker {broker} is unregistered, but still has its vote: stop no other voter until kbroker cluster "
-            "status allows it.",
+            f"Broker {broker} is unregistered, but is still a voter. Do not stop another voter until "
+            "`kbroker cluster status` shows that it is safe.",
         )
     yield from await_voters(
         services, lambda now: not unregistering.awaits_successor(state, now, count), until

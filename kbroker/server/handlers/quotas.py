@@ -72,14 +72,14 @@ def _names(components: Sequence[ComponentData]) -> dict[str, tuple[str | None, .
         if each.entity_type in names:
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST,
-                f"The filter names the entity type {each.entity_type} more than once.",
+                f"The filter specifies the entity type {each.entity_type} more than once.",
             )
         if each.entity_type not in (USER, CLIENT_ID, IP):
             raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, f"Unsupported entity type {each.entity_type}")
         names[each.entity_type] = _name(each)
     if IP in names and len(names) > 1:
         raise KafkaError(
-            ErrorCode.INVALID_REQUEST, "Addresses have no quotas together with users or client ids."
+            ErrorCode.INVALID_REQUEST, "IP quotas cannot be combined with user or client id quotas."
         )
     return names
 
@@ -91,7 +91,7 @@ def _name(asked: ComponentData) -> tuple[str | None, ...]:
     if (kind == EXACT) != (name is not None):
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            "An exact match needs a name." if kind == EXACT else f"Match type {kind} takes no name.",
+            "An exact match needs a name." if kind == EXACT else f"Match type {kind} does not accept a name.",
         )
     return () if kind == SPECIFIED else (name,)
 
@@ -135,9 +135,11 @@ def handle_alter_client_quotas(
         answer = answers[entity] = _answer(entity)
         try:
             if len(times) > ENTITIES_MAX:
-                raise KafkaError(ErrorCode.INVALID_REQUEST, f"A request may name {ENTITIES_MAX} entities.")
+                raise KafkaError(
+                    ErrorCode.INVALID_REQUEST, f"A request may specify at most {ENTITIES_MAX} entities."
+                )
             if times[entity] > 1:
-                raise KafkaError(ErrorCode.INVALID_REQUEST, "An entity may be named once in a request.")
+                raise KafkaError(ErrorCode.INVALID_REQUEST, "An entity may appear only once in a request.")
             changes.append(QuotaChange(entity, _values(entity, entry.ops)))
         except KafkaError as error:
             _refuse(answer, error)
@@ -171,7 +173,7 @@ def _values(entity: QuotaEntity, ops: Sequence[OpData]) -> dict[str, float | Non
     values: dict[str, float | None] = {}
     for op in ops:
         if op.key in values:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, f"The key {op.key} comes more than once.")
+            raise KafkaError(ErrorCode.INVALID_REQUEST, f"The key {op.key} appears more than once.")
         values[op.key] = None if op.remove else _checked(keys, op.key, op.value)
     # what no entity has may be removed: nothing changes
     return {key: value for key, value in values.items() if key in keys}
@@ -192,7 +194,7 @@ def _keys(entity: QuotaEntity) -> dict[str, int | None]:
         return OF_CLIENTS
     if len(types) > 1:
         raise KafkaError(
-            ErrorCode.INVALID_REQUEST, "Addresses have no quotas together with users or client ids."
+            ErrorCode.INVALID_REQUEST, "IP quotas cannot be combined with user or client id quotas."
         )
     _check_address(entity[0][1])
     return OF_ADDRESSES

@@ -92,7 +92,9 @@ def _disk_fault(services: Services) -> str | None:
     try:
         services.directory.health.check_writable()
     except KafkaError:
-        return f"the disk of broker {services.node_id} takes no writes: free some space, or see its log"
+        return (
+            f"broker {services.node_id} cannot write to its disk. Free some space, or check the broker's log"
+        )
     return None
 
 
@@ -100,7 +102,7 @@ def _shortage(services: Services, topic: str, index: int) -> str | None:
     partition = services.partitions.if_open(topic, index)
     if partition is None or partition.leading is None or partition.leading.shortage is None:
         return None
-    return "too few followers keep up with the leader: see their logs"
+    return "too few followers are keeping up with the leader. Check their logs"
 
 
-_UNOPENED = "the leader cannot open the log: see its log lines"
+_UNOPENED = "the leader cannot open the log. Check that broker's log messages"

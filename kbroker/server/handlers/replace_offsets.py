@@ -37,7 +37,9 @@ def handle_replace_offsets(
     is_deletion = all(each.offset < 0 for each in request.offsets[:REPLACED_OFFSETS_MAX])
     try:
         if not 0 < len(request.offsets) <= REPLACED_OFFSETS_MAX:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, f"Name 1 to {REPLACED_OFFSETS_MAX} partitions.")
+            raise KafkaError(
+                ErrorCode.INVALID_REQUEST, f"Specify between 1 and {REPLACED_OFFSETS_MAX} partitions."
+            )
         for each in request.offsets:
             if not call.allows(Resource.TOPIC, each.topic):
                 raise denial(Resource.TOPIC)
@@ -67,7 +69,7 @@ def _replace_commits(
         raise KafkaError(found.error)
     _check_copies(services, request.offsets)
     if services.groups.is_committing(group, frozenset(places)):
-        raise _outdated("another commit is under way")
+        raise _outdated("another commit is in progress")
     for each in request.offsets:
         at = found.offsets.get((each.topic, each.partition))
         is_absent = at is None or at.offset < 0
@@ -147,7 +149,7 @@ def _check_copies(services: Services, offsets: list[ReplacedOffset]) -> None:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     for name in {each.topic for each in offsets}:
         if not state_of(state.topic_config(name)).is_mirrored:
-            raise _outdated(f"{name} is no read-only copy")
+            raise _outdated(f"{name} is not a read-only copy")
 
 
 def _outdated(why: str) -> KafkaError:

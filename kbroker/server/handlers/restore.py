@@ -100,7 +100,9 @@ def _missing_rights(call: Call, rights: list[Right]) -> Steps[list[Right]]:
         if right.resource_type not in (Resource.TOPIC, Resource.GROUP) or right.operation not in tuple(
             Operation
         ):
-            raise KafkaError(ErrorCode.INVALID_REQUEST, "A right is an operation on a topic or on a group.")
+            raise KafkaError(
+                ErrorCode.INVALID_REQUEST, "Each permission must be a valid operation on a topic or a group."
+            )
         operation, resource = Operation(right.operation), Resource(right.resource_type)
         is_cluster_wide = (
             resource is Resource.TOPIC
@@ -183,8 +185,8 @@ def _check_room(services: Services, partition: Partition) -> Steps[None]:
         if (yield from response) == [True]:
             services.backup.ask_for_seals()
             why = (
-                f"The disk of broker {broker} is nearly full, so {partition.tp} takes more records once the bucket has "
-                "its older ones: `kbroker cluster status` shows the backup."
+                f"The disk of broker {broker} is nearly full, so {partition.tp} cannot accept more records "
+                "until its older records are in the bucket. Check the backup with `kbroker cluster status`."
             )
             raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, why)
 
@@ -233,7 +235,7 @@ class _Restoring:
         ):
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"The topic {request.topic} is {self.state.value}.")
         if self._log.end < request.reached_offset:
-            why = f"{partition.tp} has lost restored records with its leader: run the command again."
+            why = f"{partition.tp} lost restored records when it lost its leader. Run the command again."
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, why)
         self._reached = request.reached_offset  # a failed write may take the log back below it
 

@@ -88,7 +88,7 @@ def handle_alter_user_scram_credentials(
         by_user[alteration.name].append(alteration)
         yield 1
     if len(alterations) > ALTERATIONS_MAX:
-        why = f"A request may alter {ALTERATIONS_MAX} credentials: send several."
+        why = f"A request may alter at most {ALTERATIONS_MAX} credentials. Send several requests."
         return (yield from _altered(dict.fromkeys(by_user, KafkaError(ErrorCode.POLICY_VIOLATION, why))))
     outcomes: dict[str, object] = dict.fromkeys(by_user)
     changes = []
@@ -111,7 +111,10 @@ def _change(user: str, wanted: list[Alteration], configured: Credentials) -> Scr
     if len(user.encode()) > FIELD_BYTES_MAX or "\0" in user:
         raise _unacceptable(f"Username must have at most {FIELD_BYTES_MAX} bytes, and no NUL")
     if user in configured:
-        why = f"The user {user} is defined by the broker's kbroker.sasl.users or kbroker.sasl.users.file: change it there."
+        why = (
+            f"The user {user} is defined by the broker's kbroker.sasl.users or kbroker.sasl.users.file. "
+            "Change it there."
+        )
         raise KafkaError(ErrorCode.POLICY_VIOLATION, why)
     credentials = {alteration.mechanism: _credential(alteration) for alteration in wanted}
     if len(credentials) < len(wanted):

@@ -86,9 +86,9 @@ def member_of(services: Services, call: Call, request: Request) -> Member:
     if not services.gate.is_in_use(SHARE_GROUPS):
         services.gate.check(SHARE_GROUPS)
     if not request.group_id:
-        raise KafkaError(ErrorCode.INVALID_REQUEST, "The request names no group.")
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "The request does not specify a group.")
     if not request.member_id or len(request.member_id) > MEMBER_ID_CHARACTERS_MAX:
-        why = f"A member id has 1 to {MEMBER_ID_CHARACTERS_MAX} characters."
+        why = f"A member id must have 1 to {MEMBER_ID_CHARACTERS_MAX} characters."
         raise KafkaError(ErrorCode.INVALID_REQUEST, why)
     if sum([len(topic.partitions) or 1 for topic in request.topics]) > PARTITIONS_MAX:
         raise too_many_partitions()
@@ -145,8 +145,12 @@ class Acknowledging:
             return share
         shares.led_partition(key.topic_id, key.partition)
         if key in self._session.entries:
-            raise KafkaError(ErrorCode.INVALID_RECORD_STATE, "The member holds no record of this partition.")
-        raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The group does not fetch this partition.")
+            raise KafkaError(
+                ErrorCode.INVALID_RECORD_STATE, "The member has not acquired any records from this partition."
+            )
+        raise KafkaError(
+            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The group is not fetching from this partition."
+        )
 
     def _written(self, key: ShareKey, error: ErrorCode) -> None:
         if error is ErrorCode.FENCED_STATE_EPOCH:  # clients know only this way of losing their locks
@@ -170,9 +174,11 @@ def _acknowledgements_of(batches: list[AcknowledgementBatch], *, may_renew: bool
         if not previous <= first <= last:
             raise _invalid(f"The offsets {first} to {last} are out of order.")
         if len(types) not in (1, last - first + 1):
-            raise _invalid(f"The offsets {first} to {last} need one acknowledge type, or one for each.")
+            raise _invalid(
+                f"The offsets {first} to {last} need one acknowledge type, or one for each offset."
+            )
         if min(types) < GAP or max(types) > (RENEW if may_renew else RENEW - 1):
-            raise _invalid("An acknowledge type is 0 to 3, or 4 in a request with IsRenewAck.")
+            raise _invalid("An acknowledge type must be 0 to 3, or 4 in a request with IsRenewAck.")
         previous = last
         if len(types) == 1:
             found.append(Acknowledgement(first, last, types[0]))

@@ -97,11 +97,14 @@ def _note_topics(services: Services, call: Call, session: ShareSession) -> None:
 def _check(request: ShareFetchRequest) -> None:
     why = None
     if request.share_acquire_mode not in (BATCH_OPTIMIZED, RECORD_LIMIT):
-        why = "The acquire mode is 0 or 1."
+        why = "The acquire mode must be 0 or 1."
     elif request.is_renew_ack and (
         request.max_wait_ms or request.min_bytes or request.max_bytes or request.max_records
     ):
-        why = "A request that renews locks fetches nothing: its wait, bytes and records must be 0."
+        why = (
+            "A request that renews locks cannot fetch records. Its wait time, byte limits and record "
+            "limits must be 0."
+        )
     elif request.share_session_epoch == INITIAL_EPOCH and any(
         each.acknowledgement_batches for topic in request.topics for each in topic.partitions
     ):

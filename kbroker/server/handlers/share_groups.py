@@ -69,7 +69,7 @@ def _heartbeat_of(call: Call, request: ShareGroupHeartbeatRequest) -> ShareHeart
     elif request.member_epoch == JOIN_EPOCH and not names:
         why = "SubscribedTopicNames must be set in first request."
     elif names is not None and len(names) > TOPICS_MAX:
-        why = f"A member may subscribe to {TOPICS_MAX} topics."
+        why = f"A member may subscribe to at most {TOPICS_MAX} topics."
     if why is not None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, why)
     topics = None if names is None else frozenset(names)
@@ -103,7 +103,7 @@ def _subscribe(
     if result.error in _LOGGED and beat.epoch == JOIN_EPOCH:
         cure = f"{shortened(result.message)}"
         if result.error is ErrorCode.GROUP_ID_NOT_FOUND:
-            cure += " Give the share consumer another group.id."
+            cure += " Use a different group.id for the share consumer."
         services.unsupported_clients.tell(call, "share consumer refused", group=group_id, cure=cure)
     return _heartbeat_response(result, call.version)
 

@@ -198,7 +198,7 @@ def handle_delete_share_group_offsets(
     for answer in wanted:
         answer.error_code = errors.get(answer.topic_id, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         if answer.topic_id not in errors:
-            answer.error_message = "The group has no offsets of this topic."
+            answer.error_message = "The group has no offsets for this topic."
     return response
 
 

@@ -113,10 +113,10 @@ def reason(error: KafkaError) -> str:
 _WORDS = {
     ErrorCode.ELECTION_NOT_NEEDED: "Leader election not needed for topic partition.",
     ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE: "The preferred leader is fenced or not in sync.",
-    ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE: "No replica is there that could lead the partition.",
+    ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE: "No replica is available to lead the partition.",
     ErrorCode.NO_REASSIGNMENT_IN_PROGRESS: "The partition is not being reassigned.",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "There is no such topic or partition.",
-    ErrorCode.UNKNOWN_TOPIC_ID: "There is no topic of this id.",
-    ErrorCode.NOT_CONTROLLER: "No controller is known. If that lasts, start the missing voters.",
-    ErrorCode.REQUEST_TIMED_OUT: "The change was not decided in time; it may still happen.",
+    ErrorCode.UNKNOWN_TOPIC_ID: "There is no topic with this id.",
+    ErrorCode.NOT_CONTROLLER: "No controller is known. If this persists, start the missing voters.",
+    ErrorCode.REQUEST_TIMED_OUT: "The change timed out, but may still be applied.",
 }

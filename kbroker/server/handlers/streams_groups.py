@@ -120,7 +120,7 @@ def _check_enabled(services: Services) -> None:
     if STREAMS not in services.settings.group_coordinator_rebalance_protocols:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,
-            "The streams protocol is off: add streams to the broker's group.coordinator.rebalance.protocols.",
+            "The streams protocol is disabled. Add streams to the broker's group.coordinator.rebalance.protocols.",
         )
     services.gate.check(features.STREAMS_GROUPS)
 
@@ -137,26 +137,33 @@ def _why_invalid(request: m.StreamsGroupHeartbeatRequest) -> str | None:
             return f"{name} is empty."
     epoch, roles = request.member_epoch, (request.active_tasks, request.standby_tasks, request.warmup_tasks)
     if epoch < STATIC_LEAVE_EPOCH or (epoch == STATIC_LEAVE_EPOCH and request.instance_id is None):
-        return f"MemberEpoch {epoch} is invalid: a member leaves with -1, and a static one also with -2."
+        return (
+            f"MemberEpoch {epoch} is invalid. To leave the group, a member must send -1. A static member "
+            "may also send -2."
+        )
     if epoch == JOIN_EPOCH:
         if request.rebalance_timeout_ms == -1 or request.topology is None or roles != ([], [], []):
-            return "A member joins with its rebalance timeout, its topology, and three empty lists of tasks."
+            return (
+                "A joining member must send its rebalance timeout, its topology, and three empty task lists."
+            )
     elif request.topology is not None:
-        return "Only a member that joins may send a topology."
+        return "Only a joining member may send a topology."
     elif 0 < roles.count(None) < len(roles):
-        return "A member sends all three lists of its tasks, or none."
+        return "A member must send all three task lists, or none."
     return _why_too_large(request)
 
 
 def _why_too_large(request: m.StreamsGroupHeartbeatRequest) -> str | None:
     if len(request.client_tags or ()) > CLIENT_TAGS_MAX:
-        return f"A member may have {CLIENT_TAGS_MAX} client tags."
+        return f"A member may have at most {CLIENT_TAGS_MAX} client tags."
     roles = request.active_tasks, request.standby_tasks, request.warmup_tasks
     counts = [
         sum(len(each.partitions) or 1 for each in listed[: TASKS_MAX + 1]) for listed in roles if listed
     ]
     counts += len(request.task_offsets or ()), len(request.task_end_offsets or ())
-    return f"A member may name {TASKS_MAX} tasks in each list." if max(counts) > TASKS_MAX else None
+    return (
+        f"A member may specify at most {TASKS_MAX} tasks in each list." if max(counts) > TASKS_MAX else None
+    )
 
 
 def _event(

@@ -95,7 +95,7 @@ def _tiers_of(services: Services, call: Call, topic: Topic, index: int) -> Parti
             tiers.reason = _reason(services, partition, status)
         if partition.tier is not None and (hold := partition.tier.hold):
             may_know = call.holds(Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)
-            tiers.hold = hold if may_know else "the reason needs DESCRIBE on the cluster"
+            tiers.hold = hold if may_know else "viewing the reason requires DESCRIBE on the cluster"
             tiers.holder_id = services.node_id
     return tiers
 
@@ -103,11 +103,12 @@ def _tiers_of(services: Services, call: Call, topic: Topic, index: int) -> Parti
 def _reason(services: Services, partition: Partition, status: TierStatus) -> str:
     """Return the cause of a stall, if the leader knows it. The controller knows why backups fail."""
     if services.backup is None:
-        return f"broker {services.node_id} has no bucket: set kbroker.bucket.url"
+        return f"broker {services.node_id} has no bucket. Set kbroker.bucket.url"
     if partition.high_watermark < status.unsealed_end:
-        return "the records are not committed: bring the partition's replicas back in sync"
+        return "the records are not committed. Bring the partition's replicas back in sync"
     if partition.last_stable_offset < status.unsealed_end:
         return (
-            f"a transaction is open since offset {partition.last_stable_offset}: see kbroker transaction list"
+            f"a transaction has been open since offset {partition.last_stable_offset}. Find it with "
+            "`kbroker transaction list`"
         )
     return "" if partition.tier is None else partition.tier.sealing_problem

@@ -21,11 +21,16 @@ def check_marks(call: Call, topic: str, *, setting: Collection[str], deleting: C
     """Refuse a mark among these configs on an internal topic, and from a client that may not restore."""
     for mark in MARKS:
         if mark in setting and topic in INTERNAL_TOPICS:
-            raise KafkaError(ErrorCode.INVALID_CONFIG, f"{mark} would close the internal topic {topic}.")
+            raise KafkaError(
+                ErrorCode.INVALID_CONFIG, f"{mark} would block writes to the internal topic {topic}."
+            )
         if (mark in setting or mark in deleting) and not call.holds(
             Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME, report=True
         ):
-            why = f"{mark} belongs to restores and mirrors: {call.principal} needs ALTER on the cluster to change it."
+            why = (
+                f"{mark} is reserved for restores and mirrors. {call.principal} needs ALTER on the cluster "
+                "to change it."
+            )
             raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, why)
 
 
@@ -45,7 +50,7 @@ class TieringCheck:
     def refusal_of(self, topic: str) -> Steps[KafkaError | None]:
         """Return why tiering cannot be switched on for a topic."""
         if topic in INTERNAL_TOPICS:
-            why = f"The internal topic {topic} cannot be tiered: leave out {REMOTE_STORAGE_ENABLE}."
+            why = f"The internal topic {topic} cannot be tiered. Remove {REMOTE_STORAGE_ENABLE}."
             return KafkaError(ErrorCode.INVALID_CONFIG, why)
         if not self._has_asked:
             self._has_asked = True
@@ -80,7 +85,7 @@ class TieringCheck:
             response = yield from awaited
             if response is None:
                 why = (
-                    f"Broker {broker} does not tell whether it has a bucket. Nothing was changed: try again."
+                    f"Broker {broker} did not report whether it has a bucket. Nothing was changed. Try again."
                 )
                 raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
             if response.refusal == NO_BUCKET:

@@ -140,10 +140,16 @@ def create_for_member(
     room, tiering = PARTITIONS_PER_REQUEST_MAX, TieringCheck(services, call)
     for topic in topics:
         if not (may_create_any or call.holds(Operation.CREATE, Resource.TOPIC, topic.name, report=True)):
-            why = f"{call.principal} may not create it: allow CREATE on the topic, or create it for the application."
+            why = (
+                f"{call.principal} is not authorized to create the topic. Grant CREATE on the topic, or "
+                "create the topic for the application."
+            )
             planned[topic.name] = KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, why)
         elif topic.num_partitions > PARTITIONS_PER_REQUEST_MAX:
-            why = f"It needs over {PARTITIONS_PER_REQUEST_MAX} partitions: create it, and add partitions in steps."
+            why = (
+                f"The topic needs more than {PARTITIONS_PER_REQUEST_MAX} partitions. Create it manually, "
+                "and add partitions in steps."
+            )
             planned[topic.name] = KafkaError(ErrorCode.POLICY_VIOLATION, why)
         elif topic.num_partitions <= room:
             room -= topic.num_partitions
@@ -232,7 +238,7 @@ def _checked(
     try:
         if topic.name == CLUSTER_METADATA_TOPIC:
             raise KafkaError(
-                ErrorCode.INVALID_REQUEST, f"The name {topic.name} is taken by the cluster itself."
+                ErrorCode.INVALID_REQUEST, f"The name {topic.name} is reserved for internal use."
             )
         _check_name(state, topic.name, spellings or {})
         # of several values for one name the last counts, as in Kafka
@@ -263,8 +269,8 @@ def _check_name(state: ClusterState, name: str, spellings: dict[str, str]) -> No
     if (there := spellings.get(name.lower())) is not None:
         raise KafkaError(
             ErrorCode.INVALID_TOPIC_EXCEPTION,
-            f"Topic '{name}' collides with existing topic: {there}. The broker's data directory ignores case: "
-            "choose another name, or move the data to a volume that tells upper from lower case.",
+            f"Topic '{name}' collides with existing topic: {there}. The broker's data directory is "
+            "case-insensitive. Choose another name, or move the data to a case-sensitive volume.",
         )
 
 
@@ -316,7 +322,8 @@ def _client_assignment(state: ClusterState, topic: CreatableTopic) -> list[Repli
         factor = len(replicas[0])
     if sorted(by_index) != list(range(len(by_index))):
         raise KafkaError(
-            ErrorCode.INVALID_REPLICA_ASSIGNMENT, "Partitions must be numbered from 0 on, with none left out."
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+            "Partitions must be numbered consecutively, starting from 0.",
         )
     return replicas
 
@@ -344,13 +351,14 @@ def _checked_replicas(state: ClusterState, brokers: Sequence[int], factor: int |
     if factor is not None and len(brokers) != factor:
         raise KafkaError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"All partitions must have the same number of replicas: {len(brokers)} and {factor} were asked for.",
+            f"All partitions must have the same number of replicas, but both {len(brokers)} and {factor} "
+            "were requested.",
         )
     check_replication_factor(state, len(brokers))
     if not any(broker in state.unfenced for broker in brokers):
         raise KafkaError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"All brokers of the manual partition assignment {list(brokers)} are fenced: name one that runs.",
+            f"All brokers in the manual partition assignment {list(brokers)} are fenced. Include a running broker.",
         )
     return tuple(brokers)
 
@@ -470,10 +478,11 @@ def _deletion_disabled(call: Call, asked: DeleteTopicState) -> DeletableTopicRes
 def _to_delete(state: ClusterState, call: Call, asked: DeleteTopicState, *, times: int) -> Topic | KafkaError:
     by_id = asked.topic_id != ZERO_UUID
     if asked.name is None and not by_id:
-        return KafkaError(ErrorCode.INVALID_REQUEST, "Neither a topic's name nor its id was given.")
+        return KafkaError(ErrorCode.INVALID_REQUEST, "Neither a topic name nor a topic id was specified.")
     if asked.name is not None and by_id:
         return KafkaError(
-            ErrorCode.INVALID_REQUEST, "A topic's name and its id were given: one of them is asked for."
+            ErrorCode.INVALID_REQUEST,
+            "Both a topic name and a topic id were specified. Specify only one of them.",
         )
     if times > 1:
         return KafkaError(ErrorCode.INVALID_REQUEST, f"Duplicate topic {'id' if by_id else 'name'}.")
@@ -511,7 +520,7 @@ def _refuse_named_by_id(found: dict[Named, Topic | KafkaError]) -> None:
         if isinstance(topic, Topic) and times[topic.id] > 1:
             del found[name, wire_id]
             found[topic.name, topic.id.bytes] = KafkaError(
-                ErrorCode.INVALID_REQUEST, "The topic was given by its name and by its id."
+                ErrorCode.INVALID_REQUEST, "The same topic was specified both by name and by id."
             )
 
 
@@ -592,7 +601,7 @@ def _grown(services: Services, asked: CreatePartitionsTopic, room: int) -> MoreP
     if len(asked.assignments) != added:
         raise KafkaError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"{added} partition(s) would be added, and {len(asked.assignments)} assignment(s) were given.",
+            f"{added} partition(s) would be added, but {len(asked.assignments)} assignment(s) were specified.",
         )
     replicas = [_checked_replicas(state, each.broker_ids, factor) for each in asked.assignments]
     return MorePartitions(topic.id, there, replicas)

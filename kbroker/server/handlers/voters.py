@@ -77,28 +77,29 @@ def _check_candidate(services: Services, id: int, directory: UUID) -> None:
     state = services.cluster.state
     broker = state.brokers.get(id)
     if id in services.cluster.status.voter_ids:
-        raise KafkaError(ErrorCode.DUPLICATE_VOTER, f"Broker {id} is a voter already.")
+        raise KafkaError(ErrorCode.DUPLICATE_VOTER, f"Broker {id} is already a voter.")
     if broker is None:
         raise KafkaError(
-            ErrorCode.BROKER_ID_NOT_REGISTERED, f"There is no broker {id}: start it with --seed first."
+            ErrorCode.BROKER_ID_NOT_REGISTERED, f"There is no broker {id}. Start it with --seed first."
         )
     if broker.directory != directory:
         raise KafkaError(
-            ErrorCode.INVALID_VOTER_KEY, f"Broker {id} has another directory id: see its meta.properties."
+            ErrorCode.INVALID_VOTER_KEY, f"Broker {id} has a different directory id. See its meta.properties."
         )
     if id in state.intents.leaving:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            f"Broker {id} is being removed: kbroker cluster remove --cancel {id} keeps it.",
+            f"Broker {id} is being removed. To keep it, run `kbroker cluster remove --cancel {id}`.",
         )
     if broker.fenced:
-        raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"Broker {id} is down: start it first.")
+        raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"Broker {id} is down. Start it first.")
     fixed = set(state.intents.preferred_voters)
     if not services.settings.kbroker_cluster_voter_auto_enable:
         fixed.update(services.cluster.status.voter_ids)
     if len(fixed - {id}) >= VOTERS_MAX:
         raise KafkaError(
-            ErrorCode.INVALID_REQUEST, f"A cluster has at most {VOTERS_MAX} voters: remove one first."
+            ErrorCode.INVALID_REQUEST,
+            f"A cluster can have at most {VOTERS_MAX} voters. Remove a voter first.",
         )
 
 
@@ -108,7 +109,8 @@ def _check_voter(services: Services, id: int, directory: UUID) -> None:
     if id not in voters or (broker is not None and broker.directory != directory):
         raise KafkaError(
             ErrorCode.VOTER_NOT_FOUND,
-            f"No voter has the id {id} and that directory id: see kafka-metadata-quorum.sh describe --status.",
+            f"No voter has the id {id} and that directory id. List the voters with "
+            "`kafka-metadata-quorum.sh describe --status`.",
         )
     is_automatic = services.settings.kbroker_cluster_voter_auto_enable
     unregistering.check_majority(state, voters, [id], is_automatic=is_automatic)

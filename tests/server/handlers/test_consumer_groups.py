@@ -32,7 +32,7 @@ def scene():
 @pytest.mark.parametrize(
     ("fields", "error", "words"),
     [
-        ({"subscribed_topic_names": ["t"] * (SUBSCRIBED_NAMES_MAX + 1)}, E.INVALID_REQUEST, "by a pattern"),
+        ({"subscribed_topic_names": ["t"] * (SUBSCRIBED_NAMES_MAX + 1)}, E.INVALID_REQUEST, "with a pattern"),
         ({"server_assignor": "uniform"}, E.UNSUPPORTED_ASSIGNOR, "Supported assignors: range."),
         ({"server_assignor": LONGEST}, E.UNSUPPORTED_ASSIGNOR, "Supported assignors: range."),
         ({"subscribed_topic_regex": LONGEST}, E.INVALID_REGULAR_EXPRESSION, "longer than 8192"),
@@ -85,5 +85,5 @@ def test_the_log_names_a_group_id_that_is_taken_by_the_other_kind_of_group(caplo
         assert E.GROUP_ID_NOT_FOUND == scene.ask(heartbeat_request("g", "b", 0, ["g"]), 1).error_code
         assert E.GROUP_ID_NOT_FOUND == join(scene, group_id="queue").error_code
 
-    assert "Group g is not a share group. Give the share consumer another group.id." in caplog.text
+    assert "Group g is not a share group. Use a different group.id for the share consumer." in caplog.text
     assert "Group queue is not a consumer group." in caplog.text

@@ -49,8 +49,8 @@ async def test_an_update_to_the_current_feature_level_succeeds(house, kind, vali
         (METADATA, -1, UPGRADE, "cannot be less than 0"),
         (METADATA, 33, 0, "does not support the given upgrade type"),
         (METADATA, 33, 4, "does not support the given upgrade type"),
-        ("transaction.version", 1, UPGRADE, "follows the brokers' versions"),
-        ("group.version", 2, UPGRADE, "follows the brokers' versions"),
+        ("transaction.version", 1, UPGRADE, "determined by the brokers' versions"),
+        ("group.version", 2, UPGRADE, "determined by the brokers' versions"),
         ("unknown.version", 1, UPGRADE, "does not support this feature"),
         ("", 1, UPGRADE, "does not support this feature"),
     ],
@@ -73,7 +73,7 @@ async def test_metadata_version_is_that_of_kafka_4_3_while_an_older_broker_is_re
     house.register(2, level=features.KAFKA_4_4 - 1)
 
     assert ErrorCode.NONE == (await update(house, (METADATA, 30, UPGRADE))).error_code
-    assert "It is 30" in (await update(house, (METADATA, 33, UPGRADE))).error_message
+    assert "The current level is 30" in (await update(house, (METADATA, 33, UPGRADE))).error_message
 
 
 async def test_an_empty_feature_update_succeeds(house):

@@ -50,7 +50,7 @@ def test_pythons_own_syntax_keeps_its_meaning(pattern):
         ("((a{99}){99}){99}", [], "too large"),
         ("(a+)+b", ["é"], "without repeated groups.*the id 'é' is not printable ASCII"),
         ("[[:alpha:]]", ["é"], "not printable ASCII"),
-        ("(?i)" + "[ -\uffff]" * 199, ["é"], "ranges beyond ASCII"),
+        ("(?i)" + "[ -\uffff]" * 199, ["é"], "non-ASCII ranges"),
         (".*" * 20 + "x", ["a" * 250], "fewer of"),
         ("a?" * 40, ["é"], "fewer of"),
         (".*" * 6 + "a" * 900, ["billing-é"], "fewer of"),

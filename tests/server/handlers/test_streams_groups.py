@@ -31,7 +31,7 @@ def scene():
     [
         ({"client_tags": [sg.KeyValue()] * (CLIENT_TAGS_MAX + 1)}, E.INVALID_REQUEST, "client tags"),
         ({"task_offsets": [sg.TaskOffset()] * (TASKS_MAX + 1)}, E.INVALID_REQUEST, "tasks in each list"),
-        ({"subtopologies": [subtopology(LONGEST)]}, E.STREAMS_INVALID_TOPOLOGY, "reads no topic"),
+        ({"subtopologies": [subtopology(LONGEST)]}, E.STREAMS_INVALID_TOPOLOGY, "does not read any topic"),
         ({"subtopologies": [subtopology("0", [LONGEST])]}, E.STREAMS_INVALID_TOPOLOGY, "max allowed length"),
         (
             {"subtopologies": [subtopology("0", patterns=["a.*"])]},
@@ -76,7 +76,7 @@ def test_a_broker_without_the_streams_protocol_names_the_option_also_in_its_log(
         answer = RawStreamer(scene, "a").try_to_join()
 
     assert E.UNSUPPORTED_VERSION == answer.error_code
-    assert "add streams to the broker's group.coordinator.rebalance.protocols" in answer.error_message
+    assert "Add streams to the broker's group.coordinator.rebalance.protocols" in answer.error_message
     assert answer.error_message in caplog.text
 
 
@@ -113,7 +113,7 @@ def test_internal_topics_are_created_with_the_rights_of_a_member():
         assert E.TOPIC_AUTHORIZATION_FAILED == member.try_to_join().error_code
 
         set_acls(admin, *rights, describing := allow("DESCRIBE", "TOPIC", "g-", prefixed=True))
-        assert "User:anne may not create it" in member.join().statuses[INTERNAL_MISSING]
+        assert "User:anne is not authorized to create the topic" in member.join().statuses[INTERNAL_MISSING]
 
         set_acls(admin, *rights, describing, allow("CREATE", "TOPIC", "g-", prefixed=True))
         eventually(member.beat, such_that=lambda answer: not answer.status)

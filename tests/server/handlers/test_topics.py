@@ -165,7 +165,7 @@ async def test_a_name_that_differs_only_in_case_is_refused_where_the_directory_i
 
     assert ["Fresh", "ORDERS", "Orders"] == sorted(house.services.cluster.state.topics)
     assert [17, 0, 17] == [each.error_code for each in results]
-    assert "data directory ignores case: choose another name" in results[0].error_message
+    assert "data directory is case-insensitive. Choose another name" in results[0].error_message
 
 
 async def test_names_that_collide_in_one_request_leave_the_first(house):
@@ -221,9 +221,9 @@ async def test_too_many_partitions_refuse_the_whole_request(house):
         ([(0, [1, 1])], "broker 1 more than once"),
         ([(0, [])], "empty replica list"),
         ([(0, [*range(100_000), 7])], "100001 replicas"),
-        ([(0, [1]), (2, [1])], "numbered from 0"),
-        ([(1, [1])], "numbered from 0"),
-        ([(-1, [1])], "numbered from 0"),
+        ([(0, [1]), (2, [1])], "numbered consecutively, starting from 0"),
+        ([(1, [1])], "numbered consecutively, starting from 0"),
+        ([(-1, [1])], "numbered consecutively, starting from 0"),
         ([(0, [1]), (0, [1])], "Partition 0 is assigned more than once"),
         ([(0, [1]), (1, [1, 2])], "same number of replicas"),
     ],
