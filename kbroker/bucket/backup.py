@@ -130,7 +130,11 @@ class Backup:
 
     def _advise(self, report: Report, respond: Callable[[Advice], None]) -> None:
         shutdowns = self._shutdowns
-        respond(Advice("no controller answers", Step.WAIT) if shutdowns is None else shutdowns.advise(report))
+        respond(
+            Advice("no controller is responding", Step.WAIT)
+            if shutdowns is None
+            else shutdowns.advise(report)
+        )
 
     def _become_controller(self) -> None:
         if not self._is_stopped:

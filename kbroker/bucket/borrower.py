@@ -103,7 +103,7 @@ class Borrower:
             return ""
         amount = f"{size_text(self.bytes_left)} of " if self.bytes_left else ""
         left = f"{amount}tiered records are still to be copied from {urls}"
-        return f"{left}, so delete nothing there" + (f". {self.problem}" if self.problem else "")
+        return f"{left}, so do not delete anything there" + (f". {self.problem}" if self.problem else "")
 
     def start_if_due(self, *, at_once: bool = False) -> None:
         """Begin to copy, if the cluster borrows. `at_once` skips the pause after a failure."""
@@ -136,11 +136,13 @@ class Borrower:
                 count = sum(map(len, done.lost.values()))
                 raise ObjectMissing(f"{counted(count, 'object')} cannot be copied. {self._lost.problem}")
             for key, needed in done.refused.items():
-                raise BucketRefused(f"{self._lacking(key, needed)}: let the brokers read the former prefix")
+                raise BucketRefused(
+                    f"{self._lacking(key, needed)}. Grant the brokers read access to the former prefix"
+                )
             if done.refused_earlier:
                 raise BucketRefused(
-                    f"Only earlier restore points need them ({done.refused_earlier}): let the brokers read the "
-                    "former prefix, or wait until those points expire (kbroker.bucket.keep.ms)"
+                    f"Only earlier restore points need them ({done.refused_earlier}). Grant the brokers read "
+                    "access to the former prefix, or wait until those points expire (kbroker.bucket.keep.ms)"
                 )
             if not done.has_copied:
                 if (yield partial(self._context.cluster.propose_as_leader, command)):
@@ -323,7 +325,7 @@ def _archives_of_points(bucket: Bucket, progress: BackupProgress) -> list[Archiv
     """Return the archives of the kept points. Of a series of points, the first names all borrowed objects (rule B7b)."""
     archives, covered, numbers = [], -1, retried(partial(stored_numbers, bucket))
     if max(numbers, default=0) < progress.newest:  # its volume may be unmounted (rule T28)
-        raise BucketUnavailable(f"{bucket.url} lacks the last restore point, so nothing is copied there")
+        raise BucketUnavailable(f"{bucket.url} is missing the last restore point, so nothing is copied there")
     for number in numbers:
         if progress.may_have(bucket.url, number):
             with suppress(ObjectDamaged, ObjectMissing):  # this point is of no use; the next may be
@@ -382,4 +384,4 @@ def _read_complete(bucket: Bucket, needed: Needed) -> bytes:
 def _put_checked(bucket: Bucket, name: str, data: bytes) -> None:
     bucket.put(name, data)
     if bucket.get(name) != data:
-        raise BucketUnavailable(f"{bucket.url}/{name} was not read back as it was stored")
+        raise BucketUnavailable(f"{bucket.url}/{name} had different contents when it was read back")

@@ -208,11 +208,11 @@ class CloudBucket:
     def _authorities_in(self, path: str) -> bytes:
         try:
             pem = Path(path).read_bytes()
-            why = "" if b"-----BEGIN CERTIFICATE-----" in pem else "holds no certificate"
+            why = "" if b"-----BEGIN CERTIFICATE-----" in pem else "contains no certificate"
         except OSError as error:
             why = f"cannot be read ({error.strerror})"
         if why:
-            raise BucketRefused(f"{self.url}: AWS_CA_BUNDLE={path} {why}: name the authority's PEM file")
+            raise BucketRefused(f"{self.url}: AWS_CA_BUNDLE={path} {why}: set it to the CA's PEM file")
         return pem
 
     @contextmanager

@@ -39,7 +39,10 @@ _KEYS_FROM = {
 }
 _IDENTITY_FIXES = {
     "s3": "check that the role exists, and that this machine or the pod's service account may assume it",
-    "gs": "check that the Google service account exists, and that Workload Identity binds the pod's to it",
+    "gs": (
+        "check that the Google service account exists, and that Workload Identity binds the pod's service "
+        "account to it"
+    ),
     "az": "check that the identity of AZURE_CLIENT_ID exists, and that it is assigned to this machine or pod",
 }
 _KMS_RIGHTS = {
@@ -55,10 +58,10 @@ _FULL_CODES = ("QuotaExceeded", "XMinioAdminBucketQuotaExceeded")
 _AUTHORITIES_FROM = {"s3": "AWS_CA_BUNDLE or SSL_CERT_FILE", "gs": "SSL_CERT_FILE", "az": "SSL_CERT_FILE"}
 # By the beginning of the reason that rustls gives.
 _CERTIFICATE_FAULTS = {
-    "NotValidForName": "is for another host: name the endpoint as the certificate does",
-    "Expired": "has expired: renew it, or set this machine's clock",
-    "NotValidYet": "is not valid yet: set this machine's clock",
-    "CaUsedAsEndEntity": "is that of an authority: give the server one with CA:FALSE",
+    "NotValidForName": "is for another host: use the certificate's host name in the endpoint",
+    "Expired": "has expired: renew it, or correct this machine's clock",
+    "NotValidYet": "is not valid yet: correct this machine's clock",
+    "CaUsedAsEndEntity": "is a CA certificate: use a server certificate with CA:FALSE",
 }
 
 _SECRET_VARIABLE = re.compile(r"(AWS|GOOGLE|AZURE)_\w*(KEY|KEY_ID|SECRET|TOKEN)")
@@ -154,8 +157,8 @@ class ErrorNames:
         text, scheme = str(error), self._url.scheme
         if "certificate" in text.lower():
             return BucketRefused(
-                f"{self._url}: no authority for TLS can be read: name a PEM file in {_AUTHORITIES_FROM[scheme]}, "
-                "or install the system's certificates"
+                f"{self._url}: no CA certificates can be read: specify a PEM file in "
+                f"{_AUTHORITIES_FROM[scheme]}, or install the system's certificates"
             )
         return BucketRefused(
             f"{self._url} cannot be opened ({self._detail(text)}): check {_KEYS_FROM[scheme]}"
@@ -177,8 +180,8 @@ class ErrorNames:
             return self._of_response(response, operation, name)
         if is_range_ignored(error):
             return BucketRefused(
-                f"{self._url}: the store sends a complete object for a range: let any proxy before it pass the "
-                "header Range, or use another store"
+                f"{self._url}: the store returned the entire object for a range request: configure any proxy "
+                "to forward the Range header, or use another store"
             )
         if "redirect without" in text:
             return self._other_region()
@@ -191,8 +194,8 @@ class ErrorNames:
         """Return the error for a conditional write that was refused, although no object has its name."""
         words = self._response_in(str(error)).words
         return BucketUnavailable(
-            f"{self._url}/{name} is refused as taken, but is not there ({words or 'status 412'}): "
-            "try again, since another request may be writing it"
+            f"{self._url}/{name} was rejected as already existing, but cannot be found "
+            f"({words or 'status 412'}): try again, since another request may be writing it"
         )
 
     @property
@@ -228,8 +231,8 @@ class ErrorNames:
             return None
         fault = next(
             (words for start, words in _CERTIFICATE_FAULTS.items() if reason.startswith(start)),
-            f"is of no authority that this machine trusts ({reason}): "
-            f"name the authority's PEM file in {_AUTHORITIES_FROM[self._url.scheme]}",
+            f"is not signed by a trusted CA ({reason}): specify the CA's PEM file in "
+            f"{_AUTHORITIES_FROM[self._url.scheme]}",
         )
         server = "token service" if self._is_of_token(text) else "store"
         return BucketRefused(f"{self._url}: the {server}'s certificate {fault}")
@@ -247,23 +250,24 @@ class ErrorNames:
         url, scheme, status = self._url, self._url.scheme, response.status
         if not status:
             return BucketUnavailable(
-                f"{url}: no keys were found, and no token ({self._detail(text)}): check {_KEYS_FROM[scheme]}"
+                f"{url}: no keys or token were found ({self._detail(text)}): check {_KEYS_FROM[scheme]}"
             )
         if response.is_busy:
             return BucketUnavailable(
-                f"{url}: the token service has answered with {response.with_status}: try again later"
+                f"{url}: the token service responded with {response.with_status}: try again later"
             )
         words = response._replace(status="").words
         return BucketRefused(
-            f"{url}: the identity is refused, with status {status} for its token{words and f' ({words})'}: "
-            f"{_IDENTITY_FIXES[scheme]}"
+            f"{url}: the identity was refused with status {status} when it requested a "
+            f"token{words and f' ({words})'}: {_IDENTITY_FIXES[scheme]}"
         )
 
     def _offline(self, text: str, response: _Response, name: str) -> BucketError:
         kind = self._quoted(_element(text, "AccessTier") or _element(text, "StorageClass"))
         return ObjectOffline(
-            f"{self._url}/{name} {IS_OFFLINE}{kind and f', {kind}'} ({response.words}): bring it back to an online "
-            "class with the cloud's tool, and let no lifecycle rule archive objects below the prefix"
+            f"{self._url}/{name} {IS_OFFLINE}{kind and f', {kind}'} ({response.words}): restore it to an "
+            "online class with the cloud provider's tool, and make sure that no lifecycle rule archives "
+            "objects under the prefix"
         )
 
     def _of_response(self, response: _Response, operation: Operation, name: str) -> BucketError:
@@ -276,16 +280,16 @@ class ErrorNames:
             return ObjectMissing(f"{url}/{name} is missing")
         if status == "507" or (code in _FULL_CODES and not response.is_busy):
             return BucketRefused(
-                f"{url}: the store is full ({words}): give it more space or a higher quota, and delete no objects "
-                "below the prefix"
+                f"{url}: the store is full ({words}): add space or raise the quota, but do not delete "
+                "objects under the prefix"
             )
         if response.is_busy:
             return BucketUnavailable(
-                f"{url}: the store has answered with {response.with_status}: try again later"
+                f"{url}: the store responded with {response.with_status}: try again later"
             )
         if _PROTECTED.search(f"{code} {message}"):
             # A sweep adds its own fix.
-            fix = "" if operation is Operation.DELETE else ": lift it, or wait for its end"
+            fix = "" if operation is Operation.DELETE else ": remove the protection, or wait until it expires"
             return ObjectProtected(
                 f"{url}: a retention policy, a hold or a lock protects an object ({words}){fix}"
             )
@@ -296,10 +300,10 @@ class ErrorNames:
         if status == "404":  # as from a proxy whose store is down
             what = response.with_status if code else f"{response.with_status} without an error code"
             return BucketUnavailable(
-                f"{url}: {what} is no answer of a store: check the endpoint, and any proxy before it"
+                f"{url}: {what} is not an object store response: check the endpoint, and any proxy in front of it"
             )
         return BucketUnavailable(
-            f"{url}: the store has answered with {response.with_status}: check the endpoint, and see the store's log"
+            f"{url}: the store responded with {response.with_status}: check the endpoint, and see the store's log"
         )
 
     def _lasting_refusal(self, response: _Response, operation: Operation) -> tuple[str, str] | None:
@@ -309,16 +313,19 @@ class ErrorNames:
             fix = f"check that the key exists and is enabled, and that {_KMS_RIGHTS[scheme]}"
             return "the bucket's KMS key cannot be used", fix
         if code == "RequestTimeTooSkewed":
-            return "the store refuses this machine's time", "set its clock"
+            return "the store refuses this machine's time", "correct the system clock"
         if code == "InvalidRequest" and "Object Lock" in message:
-            return "Object Lock demands checksums", "set AWS_CHECKSUM_ALGORITHM=sha256"
+            return "Object Lock requires checksums", "set AWS_CHECKSUM_ALGORITHM=sha256"
         if status in ("401", "403") or code in ("AccessDenied", "ExpiredToken", "InvalidToken"):
-            fix = f"check {_KEYS_FROM[scheme]}, and the right to list, read, write and delete objects"
+            fix = f"check {_KEYS_FROM[scheme]}, and the permission to list, read, write and delete objects"
             return "access is denied", fix
         if status == "407":
-            return "the proxy demands a login", "put it into the URL in HTTPS_PROXY or HTTP_PROXY"
+            return (
+                "the proxy requires authentication",
+                "add the credentials to the URL in HTTPS_PROXY or HTTP_PROXY",
+            )
         if status == "413" or code == "EntityTooLarge":
-            return "an object is too large", "let the store and any proxy before it take requests of 16 MiB"
+            return "an object is too large", "configure the store and any proxy to accept requests of 16 MiB"
         if status == "400" and operation is Operation.LIST:  # not every store can begin at a name
             return "the store refuses this listing", "check the endpoint, and see the store's log"
         is_conditional = operation is Operation.CREATE

@@ -120,9 +120,9 @@ class FolderBucket:
             if error.errno in (errno.EPERM, errno.EOPNOTSUPP) and error.filename2:
                 raise BucketRefused(f"{what}: choose a file system with hard links") from error
             if error.errno in (errno.EACCES, errno.EPERM, errno.EROFS):
-                raise BucketRefused(f"{what}: let this user read and write the folder") from error
+                raise BucketRefused(f"{what}: grant this user read and write access to the folder") from error
             if error.errno in (errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG):
-                raise BucketRefused(f"{what}: name a folder") from error
+                raise BucketRefused(f"{what}: specify a folder") from error
             raise BucketUnavailable(f"{what}: check the folder's volume and its free space") from error
 
 

@@ -236,7 +236,7 @@ def decode_index(index: Index, data: Buffer) -> tuple[Extent, ...]:
 def check(part: Checked, data: Buffer) -> None:
     """Raise ObjectDamaged unless `data` is what was uploaded for `part`."""
     if len(data) != part.size:
-        raise ObjectDamaged(f"{part.name} is damaged: {len(data)} bytes were read in place of {part.size}")
+        raise ObjectDamaged(f"{part.name} is damaged: {len(data)} bytes were read instead of {part.size}")
     if crc32c(data) != part.crc:
         raise ObjectDamaged(f"{part.name} is damaged: its checksum is wrong")
 
@@ -264,7 +264,7 @@ def _summary_in(name: str, data: memoryview) -> tuple[Summary, memoryview]:
     section, rest = _next_section(name, _after_head(name, data, _POINT_MAGIC))
     summary = _decode(name, section, _summary_decoder)
     if summary.number != point_number(name):
-        raise ObjectDamaged(f"{name} holds point {summary.number}: was it renamed?")
+        raise ObjectDamaged(f"{name} contains point {summary.number}. It may have been renamed")
     return summary, rest
 
 
@@ -273,7 +273,9 @@ def _after_head(name: str, data: memoryview, magic: bytes) -> memoryview:
         raise ObjectDamaged(f"{name} is damaged, or was not written by kbroker")
     version = _HEAD.unpack_from(data)[1]
     if version != VERSION and (magic, version) != (_POINT_MAGIC, VERSION_WITH_ARCHIVES):
-        raise ObjectDamaged(f"{name} has format {version}: it is damaged, or needs a later kbroker")
+        raise ObjectDamaged(
+            f"{name} has format {version}. It is damaged, or needs a newer version of kbroker"
+        )
     return data[_HEAD.size :]
 
 
@@ -281,7 +283,7 @@ def _next_section(name: str, data: memoryview) -> tuple[memoryview, memoryview]:
     size, crc = _SECTION.unpack_from(data) if len(data) >= _SECTION.size else (0, 0)
     end = _SECTION.size + size
     if len(data) < end:
-        raise ObjectDamaged(f"{name} is damaged: it ends too early")
+        raise ObjectDamaged(f"{name} is damaged: it is truncated")
     if crc32c(data[_SECTION.size : end]) != crc:
         raise ObjectDamaged(f"{name} is damaged: its checksum is wrong")
     return data[_SECTION.size : end], data[end:]
@@ -296,7 +298,7 @@ def _unpacked(name: str, data: memoryview) -> bytes:
     except zlib.error as error:
         raise ObjectDamaged(f"{name} is damaged: {error}") from None
     if rest or not unpacker.eof:
-        raise ObjectDamaged(f"{name} is damaged: it does not end where it should")
+        raise ObjectDamaged(f"{name} is damaged: its length is wrong")
     return unpacked
 
 

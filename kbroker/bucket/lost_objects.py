@@ -60,7 +60,7 @@ class LostObjects:
         if self._described or not progress.lost_objects:
             return self._described
         lacking = self._lacking(progress.lost_offsets[0]) if progress.lost_offsets else "objects are missing"
-        return f"{lacking} in the bucket: `kbroker backup now` checks again, and names the way out"
+        return f"{lacking} in the bucket. Run `kbroker backup now` to check again and see how to recover"
 
     def observe(self, check: OffsetSnapshot) -> None:
         """Take the local starts from a check for changes."""
@@ -122,19 +122,17 @@ class LostObjects:
 
     def hint(self, key: Key, lost: list[Needed]) -> str:
         """Return the way out of a partition's loss."""
-        rest = "the leader seals anew what its disk has"
+        rest = "the leader will upload the records on its disk again"
         if not self._context.has_guards:
             rest += ", once all brokers are upgraded"
         if not (end := self._gone_end(key, lost)):
-            return f"delete no records, since {rest}"
+            return f"do not delete any records, because {rest}"
         first = "".join(
-            f"let broker {id} catch up, which may have a copy, then " for id in self._behind(key)[:1]
+            f"let broker {id} catch up, since it may have a copy, then " for id in self._behind(key)[:1]
         )
-        hint = (
-            f"put the objects back. If they are gone for good, {first}delete the records below offset {end}"
-        )
+        hint = f"put the objects back. If they are permanently lost, {first}delete the records below offset {end}"
         if any(each.end > end for each in lost):
-            hint += f", and none above: {rest}"
+            hint += f", but none above it, because {rest}"
         return hint if all(each.blocks for each in lost) else f"{hint}. {inventory.EARLIER_POINT_HINT}"
 
     def _describe(self, found: Found) -> None:
@@ -156,13 +154,13 @@ class LostObjects:
             else f", as {first.name} is missing or damaged"
         )
         self._described = (
-            f"{self._lacking(Loss(*key, first.base, first.end))}{cause}: "
-            f"`kbroker backup verify {self._context.bucket.url}` lists all losses; {self.hint(key, found[key])}"
+            f"{self._lacking(Loss(*key, first.base, first.end))}{cause}. Run `kbroker backup verify "
+            f"{self._context.bucket.url}` to list all losses. To recover, {self.hint(key, found[key])}"
         )
         if is_borrowing and self.needs_operator:
             self._described += (
-                ". But if another copy of these disks has used the former prefix, delete no records: "
-                "stop both, and run `kbroker recover --bucket` with that prefix"
+                ". But if another copy of these disks has used the former prefix, do not delete any "
+                "records. Stop both clusters, and run `kbroker recover --bucket` with that prefix"
             )
 
     def _lacking(self, loss: Loss) -> str:

@@ -21,7 +21,7 @@ def open_bucket(url: BucketUrl, environment: Mapping[str, str] | None = None) ->
         return FolderBucket(url)
     if find_spec("obstore") is None:
         raise BucketRefused(
-            f"{url} needs the package obstore: {installing('bucket')}, or use the image `full`"
+            f"{url} needs the obstore package: {installing('bucket')}, or use the `full` image"
         )
     from kbroker.bucket.cloud import CloudBucket
 

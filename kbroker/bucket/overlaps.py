@@ -44,9 +44,13 @@ def _warning(own: BucketUrl, former: BucketUrl) -> str:
     if own == former or not own.begins_with(former):
         return ""
     if own.overlaps(former):
-        return f"{own} lies within the former prefix {former}. Do not delete that: the present backup would go too"
+        return (
+            f"{own} is inside the former prefix {former}. Do not delete the former prefix, because that "
+            "would also delete the current backup"
+        )
     return (
-        f"{own} begins with the name of the former prefix {former}. Keep the former prefix until `kbroker backup now` "
-        f"and then `kbroker backup verify {own}` have succeeded, and no other cluster reads it. "
-        f"If you then delete it, write {former}/, with its final slash: some tools would otherwise delete both"
+        f"{own} begins with the name of the former prefix {former}. Keep the former prefix until `kbroker "
+        f"backup now` and then `kbroker backup verify {own}` have succeeded, and no other cluster reads it. "
+        f"If you then delete it, specify {former}/ with the trailing slash. Some tools would otherwise "
+        "delete both"
     )

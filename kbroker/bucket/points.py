@@ -82,15 +82,14 @@ class OwnPoints:
         """Find the newest point in the bucket, and adopt it if a former controller could not."""
         # Rule L10. A drill has the original's tokens, and two URLs may name one place.
         if is_drill(self._state.parts.ids.lineage):
-            raise ForeignPrefix(
-                "this cluster is a drill, which writes no backup: leave kbroker.bucket.url out"
-            )
+            raise ForeignPrefix("this cluster is a drill, which writes no backup. Remove kbroker.bucket.url")
         yield self._cluster.barrier
         adopted, url = self._state.backup.newest, self._bucket.url
         if url in self._state.backup.closed:
             raise ForeignPrefix(
-                f"{url} is from before `kbroker recover`, so nothing is written or deleted there: set kbroker.bucket.url "
-                f"to a new, empty prefix on every broker. Do not empty {url}: the only copy of tiered records may be there"
+                f"{url} is from before `kbroker recover`, so nothing is written or deleted there. Set "
+                f"kbroker.bucket.url to a new, empty prefix on every broker. Do not empty {url}, because the "
+                "only copy of tiered records may be there"
             )
         is_change = url != self._state.backup.url and self._context.has_guards
         if is_change:
@@ -177,9 +176,9 @@ class OwnPoints:
         if first := next(iter(manifests.values()), None):
             lacking = f"the tiered records, such as offsets {first.start}-{first.end - 1} of {self._name_of(first.key)}"
         raise EmptiedPrefix(
-            f"{self._bucket.url} lacks the last restore point and {lacking}, so nothing is backed up or sealed there: "
-            "mount its volume, or put its objects back, and delete no former prefix. If they are gone for good, set "
-            "kbroker.bucket.url to a new prefix"
+            f"{self._bucket.url} is missing the last restore point and {lacking}, so nothing is backed up or "
+            "sealed there. Mount its volume, or put its objects back, and do not delete any former prefix. "
+            "If the objects are permanently lost, set kbroker.bucket.url to a new prefix"
         )
 
     def _is_emptied(self, manifests: list[str]) -> Steps[bool]:
@@ -254,9 +253,9 @@ class OwnPoints:
         is_twin = same_cluster_id(summary.cluster_id, self._state.cluster_id)
         writer = "a copy or an earlier state of this cluster" if is_twin else f"cluster {summary.cluster_id}"
         return ForeignPrefix(
-            f"{self._bucket.url} is used by {writer}, which wrote point {summary.number}: "
-            "restore from it on empty directories if it is the backup of your lost cluster, or else "
-            f"set kbroker.bucket.url to an empty prefix{self._archives_hint(point)}"
+            f"{self._bucket.url} is used by {writer}, which wrote point {summary.number}. If it is the "
+            "backup of your lost cluster, restore from it on empty directories. Otherwise, set "
+            f"kbroker.bucket.url to an empty prefix{self._archives_hint(point)}"
         )
 
     def _archives_hint(self, foreign: Point | None = None) -> str:
@@ -275,12 +274,13 @@ class OwnPoints:
             if same_cluster_id(summary.cluster_id, state.cluster_id) and summary.number > state.backup.newest:
                 hint += (
                     ". If these disks are an older copy, stop the brokers and run `kbroker recover` first. "
-                    "If they are the original, stop the copy now and then change the prefix: once the copy has run "
-                    "for its kbroker.bucket.keep.ms, its sweep can make this cluster's tiered records unreadable, "
-                    f"and only `kbroker recover --bucket {own}` brings them back, as the copy has them"
+                    "If they are the original, stop the copy now and then change the prefix. Once the copy "
+                    "has run for its kbroker.bucket.keep.ms, its sweep can make this cluster's tiered "
+                    f"records unreadable, and only `kbroker recover --bucket {own}` can then restore the "
+                    "copy's version of them"
                 )
         if listed := " and ".join(filter(None, dict.fromkeys(urls))):
-            hint += f". Do not empty {listed}: the only copy of tiered records may be there"
+            hint += f". Do not empty {listed}, because the only copy of tiered records may be there"
         return hint
 
 

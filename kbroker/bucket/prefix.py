@@ -30,8 +30,8 @@ def await_agreement(context: BackupContext) -> Steps[None]:
     """Raise BucketRefused if a broker has another URL, and BucketUnavailable if that is not known."""
     state, url, clock = context.cluster.state, context.bucket.url, context.clock
     deadline = clock.monotonic() + PATIENCE_SECONDS
-    stays = f"the cluster keeps its prefix {state.backup.url}" if state.backup.url else "the backup waits"
-    effect = f"{stays} until all brokers name {url}, as broker {context.settings.node_id} does"
+    stays = f"the cluster keeps its prefix {state.backup.url}" if state.backup.url else "the backup is paused"
+    effect = f"{stays} until all brokers are configured with {url}, like broker {context.settings.node_id}"
     needs_all = bool(state.backup.url) or context.has_tiered_topics
     while True:
         asked = dict.fromkeys(map(BrokerId, state.brokers), CompareUrl(url))
@@ -44,7 +44,7 @@ def await_agreement(context: BackupContext) -> Steps[None]:
         if not silent:
             return
         if clock.monotonic() >= deadline:
-            raise BucketUnavailable(f"{effect}: broker {silent[0]} does not answer")
+            raise BucketUnavailable(f"{effect}: broker {silent[0]} is not responding")
         yield sleep(clock, RETRY_SECONDS)
 
 

@@ -142,7 +142,7 @@ class BackupScheduler:
         uploads = [
             f"broker {id} has uploaded {size >> 20:,} MiB" for id, size in self._runner.stored_bytes.items()
         ]
-        return f"a round is under way: {', '.join(uploads) or 'the controller waits for the bucket or for a broker'}"
+        return f"a backup is in progress: {', '.join(uploads) or 'the controller waits for the bucket or for a broker'}"
 
     def request(self, resume: Resume, *, is_forced: bool = False) -> None:
         """Wait for a point with all that is committed now. The result says why it is not whole, or is empty.

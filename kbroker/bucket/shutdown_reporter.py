@@ -32,7 +32,7 @@ class ShutdownReporter:
         self._jobs = JobGroup(context.queue)
         self._reporting: Job[None] | None = None
         self._in_flight: set[BrokerId] = set()  # the controllers that have not answered a report yet
-        self.advice = Advice("no controller answers", Step.WAIT)
+        self.advice = Advice("no controller is responding", Step.WAIT)
         self.must_hurry = False  # a last restore point is due, so this broker must not wait for consumers
 
     @property

@@ -11,7 +11,7 @@ from kbroker.seams import Buffer
 T = TypeVar("T")
 
 # For the operator, after an object was lost.
-DELETIONS_HINT = "let no lifecycle rule and no other program delete below the prefix"
+DELETIONS_HINT = "make sure that no lifecycle rule or other program deletes objects under the prefix"
 # The text of every ObjectOffline has these words.
 IS_OFFLINE = "is in an offline storage class"
 

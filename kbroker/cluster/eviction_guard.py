@@ -93,8 +93,8 @@ class EvictionGuard:
         if self._broker not in weak[: max(places, 0)]:
             return None
         return (
-            f"the broker {self._weakness(self._broker, now)}, so no other broker should stop: it serves on. "
-            "Restart or replace this one first, and see `kbroker cluster status`"
+            f"the broker {self._weakness(self._broker, now)}, so no other broker should stop. It is still "
+            "serving clients. Restart or replace this broker first, and check `kbroker cluster status`"
         )
 
     def _weakness(self, broker: int, now: float) -> str | None:
@@ -102,5 +102,5 @@ class EvictionGuard:
             return "is demoted"
         missed_at = self._missed_at.get(broker, -inf)
         if now - missed_at < OUT_OF_SYNC_SECONDS <= missed_at - self._left_at.get(broker, inf):
-            return "does not keep up with its leaders"
+            return "is not keeping up with its leaders"
         return None

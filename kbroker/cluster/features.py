@@ -133,8 +133,8 @@ def check_level(level: int, brokers: Iterable[Broker]) -> None:
     if behind:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,
-            f"This needs feature level {level}: upgrade or unregister broker {', '.join(behind)} first "
-            "(kbroker cluster remove).",
+            f"This needs feature level {level}. Upgrade or unregister broker {', '.join(behind)} first "
+            "(`kbroker cluster remove`).",
         )
 
 

@@ -91,7 +91,7 @@ def read_journal(data: bytes, path: str) -> Journal:
     bodies, end = whole_frames(data, len(JOURNAL_HEADER))
     entries = [entry for body in bodies for entry in _entries(body, path)]
     if was_synced(data, end):
-        raise damaged(path, f"a bad checksum at byte {end}, before what was acknowledged later")
+        raise damaged(path, f"a bad checksum at byte {end}, before data that was acknowledged later")
     return Journal(entries, end)
 
 
@@ -138,11 +138,11 @@ def _entries(body: memoryview, path: str) -> list[Entry]:
     at = 1
     while at < len(body):
         if at + _ENTRY.size > len(body):
-            raise damaged(path, "an entry reaches beyond its frame")
+            raise damaged(path, "an entry extends beyond its frame")
         length, number, term = _ENTRY.unpack_from(body, at)
         at += _ENTRY.size
         if at + length > len(body):
-            raise damaged(path, "an entry reaches beyond its frame")
+            raise damaged(path, "an entry extends beyond its frame")
         entries.append(Entry(number, term, bytes(body[at : at + length])))
         at += length
     return entries
@@ -169,18 +169,18 @@ def read_snapshot(data: bytes, path: str) -> Entry:
 def damaged(path: str, why: str) -> StartError:
     """Return the StartError for a damaged file of the cluster log."""
     return StartError(
-        f"{path} is damaged ({why}): restore it from a copy, or move its folder away to take the topics over "
+        f"{path} is damaged ({why}). Restore it from a copy, or move its folder away to recover the topics "
         "from the partition folders (topic configs and other cluster settings are then lost)"
     )
 
 
 def newer(path: str, why: str) -> StartError:
     """Return the StartError for a file that a later version wrote: going back must not cost the cluster's settings."""
-    return StartError(f"{path} was written by a newer version ({why}): start the version that wrote it")
+    return StartError(f"{path} was written by a newer version ({why}). Start the version that wrote it")
 
 
 def _unknown_header(found: bytes, known: bytes, path: str) -> StartError:
     """Return the StartError for an unknown header. Its last byte is the format's version."""
     if found[:-1] == known[:-1] and found[-1] > known[-1]:
-        return newer(path, f"format {found[-1]}, {known[-1]} is known")
-    return damaged(path, "its header is not this version's")
+        return newer(path, f"format {found[-1]}, but this version supports {known[-1]}")
+    return damaged(path, "its header does not match this version")

@@ -97,7 +97,10 @@ class Leadership:
         self._changed(topic, wanted.partition)
         state, members = self._state, set(wanted.isr)
         if leader != partition.leader or leader not in members or not members <= set(partition.replicas):
-            raise KafkaError(ErrorCode.INVALID_REQUEST, "An in-sync set has its leader, and replicas only.")
+            raise KafkaError(
+                ErrorCode.INVALID_REQUEST,
+                "The ISR must include the leader and contain only replicas of the partition.",
+            )
         for joiner in members.difference(partition.isr):
             if not (
                 self._may_join(joiner, wanted) and (partition.condition or SOUND).may_join(joiner, leader)
@@ -379,12 +382,14 @@ def obstacle_to_repair(state: StateView, topic: Topic, partition: PartitionState
     """Return why a damaged replica may not give up its files now; None if it may."""
     condition = partition.condition or SOUND
     if partition.leader == NO_BROKER or condition.is_damaged(partition.leader):
-        return "no replica in the ISR is whole: restore the damaged file from a backup, or delete its records"
+        return (
+            "no replica in the ISR is intact. Restore the damaged file from a backup, or delete its records"
+        )
     if condition.source != partition.leader:
-        return "the leader checks its own log first"
+        return "the leader is checking its own log first"
     if any(stage != Stage.DAMAGED and each in state.unfenced for each, stage in condition.repairs.items()):
         return "another replica of the partition is being copied"
     needed = state.configured_min_insync(topic.name) or partition.majority
     if broker in partition.isr and len(set(state.shown_isr(partition)) - {broker}) < needed:
-        return "the ISR would fall below its minimum: start or add a replica, or lower min.insync.replicas"
+        return "the ISR would fall below its minimum. Start or add a replica, or lower min.insync.replicas"
     return None

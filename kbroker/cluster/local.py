@@ -424,9 +424,9 @@ class LocalLog:
         names = disk.list(folder)
         if journal.RAFT_JOURNAL in names:
             raise StartError(
-                f"{folder} belongs to a cluster of several brokers: start this broker with kbroker.cluster.voters or "
-                "--seed or kbroker.cluster.open=true as before, or run `kbroker recover` if the other brokers' "
-                "disks are gone for good"
+                f"{folder} belongs to a cluster of several brokers. Start this broker with "
+                "kbroker.cluster.voters or --seed or kbroker.cluster.open=true as before, or run `kbroker "
+                "recover` if the other brokers' disks are permanently lost"
             )
         self.state, self._index, self._snapshot_bytes = _read_snapshot(disk, folder, names)
         self._snapshot_index = self._index
@@ -507,7 +507,9 @@ def _find_journals(folder: str, names: list[str], snapshot_index: int) -> tuple[
     if usable := [first for first in firsts if first <= snapshot_index + 1]:
         return usable[-1], firsts[len(usable) :]
     if firsts:
-        raise journal.damaged(f"{folder}/{journal.journal_name(firsts[0])}", "what comes before is missing")
+        raise journal.damaged(
+            f"{folder}/{journal.journal_name(firsts[0])}", "the preceding entries are missing"
+        )
     if snapshot_index:
         raise journal.damaged(f"{folder}/{journal.snapshot_name(snapshot_index)}", "its journal is missing")
     return None, []
@@ -515,7 +517,7 @@ def _find_journals(folder: str, names: list[str], snapshot_index: int) -> tuple[
 
 def _check_unused(disk: Disk, path: str) -> None:
     if journal.read_journal(disk.read(path), path).entries:
-        raise journal.damaged(path, "what comes before is missing")
+        raise journal.damaged(path, "the preceding entries are missing")
 
 
 def _replay(

@@ -54,7 +54,7 @@ def _way_back(lost: LostPartition, topic: str, copy: str, state: ClusterState) -
         )
     last = f"point {lost.point} is the last before the loss"
     if topic in INTERNAL_TOPICS:
-        return f"{last}, but an internal topic is restored only with its cluster", ""
+        return f"{last}, but an internal topic can only be restored with the entire cluster", ""
     options = ["--topic", topic, "--point", str(lost.point), "--as", copy]
     if not lost.is_whole:
         options.append("--allow-partial")

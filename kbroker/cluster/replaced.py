@@ -27,8 +27,8 @@ def check(disk: Disk, folder: str) -> None:
 def sentence(folder: str) -> str:
     """Say why a broker does not serve, and how it does again."""
     return (
-        f"{folder} holds a log that `kbroker recover` has replaced. If this broker's id has been started on a new disk "
-        "since, do not use this disk again. Otherwise remove that folder, and this broker joins the recovered cluster "
-        "with its partitions. If the recovery was a mistake, delete nothing, and undo it as "
-        "docs/recovery.md#undoing-a-mistaken-recovery says"
+        f"{folder} contains a log that `kbroker recover` has replaced. If a broker with this id has since "
+        "been started on a new disk, do not use this disk again. Otherwise remove that folder so that this "
+        "broker joins the recovered cluster with its partitions. If the recovery was a mistake, do not "
+        "delete anything, and undo it as described in docs/recovery.md#undoing-a-mistaken-recovery"
     )

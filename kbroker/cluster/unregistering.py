@@ -24,8 +24,8 @@ def check_replicas(state: ClusterState, broker: int) -> None:
         more = f" and {len(held) - 1} more" if len(held) > 1 else ""
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            f"Broker {broker} has the only in-sync replica of {held[0]}{more}. Reassign its partitions while it runs "
-            f"(kbroker cluster remove {broker}), or delete their topics.",
+            f"Broker {broker} has the only in-sync replica of {held[0]}{more}. Reassign its partitions while "
+            f"it is running (`kbroker cluster remove {broker}`), or delete their topics.",
         )
 
 
@@ -37,8 +37,8 @@ def check_removal(
     if going and not is_automatic:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            f"Broker {going[0]} is a voter, and kbroker.cluster.voter.auto.enable is false: set it to true, or take "
-            "the vote away first with kafka-metadata-quorum.sh remove-controller.",
+            f"Broker {going[0]} is a voter, and kbroker.cluster.voter.auto.enable is false. Set it to true, "
+            "or remove the voter first with `kafka-metadata-quorum.sh remove-controller`.",
         )
     if going:
         down = set(brokers) - state.unfenced.keys()
@@ -66,11 +66,11 @@ def check_majority(
     size = len(kept) + added
     if not size:
         raise KafkaError(
-            ErrorCode.INVALID_REQUEST, "No running broker would be left to vote: add or start a broker first."
+            ErrorCode.INVALID_REQUEST, "No running broker would be left to vote. Add or start a broker first."
         )
     if 2 * len(down) >= size:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            f"No majority of the voters would be running: start broker {', '.join(map(str, down))} first, or remove "
-            "it too, or add a broker.",
+            f"A majority of the voters would not be running. Start broker {', '.join(map(str, down))} first, "
+            "or remove it too, or add a broker.",
         )

@@ -264,7 +264,7 @@ class Upkeep:
                 event = (
                     "an internal topic has fewer than three replicas: its coordinators stop with one broker"
                 )
-                cure = f"leave {wanted.replication_option} unset on all brokers; replicas are added then"
+                cure = f"leave {wanted.replication_option} unset on all brokers so that replicas are added automatically"
                 return Decision(None, event, {"topic": name, "cure": cure}, warning=True)
         return None
 

@@ -72,6 +72,6 @@ class Witnesses:
         try:
             self._views[sender] = msgspec.msgpack.decode(payload, type=View)
         except UNDECODABLE as error:
-            raise ProtocolError(f"not a view of the cluster: {error}") from None
+            raise ProtocolError(f"not a valid cluster view: {error}") from None
         self._sessions.told(sender, self._views[sender].session_ms)
         self._on_view()

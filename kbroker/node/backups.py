@@ -67,8 +67,8 @@ def warn_of_missing_url(settings: Settings, state: ClusterState) -> None:
         value = "NEW-PREFIX" if url in state.backup.closed else url
         get_logger("backup").warning(
             "the cluster has a backup, but this broker has no bucket",
-            why="no restore point is whole while it leads a partition or is the controller",
-            cure=f"restart it with kbroker.bucket.url={value}, unless the backup was ended on purpose",
+            why="no restore point can be complete while this broker leads a partition or is the controller",
+            cure=f"restart it with kbroker.bucket.url={value}, unless the backup was disabled on purpose",
         )
 
 

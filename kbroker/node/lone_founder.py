@@ -58,20 +58,18 @@ def judge(own: Founder, history: History, applied_index: int | None) -> Verdict:
 
 def why_stopped(own: Founder, folder: str, *, node_id: int, caller: int, cluster_id: str) -> str:
     """Say why a founder with data does not serve, and what to do."""
-    calls = f"broker {caller} of cluster {cluster_id} looks for its broker {node_id} at this address"
-    keep = (
-        f"If this broker has the data to keep, delete nothing: stop broker {caller}, and start this one again"
-    )
+    calls = f"broker {caller} of cluster {cluster_id} expects its broker {node_id} at this address"
+    keep = f"If this broker has the data to keep, do not delete anything. Stop broker {caller}, and restart this broker"
     if same_cluster_id(cluster_id, own.cluster_id):
         return (
-            f"{folder} holds a log that this broker has begun alone, and {calls}. {keep}. Otherwise remove that folder, "
-            "and this broker joins the others; if clients have written to it meanwhile, start it on an empty data "
-            "directory instead"
+            f"{folder} contains a log that this broker created on its own, but {calls}. {keep}. Otherwise "
+            "remove that folder so that this broker joins the others. If clients have written to it in the "
+            "meantime, start it on an empty data directory instead"
         )
     return (
-        f"this broker has founded cluster {own.cluster_id} alone and has stored data in it, but {calls}. {keep}. "
-        "Otherwise start it on an empty data directory, and it joins that cluster. To read what it has stored, start "
-        "this directory at another port (--port)"
+        f"this broker created cluster {own.cluster_id} on its own and has stored data in it, but {calls}. "
+        f"{keep}. Otherwise start it on an empty data directory so that it joins that cluster. To read the "
+        "stored data, start a broker with this directory on another port (--port)"
     )
 
 

@@ -37,14 +37,17 @@ async def report_lost_partitions(
     lost = [each for each, is_new in found if is_new]
     for report in reports_of(lost, state):
         restore = report.restore_command and (
-            f"; else run `{report.restore_command}` within kbroker.bucket.keep.ms, by default a day"
+            f". Otherwise, run `{report.restore_command}` within kbroker.bucket.keep.ms, which is one day by default"
         )
         logger.error(
             "only replicas are lost: their partitions go on without their records",
             topic=report.topic,
             partitions=",".join(map(str, report.partitions)),
             backup=report.backup,
-            cure=f"if the former files exist, stop this broker and start it on them{restore} (docs/broker-down.md)",
+            cure=(
+                f"if the original files still exist, stop this broker and start it with those files{restore} "
+                "(docs/broker-down.md)"
+            ),
         )
     if state.feature_level < features.LOST_PARTITIONS:
         return

@@ -156,17 +156,17 @@ class Membership:
     def why_not_ready(self) -> str | None:
         """Return the reason why the cluster keeps this broker from serving, or None."""
         if not self.registration.is_done:
-            return f"the broker waits for the cluster: {self.log.waiting_for()}"
+            return f"the broker is waiting for the cluster: {self.log.waiting_for()}"
         if not self._ready:
             return None
         if not self.leased():
-            return f"the broker has lost touch with the controller: {self.log.waiting_for()}"
+            return f"the broker has lost contact with the controller: {self.log.waiting_for()}"
         if self._settings.node_id not in self.log.state.unfenced:
             return "the broker is fenced"
         if not self._caught_up and (behind := self._catch_up.partitions_behind()):
-            return f"the broker catches up with the leaders of {behind} partitions"
+            return f"the broker is catching up with the leaders of {behind} partitions"
         if not self._caught_up and (awaited := self._awaited_peers()):
-            return f"{brokers(awaited)} cannot connect to this broker yet: check its inter-broker address and DNS"
+            return f"{brokers(awaited)} cannot connect to this broker yet. Check its inter-broker address and DNS"
         self._caught_up = True
         return self._eviction_guard.reason(self._clock.monotonic())
 
@@ -308,7 +308,9 @@ class Membership:
             self._replicator.start(epoch)
         await self._propose(c.UnfenceBroker(self._settings.node_id, epoch))
         if self.log.state.is_restoring:
-            raise StartError("other brokers have begun a restore: start this one again, with their --restore")
+            raise StartError(
+                "other brokers have begun a restore. Restart this broker with the same --restore option"
+            )
         self._ready, self._unfenced_at = True, self._clock.monotonic()
         self._eviction_guard = EvictionGuard(self.log.state, self._settings.node_id)
         self.log.on_change(self._eviction_guard.state_changed)

@@ -146,7 +146,7 @@ def check_tracing(endpoint: str) -> None:
         from kbroker.extras import installing
 
         raise StartError(
-            f"kbroker.tracing.endpoint needs OpenTelemetry, and {error.name} is not installed: "
-            f"{installing('tracing')}, or leave the option out"
+            f"kbroker.tracing.endpoint needs OpenTelemetry, but {error.name} is not installed. To install it, "
+            f"{installing('tracing')}, or else remove the option"
         ) from None
     traces_url(endpoint)

@@ -80,7 +80,9 @@ class NetworkAcls:
     def _name_permissions(self, event: str) -> None:
         permissions = [acl for acl in self._stored() if acl.permission == Permission.ALLOW]
         for acl in permissions[:NAMED_MAX]:
-            cure = "if that is not wanted: kbroker acl remove USER --host NETWORK"
+            cure = "if this is not intended, run `kbroker acl remove USER --host NETWORK`"
             logger.warning(event, **acl.in_words(), cure=cure)
         if len(permissions) > NAMED_MAX:
-            logger.warning(event, more=len(permissions) - NAMED_MAX, cure="kbroker acl list shows them all")
+            logger.warning(
+                event, more=len(permissions) - NAMED_MAX, cure="run `kbroker acl list` to see them all"
+            )

@@ -166,7 +166,7 @@ class Node:
     @property
     def _parts(self) -> _Parts:
         if self._opened is None:
-            raise RuntimeError("the broker has not opened its log directory: start it first")
+            raise RuntimeError("the broker has not opened its log directory. Start it first")
         return self._opened
 
     @property

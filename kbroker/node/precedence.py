@@ -46,7 +46,9 @@ class Precedence:
         try:
             replaced.mark(self._directory.disk, self._folder)
         except OSError as error:
-            logger.error("not noted that the log was replaced", why=str(error), cure="keep this broker off")
+            logger.error(
+                "not noted that the log was replaced", why=str(error), cure="do not start this broker again"
+            )
         self._stop(StartError(replaced.sentence(self._folder)))
 
     def _claimed(self, caller: int, history: History, applied_index: int | None) -> bool:
@@ -78,7 +80,11 @@ class Precedence:
         logger.warning(
             "empty cluster given up: another one knows this broker", was=own.cluster_id, cluster=cluster_id
         )
-        self._stop(GaveWay(f"cluster {cluster_id} knows this broker: start it again, and it joins"))
+        self._stop(
+            GaveWay(
+                f"this broker is a member of cluster {cluster_id}. Restart the broker to join that cluster"
+            )
+        )
 
     def _stop(self, error: StartError | GaveWay) -> None:
         self._end = error

@@ -66,10 +66,8 @@ class Registration:
         """Say why this process has no entry any more, and what to do."""
         node_id = self._settings.node_id
         if node_id in self._log.state.brokers:
-            return (
-                f"another process has registered as broker {node_id}: give each broker a node.id of its own"
-            )
-        return f"broker {node_id} was unregistered from the cluster: start it again to have it back"
+            return f"another process has registered as broker {node_id}. Set a unique node.id on each broker"
+        return f"broker {node_id} was unregistered from the cluster. Restart the broker to register it again"
 
     def end(self) -> None:
         """Note that this process has lost its place in the cluster."""
@@ -121,9 +119,10 @@ class Registration:
             raise StartError(sentence_of(displacing(self._settings.node_id)))
         if kind is Kind.OTHER_HISTORY:
             raise StartError(
-                f"the partitions in {directory.path} have followed a recovery or a restore that this cluster does not "
-                "come from, and would be mixed with its records: start this broker on an empty data directory. If no "
-                f"client has written to that other history, remove the line {HISTORY_ID} from {META_FILE} instead"
+                f"the partitions in {directory.path} come from a recovery or restore that is not part of "
+                "this cluster's history, and would be mixed with its records. Start this broker on an empty "
+                "data directory. If no client has written to that other history, remove the line "
+                f"{HISTORY_ID} from {META_FILE} instead"
             )
         if kind is Kind.REMOVED:
             logger.warning(
@@ -181,7 +180,7 @@ class Registration:
                 self._directory.release_log(tp)  # `open_partitions` opens it again
             else:
                 self._directory.put_aside(
-                    tp, "it lacks records that were flushed, and is fetched from its leader"
+                    tp, "it is missing records that were flushed, and will be fetched from its leader"
                 )
 
     def _replicas_of(self, tp: TopicPartition) -> tuple[int, ...]:

@@ -104,7 +104,7 @@ class Shutdown:
         def obstacle() -> str:
             if (failure := self._failure()) is not None:
                 return str(failure)
-            return "" if self._membership.has_majority() else "no majority of the voters is left"
+            return "" if self._membership.has_majority() else "the remaining voters are not a majority"
 
         return await await_last_point(
             backup.shutdown_reporter,

@@ -102,9 +102,9 @@ async def _open_directory(directory: LogDirectory, settings: Settings, disk: Dis
         logger.error(
             "partition lost: a checkpoint names it, its folder is gone",
             partition=str(tp),
-            cure="stop, put the folder back and start again, or go on without its records"
+            cure="stop the broker, put the folder back and restart, or continue without its records"
             if settings.cluster is None
-            else "none is needed if it has other replicas: it is fetched from them",
+            else "no action is needed if the partition has other replicas, because it will be fetched from them",
         )
     return opened
 
@@ -123,9 +123,10 @@ def disk_refusal(error: BaseException, log_dir: str) -> str:
     of_volume = isinstance(cause, OSError) and (
         passes(cause) or cause.errno in OF_DAMAGE or isinstance(cause, FolderSyncFailed)
     )
-    cure = cure_of(cause) if of_volume else "make it and let this user write to it"
+    cure = cure_of(cause) if of_volume else "create it and make it writable for this user"
     return (
-        f"the data directory {log_dir} cannot be used ({why or error}): {cure}, or name another (--data-dir)"
+        f"the data directory {log_dir} cannot be used ({why or error}). To fix this, {cure}, or use another "
+        "data directory (--data-dir)"
     )
 
 
@@ -147,8 +148,9 @@ async def open_partitions(services: Services, folders: dict[TopicPartition, UUID
     _open_lost_from_journal(services)
     if directory.unsaved_losses and not await checkpointed(directory, directory.unsaved_losses):
         raise StartError(
-            f"{directory.unsaved_losses[0].tp} has lost records, and the recovery points that keep their offsets from "
-            "being used again cannot be saved: free some space, or mend the error that is logged above, and start again"
+            f"{directory.unsaved_losses[0].tp} has lost records, and the recovery points that keep their "
+            "offsets from being used again cannot be saved. Free some space, or fix the error logged above, "
+            "then restart the broker"
         )
     directory.finish_recovery()
 
@@ -166,7 +168,7 @@ def _open_partition(services: Services, tp: TopicPartition, topic_id: UUID) -> W
         logger.info("folder of a deleted topic removed", partition=str(tp))
         directory.delete(tp)
     else:
-        directory.put_aside(tp, "no topic of the cluster has its id")
+        directory.put_aside(tp, "no topic in the cluster has its id")
 
 
 def _give_up_moved(directory: LogDirectory, tp: TopicPartition, leader_epoch: int, loss: Loss | None) -> None:
@@ -232,8 +234,8 @@ def check_level(state: ClusterState) -> None:
     """Raise StartError if a later version has begun to use a feature that this one lacks."""
     if state.level_in_use > features.LEVEL:
         raise StartError(
-            f"the cluster uses feature level {state.level_in_use}, and this version of kbroker knows "
-            f"{features.LEVEL}: start the version that its brokers ran last (docs/failed-upgrade.md)"
+            f"the cluster uses feature level {state.level_in_use}, but this version of kbroker supports only "
+            f"level {features.LEVEL}. Start the version that its brokers ran last (docs/failed-upgrade.md)"
         )
 
 

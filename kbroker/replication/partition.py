@@ -406,8 +406,11 @@ class Partition(Observer, Settler):
 
     def _why_closed(self) -> str:
         if self.is_readable:
-            return f"{self.tp} is a read-only copy from another cluster: `kbroker mirror promote` opens it"
-        return f"{self.tp} is being restored from a backup: wait for the end of `kbroker backup restore`"
+            return (
+                f"{self.tp} is a read-only copy from another cluster. To make it writable, run `kbroker "
+                "mirror promote`"
+            )
+        return f"{self.tp} is being restored from a backup. Wait for `kbroker backup restore` to finish"
 
     def _check_leads(self, acks: int) -> TopicConfig:
         if not self.is_leader:

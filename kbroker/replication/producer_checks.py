@@ -26,7 +26,7 @@ def check_transaction(
             raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
         check_batch(log, leader_epoch, batch, permit)
     elif transactions is not None and batch.producer_id in transactions.open:
-        why = f"producer {batch.producer_id} sends a plain batch while its transaction is open"
+        why = f"producer {batch.producer_id} sent a non-transactional batch while its transaction is open"
         raise KafkaError(ErrorCode.INVALID_TXN_STATE, why)
 
 
@@ -62,5 +62,5 @@ def _refuse_shared_id(log: PartitionLog, config: TopicConfig, batch: RecordBatch
         and config.state is TopicState.PROMOTED
         and config.message_timestamp_type == "CreateTime"
     ):
-        why = f"two producers write to {log.tp} with the id {batch.producer_id}: restart this one"
+        why = f"two producers are writing to {log.tp} with the id {batch.producer_id}. Restart this producer"
         raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)

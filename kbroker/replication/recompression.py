@@ -45,11 +45,11 @@ def check_stored_size(batch: RecordBatch, config: TopicConfig) -> None:
     if size > config.max_message_bytes:
         raise KafkaError(
             ErrorCode.MESSAGE_TOO_LARGE,
-            f"batch of {size} bytes with the topic's compression.type={config.compression_type}; "
-            f"max.message.bytes is {config.max_message_bytes}",
+            f"batch of {size} bytes with the topic's compression.type={config.compression_type} exceeds "
+            f"max.message.bytes, which is {config.max_message_bytes}",
         )
     if size > config.segment_bytes:
         raise KafkaError(
             ErrorCode.RECORD_LIST_TOO_LARGE,
-            f"batch of {size} bytes; segment.bytes of the topic is {config.segment_bytes}",
+            f"batch of {size} bytes exceeds the topic's segment.bytes, which is {config.segment_bytes}",
         )

@@ -85,10 +85,10 @@ class RefusedBatches:
             raise KafkaError(
                 missing.error if is_disk else ErrorCode.NOT_ENOUGH_REPLICAS,
                 f"sequence {missing.sequence} of producer {batch.producer_id} was refused with "
-                f"{missing.error.name}: retry, with the oldest unacknowledged batch first",
+                f"{missing.error.name}. Retry, sending the oldest unacknowledged batch first",
             )
         if known is None and batch.base_sequence and self._ending_at(tp, topic_id, batch, _FIRST) is not None:
-            why = f"producer {batch.producer_id} sends sequence {batch.base_sequence}, 0 is next"
+            why = f"producer {batch.producer_id} sent sequence {batch.base_sequence}, but 0 was expected"
             raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)
         for end in _ends(batch.base_sequence, _behind(batch)):
             self.refused.pop((tp.topic, tp.partition, batch.producer_id, batch.producer_epoch, end), None)

@@ -190,7 +190,7 @@ class Repairs:
             absent = [
                 str(each) for each in view.isr or view.replicas if each not in self._context.state.unfenced
             ]
-            cure = f"start broker {' or '.join(absent)}, or accept a loss with unclean.leader.election.enable=true"
+            cure = f"start broker {' or '.join(absent)}, or accept data loss with unclean.leader.election.enable=true"
             if awaited := wait_for_records(self._context.state, view):
                 cure = end_of_wait(awaited)
             self._tell(case, "partition has no leader: this replica may lack committed records", cure)
@@ -203,9 +203,7 @@ class Repairs:
         if obstacle is None and is_member and self._copies:
             obstacle = "this broker repairs one replica at a time"
         if obstacle is None and not self._has_room(log.size):
-            obstacle = (
-                "the disk has no room for a second copy: free some space, or stop and remove the folder"
-            )
+            obstacle = "the disk has no room for a second copy. Free some space, or stop the broker and remove the folder"
         if obstacle is None:
             case.copy_bytes = log.size
             self._copies.append(case)

@@ -77,21 +77,25 @@ def check_batch(log: PartitionLog, leader_epoch: int, batch: RecordBatch, permit
     """Raise KafkaError unless a transactional batch continues its transaction here, or may begin it."""
     if (batch.producer_id, batch.producer_epoch) != permit[:2]:
         raise KafkaError(
-            ErrorCode.INVALID_PRODUCER_ID_MAPPING, "a request holds batches of several producers"
+            ErrorCode.INVALID_PRODUCER_ID_MAPPING, "a request contains batches from several producers"
         )
     known = producer_in(log, batch.producer_id)
     if is_open(known, batch.producer_epoch):
         return
     if permit.guard is None or not permit.guard.holds(log, leader_epoch):
         raise KafkaError(
-            ErrorCode.NOT_ENOUGH_REPLICAS, "a marker came before the batch: send the batch again"
+            ErrorCode.NOT_ENOUGH_REPLICAS,
+            "a transaction marker arrived before the batch. Send the batch again",
         )
     if known is not None and known.transaction_start >= 0:
         # Its marker was lost. The next commit would publish its records; the abort that follows this error ends it.
-        why = f"a transaction of epoch {known.epoch} is still open in {log.tp}: abort, and begin again"
+        why = (
+            f"a transaction of epoch {known.epoch} is still open in {log.tp}. Abort the transaction and "
+            "begin a new one"
+        )
         raise KafkaError(ErrorCode.INVALID_TXN_STATE, why)
     if known is None and permit.from_zero and batch.base_sequence > 0:
-        why = f"producer {batch.producer_id} sends sequence {batch.base_sequence}, 0 is next"
+        why = f"producer {batch.producer_id} sent sequence {batch.base_sequence}, but 0 was expected"
         raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)
 
 
@@ -102,7 +106,7 @@ def check_marker(log: PartitionLog, marker: EndMarker) -> None:
         return
     # At the last epoch Kafka may have left records, whose marker cannot have a higher one (KAFKA-19367).
     if is_open(known, marker.producer_epoch) and marker.raises_epoch and known.epoch < EPOCH_MAX:
-        raise KafkaError(ErrorCode.INVALID_PRODUCER_EPOCH, "the marker belongs to the transaction before")
+        raise KafkaError(ErrorCode.INVALID_PRODUCER_EPOCH, "the marker belongs to the previous transaction")
     if marker.coordinator_epoch < known.coordinator_epoch:
         why = f"coordinator epoch {marker.coordinator_epoch} is fenced by epoch {known.coordinator_epoch}"
         raise KafkaError(ErrorCode.TRANSACTION_COORDINATOR_FENCED, why)

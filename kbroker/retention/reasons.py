@@ -6,35 +6,37 @@ from kbroker.retention.feedback import LASTING_SECONDS, Feedback, Verdict
 from kbroker.retention.survey import Deletable
 from kbroker.sizes import size_text
 
-OLD_BROKER = "a broker runs an earlier version: upgrade it"
+OLD_BROKER = "a broker runs an earlier version. Upgrade it"
 COPIED_AGAIN = (
-    "replicas that this broker had lost are being copied again, and no records go for those: enlarge the disk if they "
-    "do not fit"
+    "replicas that this broker had lost are being copied again, and no records are deleted to make room for "
+    "them. Enlarge the disk if they do not fit"
 )
-SILENT_BROKER = "a broker does not tell whether it keeps tiered records on this volume: see its log"
+SILENT_BROKER = "a broker has not reported whether it keeps tiered records on this volume. See its log"
 ABSENT_BROKER = (
-    "broker {} is down, and the other files on this volume may be its tiered logs, which cost no records: start or "
-    "remove that broker, or enlarge the disk"
+    "broker {} is down, and the other files on this volume may be its tiered logs, for which no records are "
+    "deleted. Start or remove that broker, or enlarge the disk"
 )
 NOT_SEALED = (
-    "records of tiered topics stay until the bucket has them, and it is down or too slow, or a transaction is open: "
-    "see kbroker cluster status and kbroker topic describe, or enlarge the disk"
+    "records of tiered topics are kept until they are uploaded, but the bucket is down or too slow, or a "
+    "transaction is open. Check `kbroker cluster status` and `kbroker topic describe`, or enlarge the disk"
 )
 _BY_VERDICT = {
     Verdict.NO_HELP: (
-        "deletions free too little space, or none: remove the file system's snapshots, or stop the program that takes "
-        "the space. A single segment is tried now and then"
+        "deletions free too little space, or none. Remove the file system's snapshots, or stop the program "
+        "that is using the space. The broker periodically retries by deleting a single segment"
     ),
     Verdict.OTHERS: (
-        f"space that holds no records counts only after {LASTING_SECONDS:.0f} s, anew after a restart, since it may be "
-        "temporary: other files, the journal, a smaller pool, or what xfs preallocates for segments. Records go then. "
-        "If this repeats on xfs, mount it with allocsize=64k"
+        f"space that is not used by records counts only after {LASTING_SECONDS:.0f} s, because it may be "
+        "temporary (other files, the journal, a smaller pool, or xfs preallocation for segments). Records "
+        "are deleted after this delay, which a restart resets. If this repeats on xfs, mount it with "
+        "allocsize=64k"
     ),
     Verdict.TOO_LARGE: (
-        "the oldest segment holds far more than must go, and can only go whole. It stays until half of the space beyond "
-        "the share is in use: enlarge the disk to keep it, or run kbroker topic delete-records to free it now"
+        "the oldest segment is much larger than the space to be freed, and cannot be partly deleted. It is "
+        "kept until half of the space above the limit is in use. Enlarge the disk to keep the segment, or "
+        "free it now with `kbroker topic delete-records`"
     ),
-    Verdict.AWAITS_SPACE: "the space of the last deletion has not returned yet",
+    Verdict.AWAITS_SPACE: "the space from the last deletion has not been released yet",
 }
 
 
@@ -49,6 +51,7 @@ def reason(verdict: Verdict, feedback: Feedback, found: Deletable, percent: floa
     largest = sorted(parts.items(), key=lambda each: -each[1])
     rest = "; ".join(f"{size_text(size)} {where}" for where, size in largest if size > 0)
     return (
-        f"too few records may go, so none do: {size_text(feedback.missing_bytes(percent))} must, and "
-        f"{size_text(found.size_bytes)} may. The rest: {rest}. Free that space, enlarge the disk, or raise the share"
+        f"too few records can be deleted, so all are kept: {size_text(feedback.missing_bytes(percent))} must "
+        f"be freed, but only {size_text(found.size_bytes)} can be. The rest: {rest}. Free that space, "
+        "enlarge the disk, or raise kbroker.retention.disk.percent"
     )

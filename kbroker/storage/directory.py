@@ -255,14 +255,15 @@ class LogDirectory:
             self._lock = disk.lock(f"{path}/{LOCK_FILE}")
         except BlockingIOError as error:
             raise StartError(
-                f"{path} is in use by {error.strerror}: stop it, or use another data directory (--data-dir)"
+                f"{path} is in use by {error.strerror}. Stop it, or use another data directory (--data-dir)"
             ) from error
         except OSError as error:
             if error.errno not in NO_LOCKS:
                 raise
             raise StartError(
-                f"{path} is on a file system without locks ({error.strerror}), where nothing keeps a second broker "
-                "from writing: mount it with locks, or use a data directory on another one (--data-dir)"
+                f"{path} is on a file system without locks ({error.strerror}), so nothing prevents a second "
+                "broker from writing. Mount it with locking enabled, or use a data directory on another "
+                "file system (--data-dir)"
             ) from error
         try:
             return (yield from self._open(node_id, cluster_id))
@@ -288,7 +289,7 @@ class LogDirectory:
             self.checkpoints.read()
         except ValueError as error:
             raise StartError(
-                f"{error}: restore it, or remove it (records deleted before may then be seen again)"
+                f"{error}. Restore it, or remove it (previously deleted records may then reappear)"
             ) from error
         names = disk.list(path)
         partitions = yield from self.folders.find(names)

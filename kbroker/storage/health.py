@@ -166,9 +166,9 @@ class DirectoryHealth:
         if self._shortage is not None:
             why = f"log directory {self._path} cannot be written now: {self._shortage}"
         elif self._is_out_of_inodes:
-            why = f"log directory {self._path} is on a disk without free inodes; delete records or topics"
+            why = f"log directory {self._path} is on a disk without free inodes. Delete records or topics"
         else:
-            why = f"log directory {self._path} is on a full disk; free some space"
+            why = f"log directory {self._path} is on a full disk. Free some space"
         return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, why)
 
     # -- errors
@@ -177,7 +177,7 @@ class DirectoryHealth:
         """Take note that a write of one of the logs failed. Returns the error for the client."""
         if not passes(error):
             self.check_sync(error)
-            self.fail(f"a write of {tp} failed: {error}", error)
+            self.fail(f"a write to {tp} failed: {error}", error)
             return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(self.failed))
         is_shortage = error.errno in SCARCE
         if not is_shortage and self._free_when_full is None:
@@ -251,7 +251,7 @@ class DirectoryHealth:
         if self.failed is not None:
             return
         self.failed = DiskFailed(
-            f"log directory {self._path} failed: {why}; {cure_of(error)}, then start the broker again"
+            f"log directory {self._path} failed: {why}. To fix this, {cure_of(error)}, then start the broker again"
         )
         self.refusing = True
         if tell and self._on_failure is not None:

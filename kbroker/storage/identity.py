@@ -62,31 +62,32 @@ def claim(
     try:
         values = read_properties(disk, meta)
         if not values.get("version", "1").isdigit():
-            raise ValueError("its version is no number")
+            raise ValueError("its version is not a number")
         journal_id = int(values.get(_JOURNAL_ID, "0"))
         if not 0 <= journal_id < 1 << 64:
             raise ValueError(f"its {_JOURNAL_ID} is out of range")
         history_id = int(values.get(HISTORY_ID, "0"))
     except ValueError as error:
         raise StartError(
-            f"{meta} cannot be read ({error}): restore it, or start with an empty data directory"
+            f"{meta} cannot be read ({error}). Restore it, or start with an empty data directory"
         ) from error
     if values.get("version", "1") not in ("0", "1", JOURNAL_META_VERSION):
         raise StartError(
-            f"{meta} has version {values['version']}, 1 and 2 are known: start the version that wrote it. "
-            "If the file is damaged, restore it, or start with an empty data directory"
+            f"{meta} has version {values['version']}, but only 1 and 2 are supported. Start the version that "
+            "wrote it. If the file is damaged, restore it, or start with an empty data directory"
         )
     found_node = values.get("node.id", values.get("broker.id", str(node_id)))
     if found_node != str(node_id) and not _is_unused(disk, path, values):
         raise StartError(
-            f"{path} belongs to node {found_node}, this is node {node_id}: set node.id={found_node}, "
-            "or use another data directory (--data-dir)"
+            f"{path} belongs to node {found_node}, but this is node {node_id}. Set node.id={found_node}, or "
+            "use another data directory (--data-dir)"
         )
     found_cluster = values.get("cluster.id")
     if found_cluster and cluster_id and not same_cluster_id(found_cluster, cluster_id):
         raise StartError(
-            f"{path} belongs to cluster {found_cluster}, not {cluster_id}: set kbroker.cluster.id={found_cluster} "
-            "(CLUSTER_ID in the image), or use another data directory (--data-dir)"
+            f"{path} belongs to cluster {found_cluster}, not {cluster_id}. Set "
+            f"kbroker.cluster.id={found_cluster} (CLUSTER_ID in the image), or use another data directory "
+            "(--data-dir)"
         )
     try:
         directory_id = uuid_of(values["directory.id"])

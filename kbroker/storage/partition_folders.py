@@ -127,7 +127,7 @@ class PartitionFolders:
                 path=self._path,
                 folders=",".join(strays[:NAMED_MAX]),
                 number=len(strays),
-                cure="look into them with kbroker dump-log, then remove them",
+                cure="inspect them with `kbroker dump-log`, then remove them",
             )
         markers = self._context.markers
         if markers is None:
@@ -173,8 +173,8 @@ class PartitionFolders:
         if (holder := self._holder(tp)) != tp:
             raise FileExistsError(
                 errno.EEXIST,
-                f"{self._path} ignores case, and {holder} has this folder: delete one of the two topics, "
-                "or move the data directory to a volume that tells upper from lower case",
+                f"{self._path} is case-insensitive, and {holder} already uses this folder. Delete one of the "
+                "two topics, or move the data directory to a case-sensitive volume",
             )
         found_id = self._found.pop(tp, None)
         if found_id is None:

@@ -100,7 +100,7 @@ class _ArchivedFile:
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
         piece = self.piece(at, len(view))
         if piece is None:
-            raise OSError("a block of an archive was evicted before it was read")
+            raise OSError("an archive block was evicted before it was read")
         return _copy(piece, view)
 
     def piece(self, at: int, size: int) -> memoryview | None:

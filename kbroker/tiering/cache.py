@@ -327,7 +327,10 @@ class LoadCache(Generic[K, V]):
             return
         self._report_at = now + REPORT_SECONDS
         if is_loss(error):
-            cure = "put the object back; kbroker backup verify lists all losses (docs/tiering.md#an-object-is-lost)"
+            cure = (
+                "put the object back. Run `kbroker backup verify` to list all losses "
+                "(docs/tiering.md#an-object-is-lost)"
+            )
             logger.error("tiered records unreadable", why=str(error), cure=cure)
         elif isinstance(error, BucketError):
             logger.warning("readers wait for the bucket", why=str(error))
@@ -391,5 +394,5 @@ class LoadCache(Generic[K, V]):
         self._begin_waiting()
         self._set_timer()
         for entry in idle:
-            entry.error = BucketUnavailable("earlier reads from the bucket have not ended")
+            entry.error = BucketUnavailable("earlier reads from the bucket have not finished")
             self._tell(entry)

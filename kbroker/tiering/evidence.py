@@ -201,12 +201,12 @@ class Evidence:
         except BucketError as error:
             return str(error)
         if newest is None:
-            return f"{progress.url} lacks restore point {progress.newest}"
+            return f"{progress.url} is missing restore point {progress.newest}"
         if newest.token != progress.token:
-            return f"point {newest.number} at {progress.url} is not this cluster's"
+            return f"point {newest.number} at {progress.url} was not written by this cluster"
         if following is None or self._state.backup.is_own(following.number, following.token):
             return ""
-        return f"point {following.number} at {progress.url} is not this cluster's"
+        return f"point {following.number} at {progress.url} was not written by this cluster"
 
 
 def _summaries(store: ArchiveStore, progress: BackupProgress) -> list[Summary | None]:

@@ -220,5 +220,8 @@ def _salvage(context: TieringContext, log: PartitionLog, archive: Archive, copy:
             partition=str(log.tp),
             offsets=f"{first}-{log.end - 1}",
             folder=folder,
-            cure="compare them with the topic by kbroker dump-log, produce again what it lacks, then remove the folder",
+            cure=(
+                "compare them with the topic using `kbroker dump-log`, produce the missing records again, "
+                "then remove the folder"
+            ),
         )

@@ -76,7 +76,10 @@ class PointEnds:
         if key not in self._waiting:
             return ""
         why = self._problem or _NO_RESPONSE
-        return f"its log lacks records, and the leader must read the last restore point to go on after them: {why}; {HINT}"
+        return (
+            "its log is missing records, and the leader must read the last restore point to continue after "
+            f"them: {why}. To fix this, {HINT}"
+        )
 
     def give_up(self, keys: Collection[Key]) -> Steps[None]:
         """End these waits with the offsets that are known without the bucket. KafkaError."""
@@ -138,7 +141,7 @@ def _read_ends(
         bucket, is_own = store.bucket_at(url), url == progress.url
         numbers = stored_numbers(bucket)
         if is_own and progress.token and max(numbers, default=0) < progress.newest:
-            raise ObjectMissing(f"{url} lacks restore point {progress.newest}")
+            raise ObjectMissing(f"{url} is missing restore point {progress.newest}")
         if numbers and _add_ends(bucket, numbers[-1], keys, ends):
             break
         # A failed upload can leave a partial point with less of a log than the point before.

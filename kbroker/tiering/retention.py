@@ -82,7 +82,7 @@ class TierRetention:
         """The reason why sealed records may not leave the disk; empty if nothing holds them."""
         limit = self._partition.deletion_limits().offloading
         if limit.held is Held.LOST:
-            return f"the controller misses objects from offset {limit.offset} on: run `kbroker backup now`"
+            return f"the controller reports missing objects from offset {limit.offset} on. Run `kbroker backup now`"
         is_offloading = self._is_retaining or self._is_making_room
         return self._last_hold or (HANGS if is_offloading and self._context.evidence.is_hanging else "")
 

@@ -65,7 +65,9 @@ class ArchiveSearch:
             self._parts.clear()
             seconds = max(self._meter.wait_seconds(), QUOTA_SECONDS_MIN)
             if clock.monotonic() + seconds >= self._deadline:
-                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "the client is beyond its consumer_byte_rate")
+                raise KafkaError(
+                    ErrorCode.REQUEST_TIMED_OUT, "the client has exceeded its consumer_byte_rate"
+                )
             yield sleep(clock, seconds)
         return self._best
 

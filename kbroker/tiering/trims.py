@@ -38,6 +38,8 @@ class Trims:
                 accepted = yield partial(self._cluster.propose, TrimArchives([trim for trim, _ in some]))
             except KafkaError as error:
                 accepted = [False] * len(some)
-                refusal = KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"the new start is not committed: {error}")
+                refusal = KafkaError(
+                    ErrorCode.REQUEST_TIMED_OUT, f"the new start offset is not committed: {error}"
+                )
             for (_, done), is_accepted in zip(some, accepted, strict=True):
                 self._queue.later(partial(done, None if is_accepted else refusal))

@@ -128,7 +128,7 @@ def identity(request, new_proxy, authority, monkeypatch, tmp_path):
         (refusal(404, "NoSuchBucket"), BucketMissing, "there is no bucket backups (NoSuchBucket): create it"),
         (refusal(404, "BlobNotFound"), ObjectMissing, "://backups/prod/points/1 is missing"),
         (refusal(403, "InvalidObjectState"), ObjectOffline, "points/1 is in an offline storage class"),
-        (refusal(409, "BlobArchived"), ObjectOffline, "offline storage class (BlobArchived): bring it back"),
+        (refusal(409, "BlobArchived"), ObjectOffline, "offline storage class (BlobArchived): restore it"),
         (
             Response(
                 403, b"<Error><Code>InvalidObjectState</Code><StorageClass>GLACIER</StorageClass></Error>"
@@ -165,8 +165,8 @@ def identity(request, new_proxy, authority, monkeypatch, tmp_path):
             BucketRefused,
             "an object is too large (413): let the store",
         ),
-        (refusal(507, "XMinioStorageFull"), BucketRefused, "the store is full (XMinioStorageFull): give"),
-        (refusal(403, "QuotaExceeded"), BucketRefused, "the store is full (QuotaExceeded): give"),
+        (refusal(507, "XMinioStorageFull"), BucketRefused, "the store is full (XMinioStorageFull): add"),
+        (refusal(403, "QuotaExceeded"), BucketRefused, "the store is full (QuotaExceeded): add"),
         (refusal(404, "NoSuchKey"), ObjectMissing, "://backups/prod/points/1 is missing"),
         (refusal(503, "SlowDown"), BucketUnavailable, "status 503 SlowDown: try again later"),
         (Response(429), BucketUnavailable, "status 429: try again later"),
@@ -202,7 +202,7 @@ def test_a_refused_identity_is_neither_a_missing_bucket_nor_a_missing_object(ide
         kind, text = failure(scheme, request)
 
         assert BucketRefused is kind
-        assert f"the identity is refused, with status {status} for its token" in text
+        assert f"the identity was refused with status {status} when it requested a token" in text
         assert '("Unable to generate access token"): check that the' in text
     assert [] == proxy.requests
 
@@ -210,8 +210,8 @@ def test_a_refused_identity_is_neither_a_missing_bucket_nor_a_missing_object(ide
 @pytest.mark.parametrize(
     "fault, words",
     [
-        (Response(503), "the token service has answered with status 503"),
-        (lambda _: None, "no keys were found, and no token"),
+        (Response(503), "the token service responded with status 503"),
+        (lambda _: None, "no keys or token were found"),
     ],
 )
 def test_a_token_service_that_is_down_may_come_back(identity, fault, words):
@@ -249,7 +249,7 @@ def test_a_private_authority_is_named_and_its_advice_helps(
     monkeypatch.setenv(variable, str(tmp_path / "ca.pem"))
 
     assert BucketRefused is kind
-    assert "the store's certificate is of no authority that this machine trusts" in text
+    assert "the store's certificate is not signed by a trusted CA" in text
     assert variable in text
     assert b"stored" == bucket_of(scheme).get("points/1")
 
@@ -344,7 +344,7 @@ def test_a_read_that_stalls_within_its_body_is_repeated(proxy, monkeypatch):
 
 def test_a_range_from_the_start_is_read_from_a_store_that_responds_with_the_complete_object(proxy):
     assert [b"stored", b"sto"] == [bucket_of().get("data/1", 0, size) for size in (6, 3)]
-    with pytest.raises(BucketRefused, match="sends a complete object for a range"):
+    with pytest.raises(BucketRefused, match="returned the entire object for a range"):
         bucket_of().get("data/1", 1, 2)
 
 

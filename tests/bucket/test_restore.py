@@ -88,7 +88,9 @@ def test_the_same_flag_at_a_later_start_needs_no_backup_any_more(backup, restore
         with restored(**options) as broker:
             assert [0, 1] == offsets(broker)
     for other in ({"kbroker_restore_at": "2029-01-01"}, {"kbroker_restore_url": f"{backup.url}2"}):
-        assert f"holds point 1 of {backup.url}, of 2027-01-15T08:00:00.000Z" in refusal(restored(**other))
+        assert f"was restored from point 1 of {backup.url}, taken at 2027-01-15T08:00:00.000Z" in refusal(
+            restored(**other)
+        )
 
 
 def test_flags_that_stayed_set_restore_nothing_older_than_the_own_backup(backup, restored, tmp_path):
@@ -113,7 +115,7 @@ def test_an_own_bucket_with_a_damaged_point_or_out_of_reach_lets_no_restore_begi
 
     assert f"{own.url} has point 7, which" in refusal(restored(kbroker_bucket_url=own.url))
     unmounted = refusal(restored(kbroker_bucket_url=(tmp_path / "unmounted/own").as_uri()))
-    assert re.search("until kbroker.bucket.url is known to hold no later points: .*mount", unmounted)
+    assert re.search("until kbroker.bucket.url is known to contain no newer points: .*mount", unmounted)
 
 
 def test_an_interrupted_restore_goes_on_whatever_the_own_bucket_holds(backup, restored, tmp_path):
@@ -156,7 +158,7 @@ def test_a_used_directory_is_refused_and_keeps_its_records(backup, restored):
     with restored(kbroker_restore_url="") as broker:
         broker.produce("t", "0")
 
-    assert "is in use, and --restore replaces no data" in refusal(restored())
+    assert "is already in use, and --restore does not replace existing data" in refusal(restored())
 
     with restored(kbroker_restore_url="") as broker:
         assert [0] == offsets(broker)
@@ -188,7 +190,9 @@ def test_wrong_options_are_named_before_a_directory_is_made(backup, restored, tm
     assert "write gs://" in refusal(restored(kbroker_restore_url="gcs://backups"))
     assert "SECRET" not in refusal(restored(kbroker_restore_url="s3://id:SECRET@backups"))
     assert "'42' is no time" in refusal(restored(kbroker_restore_at="42"))
-    assert "name that with --restore" in refusal(restored(kbroker_restore_url="", kbroker_restore_at="1h"))
+    assert "Specify the backup with --restore" in refusal(
+        restored(kbroker_restore_url="", kbroker_restore_at="1h")
+    )
     assert "never writes to its source" in refusal(restored(kbroker_bucket_url=f"{backup.url}/new"))
 
     assert [] == list(tmp_path.iterdir())
@@ -207,7 +211,7 @@ def test_a_point_of_a_later_feature_level_is_refused(backup, restored):
     backup.scene.apply(c.UseLevel(features.LEVEL + 1))
     backup.point()
 
-    assert "point 1 needs a later kbroker" in refusal(restored())
+    assert "point 1 needs a newer version of kbroker" in refusal(restored())
 
 
 def test_a_topic_name_that_leads_out_of_the_directory_is_refused(backup, restored, tmp_path):
@@ -222,7 +226,7 @@ def test_a_point_larger_than_the_disk_is_refused_before_it_is_read(backup, resto
     extent = layout.Extent(layout.data_name(1, 1, "chunk"), 0, 1 << 60, 0, 0, 1, True)
     backup.point(PartitionEntry(TOPIC_ID, 0, end=1, extents=(extent,)))
 
-    assert "give it a larger volume" in refusal(restored())
+    assert "Enlarge the volume" in refusal(restored())
 
 
 def test_the_newest_whole_point_up_to_a_time_is_chosen():
@@ -250,7 +254,7 @@ def test_the_newest_whole_point_up_to_a_time_is_chosen():
 def test_a_partial_point_is_restored_only_on_request(backup, restored):
     backup.point(backup.entry(batch_at(0)), flaw="broker 1 was away")
 
-    assert re.search("no whole point.*broker 1 was away.*--allow-partial", refusal(restored()))
+    assert re.search("no complete point.*broker 1 was away.*--allow-partial", refusal(restored()))
 
     with restored(kbroker_restore_partial_enable=True) as broker:
         assert [0] == offsets(broker)
@@ -296,7 +300,8 @@ def test_a_damaged_backup_is_refused_and_then_gives_all_that_it_has(tmp_path, ca
     options = {"data_dir": tmp_path / "data", "kbroker_restore_url": backup.url}
 
     assert re.search(
-        r"index is missing. It held the offsets 10-15 of t-3.*--allow-partial", refusal(Broker(**options))
+        r"index is missing. It contained the offsets 10-15 of t-3.*--allow-partial",
+        refusal(Broker(**options)),
     )
 
     with inside.Broker(kbroker_restore_partial_enable=True, **options) as broker:

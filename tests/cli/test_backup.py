@@ -59,7 +59,7 @@ def test_the_parent_of_a_prefix_and_too_early_a_time_lead_to_the_right_ones(cli,
 
     assert f"such as {backup.url}" in cli("backup", "list", f"file://{backup.folder.parent}", code=1).err
     refused = cli("backup", "verify", backup.url, "--at", "2020-01-01", code=1)
-    assert "the oldest is of 2027-01-15T08:00:00.000Z" in refused.err
+    assert "the oldest is from 2027-01-15T08:00:00.000Z" in refused.err
 
 
 def test_verify_reads_the_point_of_a_listed_time_and_writes_nothing(cli, backup):

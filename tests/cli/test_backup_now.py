@@ -38,7 +38,9 @@ def test_now_says_why_it_takes_no_url(cli):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name, advice", [("prod-2", "with its final slash"), ("prod/new", "Do not delete")])
+@pytest.mark.parametrize(
+    "name, advice", [("prod-2", "with the trailing slash"), ("prod/new", "Do not delete")]
+)
 def test_now_warns_of_a_former_prefix_whose_deletion_takes_the_present_one(cli, tmp_path, name, advice):
     def warnings(name):
         with Broker(kbroker_bucket_url=f"file://{tmp_path}/{name}", data_dir=tmp_path / "data") as broker:

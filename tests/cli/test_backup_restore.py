@@ -474,7 +474,7 @@ def test_a_damaged_topic_is_refused_and_then_restored_without_what_is_named(brok
     backup.bucket.delete([first.extents[1].name])
     backup.flip(second.extents[1].name, at=len(batch_at(1)) + 65)
 
-    assert re.search("It held the offsets 0-0 of t-1.*--allow-partial", restore(code=1).err)
+    assert re.search("It contained the offsets 0-0 of t-1.*--allow-partial", restore(code=1).err)
     done = restore("--allow-partial")
 
     assert [["0", "3-3", "2-5"], ["1", "0-0", "-"], ["1", "2-2", "-"]] == done.rows[1:]

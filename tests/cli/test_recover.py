@@ -105,7 +105,7 @@ def test_a_second_recovery_is_refused(survivor):
 
     result = recover(survivor, "--yes")
 
-    assert (1, True) == (result.exit_code, "was recovered already" in result.output)
+    assert (1, True) == (result.exit_code, "has already been recovered" in result.output)
 
 
 def test_replicated_partitions_go_on_from_the_recovered_replica_although_it_was_out_of_sync(tmp_path):

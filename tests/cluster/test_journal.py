@@ -54,7 +54,7 @@ def test_damage_before_a_frame_that_vouches_for_it_stops_the_start(at, flip):
     data = bytearray(WHOLE)
     data[at] ^= flip
 
-    with pytest.raises(StartError, match=r"journal is damaged .* restore it from a copy"):
+    with pytest.raises(StartError, match=r"journal is damaged .*Restore it from a copy"):
         j.read_journal(bytes(data), "journal")
 
 
@@ -71,12 +71,12 @@ def test_a_tail_of_zeros_is_cut():
 
 
 def test_a_file_of_another_kind_is_refused():
-    with pytest.raises(StartError, match="its header is not this version's"):
+    with pytest.raises(StartError, match="its header does not match this version"):
         j.read_journal(b"something else", "journal")
 
 
 def test_files_of_a_newer_format_are_refused_with_the_version_to_start():
-    refusal = r"newer version \(format 2, 1 is known\): start the version that wrote it"
+    refusal = r"newer version \(format 2, but this version supports 1\)\. Start the version that wrote it"
     with pytest.raises(StartError, match=refusal):
         j.read_journal(b"kbroker\x02" + ONE, "journal")
     snapshot = j.snapshot_file(1, 1, b"state").replace(b"\x01", b"\x02", 1)
@@ -102,7 +102,7 @@ def test_a_damaged_snapshot_is_refused(at):
     data = bytearray(j.snapshot_file(7, 2, b"state"))
     data[at] ^= 0x10
 
-    with pytest.raises(StartError, match=r"snapshot is damaged|format 17, 1 is known"):
+    with pytest.raises(StartError, match=r"snapshot is damaged|format 17, but this version supports 1"):
         j.read_snapshot(bytes(data), "snapshot")
     with pytest.raises(StartError, match="snapshot is damaged"):
         j.read_snapshot(bytes(data[:at]), "snapshot")

@@ -494,7 +494,7 @@ def test_a_journal_with_entries_whose_snapshot_is_missing_stops_the_start():
     )
     disk.crash("all")
 
-    with pytest.raises(StartError, match="what comes before is missing"):
+    with pytest.raises(StartError, match="the preceding entries are missing"):
         Alone(disk)
 
 
@@ -525,7 +525,7 @@ def test_a_command_of_a_newer_version_is_refused_with_the_version_to_start():
     unknown = msgspec.msgpack.encode(["a command of later", 1])
     disk.open(FIRST).append([frame([Entry(2, 1, unknown)], synced_before=True)])
 
-    with pytest.raises(StartError, match=r"entry 2: .* start the version that wrote it"):
+    with pytest.raises(StartError, match=r"entry 2: .*Start the version that wrote it"):
         Alone(disk)
 
 

@@ -55,7 +55,7 @@ def test_an_older_broker_is_named_and_nothing_is_proposed(house, level):
     [error] = require(house.services.gate, level)
 
     assert (ErrorCode.UNSUPPORTED_VERSION, entries) == (error.code, house.log.status.index)
-    assert "upgrade or unregister broker 7" in error.message
+    assert "Upgrade or unregister broker 7" in error.message
 
 
 def test_an_internal_topic_gets_no_replica_on_a_broker_that_is_being_removed(house):

@@ -217,5 +217,5 @@ def test_a_broker_with_the_flag_does_not_join_a_cluster_in_use(cluster, tmp_path
     backup = HandMade(tmp_path / "backup")
     backup.point()
 
-    with pytest.raises(StartError, match="is in use, and --restore replaces no data"):
+    with pytest.raises(StartError, match="is already in use, and --restore does not replace existing data"):
         cluster.add_broker({"kbroker.restore.url": backup.url})

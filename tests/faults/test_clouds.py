@@ -97,7 +97,7 @@ def test_a_wrong_identity_and_a_missing_bucket_are_told_apart(scheme, proxy, url
         monkeypatch.setenv(name, "bWlzdHlwZWQ=")
     for words in commands:
         text = kbroker(*words, url, code=1)
-        assert ("the identity is refused" if scheme == "gs" else "access is denied") in text
+        assert ("the identity was refused" if scheme == "gs" else "access is denied") in text
         assert "bWlzdHlwZWQ" not in text
 
 

@@ -55,7 +55,7 @@ def test_a_broker_that_ran_alone_cannot_take_a_voters_place(cluster, new_cluster
     cluster.stop(0)
     alone.config["kbroker.cluster.voters"] = voters_of(cluster)
 
-    assert "use an empty data directory" in refusal_of(alone, 0)
+    assert "Use an empty data directory" in refusal_of(alone, 0)
     assert [] == cluster.topics()
     assert_goes_on(cluster)
 

@@ -60,7 +60,7 @@ def test_a_broker_whose_log_directory_is_moved_away_ends_and_names_the_cure(brok
     assert ErrorCode.KAFKA_STORAGE_ERROR == send(wire, "new", b"refused")  # its folder cannot be made
     wire.close()
 
-    assert "where no cleaner of temporary files comes" in ended(broker)
+    assert "where temporary-file cleaners cannot delete it" in ended(broker)
     assert not (moved / CLEAN_MARKER).exists()
     moved.rename(broker.data)
     broker.start()
@@ -90,7 +90,8 @@ def test_a_broker_notices_by_itself_that_the_folder_of_a_partition_is_gone(broke
 
 
 @pytest.mark.parametrize(
-    ("how", "cure"), [("turn_read_only", "mount it writable"), ("cut_off", "in the system's log (dmesg)")]
+    ("how", "cure"),
+    [("turn_read_only", "and remount it as writable"), ("cut_off", "in the system log (dmesg)")],
 )
 def test_a_file_system_that_fails_ends_the_broker_and_loses_nothing_acknowledged(
     broker_on_disk, disk, how, cure

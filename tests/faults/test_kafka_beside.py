@@ -20,7 +20,7 @@ def test_kbroker_and_kafka_refuse_a_log_directory_that_the_other_has_locked(tmp_
     kafka = Kafka(port=free_ports(1)[0], folder=tmp_path, short_lived=True)
     with kafka:
         sentence = refused("--port", 0, "--data-dir", kafka.data_dir, "--set", "node.id=1")
-        assert f"{kafka.data_dir} is in use by Apache Kafka (process {kafka.pid}): stop it, " in sentence
+        assert f"{kafka.data_dir} is in use by Apache Kafka (process {kafka.pid}). Stop it, " in sentence
 
     broker = BrokerProcess(tmp_path, data=kafka.data_dir, node_id="1")
     broker.start()

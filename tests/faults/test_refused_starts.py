@@ -12,7 +12,7 @@ pytestmark = pytest.mark.faults
 def test_a_log_directory_in_use_is_refused(broker):
     sentence = refused("--port", 0, "--data-dir", broker.data)
 
-    assert f"{broker.data} is in use by another kbroker (process {broker.pid}): stop it, " in sentence
+    assert f"{broker.data} is in use by another kbroker (process {broker.pid}). Stop it, " in sentence
     assert "use another data directory (--data-dir)" in sentence
     with broker.admin() as admin:
         assert "t" == admin.create_topic("t")
@@ -23,7 +23,7 @@ def test_a_log_directory_of_another_node_is_refused(broker):
 
     sentence = refused("--port", 0, "--data-dir", broker.data, "--set", "node.id=7")
 
-    assert "belongs to node 0, this is node 7: set node.id=0, or use another data directory" in sentence
+    assert "belongs to node 0, but this is node 7. Set node.id=0, or use another data directory" in sentence
     broker.start()  # as before
 
 

@@ -103,5 +103,5 @@ def test_a_failover_with_10_000_partitions_fences_only_the_killed_broker(cluster
     )
 
     assert [] == [
-        line for line in alarms(cluster) if f'broker={killed} why="its process has ended"' not in line
+        line for line in alarms(cluster) if f'broker={killed} why="its process has exited"' not in line
     ]

@@ -234,7 +234,7 @@ def test_data_of_another_node_or_cluster_is_refused_and_left_untouched(docker):
     checksums = f"find {DATA} -type f | sort | xargs sha256sum"
     before = shell(docker, checksums, volume)
 
-    assert "belongs to node 1, this is node 2" in refusal(docker.start(volume, "-eKAFKA_NODE_ID=2"))
+    assert "belongs to node 1, but this is node 2" in refusal(docker.start(volume, "-eKAFKA_NODE_ID=2"))
     assert "belongs to cluster shop, not bank" in refusal(docker.start(volume, "-eCLUSTER_ID=bank"))
     assert before == shell(docker, checksums, volume)
     assert "kept\n" == docker.broker(volume).shell("kbroker consume orders --stop-at-end")

@@ -62,7 +62,7 @@ def test_a_replica_needs_no_room_for_its_sealed_segments():
 
 
 @pytest.mark.parametrize(
-    "full, why", [(disk(75), "80% full: free"), (disk(80, 80, 9), "too few of its records")]
+    "full, why", [(disk(75), "80% full. Free"), (disk(80, 80, 9), "too few of its records")]
 )
 def test_a_rebuild_that_cannot_fit_does_not_begin(full, why):
     placements, deleted, [obstacle] = planned(Aims(gone=frozenset({1})), full)
@@ -76,7 +76,7 @@ def test_a_balance_deletes_nothing():
 
     assert ([{0, 1}, {0, 1}], {}) == (list(map(set, placements)), deleted)
     assert [
-        "broker 2 takes no replicas: its disk is over 50% full (kbroker.retention.disk.percent)"
+        "broker 2 cannot accept replicas because its disk is over 50% full (kbroker.retention.disk.percent)"
     ] == obstacles
 
 
@@ -84,7 +84,7 @@ def test_a_balance_deletes_nothing():
     "target, refusal",
     [
         (disk(80), ""),
-        (disk(81), "broker 2 would get 20 B, and its disk has room for 19 B. Delete"),
+        (disk(81), "broker 2 would get 20 B, but its disk only has room for 19 B. Delete"),
         (disk(60, 80, 60), ""),
         (disk(61, 80, 60), "room for 19 B below kbroker.retention.disk.percent=80"),
     ],
@@ -127,7 +127,9 @@ def test_copies_to_brokers_on_one_volume_must_fit_together(volumes, refused):
     found = run_now(lack_of_room(stage.state, usage, moves))
 
     assert (
-        refused == bool(found) == ("room for 10 B, beside the copies to broker 2 on the same volume" in found)
+        refused
+        == bool(found)
+        == ("room for 10 B, in addition to the copies to broker 2 on the same volume" in found)
     )
 
 

@@ -29,7 +29,7 @@ def house():
 @pytest.mark.parametrize(
     ("asked", "words"),
     [
-        (TRANSACTIONAL, ["client_id=app", "transactional_id=payments", "upgrade or unregister broker 1"]),
+        (TRANSACTIONAL, ["client_id=app", "transactional_id=payments", "Upgrade or unregister broker 1"]),
         (NEW_GROUPS, ["client_id=app", "group=readers", "group.protocol=classic"]),
     ],
 )

@@ -390,7 +390,7 @@ def test_an_upload_that_hangs_is_shown_and_given_up_and_the_next_takes_no_more_m
         gate.hold()
         write(sim, *[bytes(1000)] * 9)
         sim.run(35)
-        assert "a round is under way: broker 0 has uploaded 0 MiB" == status(sim).problem
+        assert "a backup is in progress: broker 0 has uploaded 0 MiB" == status(sim).problem
 
         assert "broker 0 has stored nothing for 40 s" in next_point(sim).point.summary.flaw
         sim.run(5)
@@ -736,7 +736,7 @@ def test_the_backup_begins_when_the_last_broker_knows_its_feature_level():
         sim.store.requests.clear()
         sim.run(3)
         assert [] == sim.store.requests
-        assert "upgrade or unregister broker 3" in status(sim).problem
+        assert "Upgrade or unregister broker 3" in status(sim).problem
 
         sim.stop(sim[3])
         sim.start(sim[3])

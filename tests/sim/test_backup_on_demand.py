@@ -85,7 +85,7 @@ def test_a_request_ends_in_time_while_the_bucket_hangs():
         saved(sim)
         sim.store.request_seconds = 1e6
 
-        assert "a round is under way: the controller waits for the bucket" in ask(sim).error_message
+        assert "a backup is in progress: the controller waits for the bucket" in ask(sim).error_message
 
 
 def test_a_client_that_disconnects_causes_no_further_backup():
@@ -147,7 +147,7 @@ def test_a_broker_of_an_earlier_version_is_named_and_not_called():
         with patch.object(features, "LEVEL", features.POINTS_ON_DEMAND - 1):
             sim.start(sim[3])
 
-        with pytest.raises(KafkaError, match="upgrade or unregister broker 3"):
+        with pytest.raises(KafkaError, match="Upgrade or unregister broker 3"):
             sim.wait(sim.client.ask_controller(CreateRestorePointRequest(timeout_ms=5000)))
 
 

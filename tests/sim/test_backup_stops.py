@@ -180,7 +180,7 @@ def test_brokers_that_stop_one_by_one_save_all_until_the_majority_or_a_partition
         assert seconds_of_stop(sim, sim[2]) < 5
         assert {b"before %d" % id for id in range(first_of_no_whole_point)} == in_newest_whole_point(sim)
         assert [b"before 0", b"before 1"] == Saved(sim.store.objects).values("t")
-        assert "no majority of the voters is left" in sim[2].lines(WITHOUT)[0]
+        assert "the remaining voters are not a majority" in sim[2].lines(WITHOUT)[0]
 
 
 @pytest.mark.parametrize("skew", [0, 1, 4, 7])

@@ -50,7 +50,7 @@ def test_no_new_record_is_written_while_an_older_broker_is_registered(sim):
     refused = sim.wait(sim.client.ask(coordinator, heartbeat("a")))
 
     assert (E.UNSUPPORTED_VERSION, None) == (refused.error_code, group_version(sim))
-    assert "upgrade or unregister broker 2" in refused.error_message
+    assert "Upgrade or unregister broker 2" in refused.error_message
     assert not any(
         each.log.end for one in sim.brokers for each in one.node.partitions if each.tp.topic == GROUPS_TOPIC
     )

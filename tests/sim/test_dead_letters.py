@@ -145,7 +145,7 @@ def test_a_group_gets_a_dead_letter_topic_only_after_a_rolling_upgrade_and_then_
     [refusal] = sim.wait(sim.client.ask(sim[0], NAMING)).responses
     level, epoch = share_version()
     assert (E.UNSUPPORTED_VERSION, 1) == (refusal.error_code, level)
-    assert "upgrade or unregister broker 2" in refusal.error_message
+    assert "Upgrade or unregister broker 2" in refusal.error_message
 
     sim.stop(sim[2])
     sim.start(sim[2])

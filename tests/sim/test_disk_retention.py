@@ -98,7 +98,7 @@ def test_a_segment_far_larger_than_the_excess_stays_until_the_disk_is_halfway_to
         exceed(sim[0], 1)
         set_for_brokers(sim, PERCENT, 50)
         sim.run(10)
-        assert ([0], True) == (starts(sim), "can only go whole" in why_above(sim, sim[0]))
+        assert ([0], True) == (starts(sim), "cannot be partly deleted" in why_above(sim, sim[0]))
 
         while 4 * sim[0].disk.used() <= 3 * sim[0].disk.capacity:
             write(sim, VALUE)
@@ -365,7 +365,7 @@ def test_a_broker_tells_why_it_stays_above_its_share_until_it_is_below():
     with loaded(options={MIN_AGE: "20000"}) as sim:
         exceed(sim[0], 3)
         sim.run(5)
-        assert "0 B may. The rest: 1.9 MiB younger than" in why_above(sim, sim[0])
+        assert "0 B can be. The rest: 1.9 MiB younger than" in why_above(sim, sim[0])
 
         sim.run(25)
 

@@ -113,7 +113,7 @@ def test_a_broker_that_is_cut_off_loses_its_lease_before_it_is_fenced(sim, role)
     sim.isolate(broker)
     sim.until(lambda: broker.id not in other.state.unfenced)
 
-    assert "lost touch with the controller" in broker.node.health.why_not_ready
+    assert "lost contact with the controller" in broker.node.health.why_not_ready
     sim.heal()
     sim.until(lambda: broker.node.health.why_not_ready is None)
     assert 1 == len(fencings(sim))
@@ -183,7 +183,7 @@ def test_a_lease_ends_before_the_fencing_also_where_sessions_differ(
         sim.isolate(sim[silent])
         sim.until(lambda: silent not in sim[2].state.unfenced)
 
-        assert "lost touch with the controller" in sim[silent].node.health.why_not_ready
+        assert "lost contact with the controller" in sim[silent].node.health.why_not_ready
 
 
 @pytest.mark.parametrize("is_upgraded", [True, False])

@@ -22,7 +22,7 @@ from tests.sim.world.bucket import URL
 from tests.support.long import long_except
 
 REPLACED = (
-    "`kbroker recover` has replaced. If this broker's id has been started on a new disk since, "
+    "`kbroker recover` has replaced. If a broker with this id has since been started on a new disk, "
     "do not use this disk again. Otherwise remove that folder"
 )
 
@@ -256,7 +256,7 @@ def test_partitions_of_a_rival_history_join_only_if_the_operator_vouches_for_the
     sim[1].remove("cluster")
 
     for _ in range(2):
-        with pytest.raises(StartError, match="start this broker on an empty data directory"):
+        with pytest.raises(StartError, match="Start this broker on an empty data directory"):
             sim.start(sim[1])
 
     sim[1].rewrite(

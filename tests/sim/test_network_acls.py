@@ -52,7 +52,7 @@ def test_a_network_is_refused_with_its_whole_request_until_the_last_broker_is_up
     refused = create(sim, OPEN, DENIAL)
 
     assert ([E.UNSUPPORTED_VERSION] * 2, {}) == ([each.error_code for each in refused], sim[0].state.acls)
-    assert "upgrade or unregister broker 2" in refused[0].error_message
+    assert "Upgrade or unregister broker 2" in refused[0].error_message
 
     restart(sim, sim[2])
     assert sim[0].state.level_in_use < features.NETWORK_ACLS, "the way back stays open"

@@ -177,7 +177,7 @@ def test_no_topic_loses_records_for_a_tiered_one_even_while_the_bucket_is_down(o
         sim.run(60)
 
         assert (0, 130) == (sim[0].node.partitions.get("plain", 0).start, kept_records(sim))
-        assert bool(options) == ("until the bucket has them" in refusals_of(sim, sim[0]).above_share)
+        assert bool(options) == ("until they are uploaded" in refusals_of(sim, sim[0]).above_share)
 
 
 def test_the_share_deletes_untiered_records_that_exceed_it_alone_and_trims_no_archive():

@@ -48,7 +48,9 @@ def test_a_controller_with_a_typo_leaves_the_prefix_as_it_is_until_the_typo_is_c
         make_controller(sim, odd := sim.others(sim.controller())[0], TYPO)
         write(sim, *numbered(20, 10))
 
-        assert f"keeps its prefix {URL} until all brokers name {TYPO}" in ask(sim).error_message
+        assert (
+            f"keeps its prefix {URL} until all brokers are configured with {TYPO}" in ask(sim).error_message
+        )
         progress = sim.newest.state.backup
         assert (URL, 0, {}) == (progress.url, progress.lost_objects, sim.store.places[TYPO])
 
@@ -172,7 +174,7 @@ def test_an_empty_mount_point_gets_nothing_before_the_first_seal():
         sim.store.objects.clear()
         write(sim, *numbered(10))
 
-        assert ("mount its volume" in ask(sim).error_message, {}) == (True, sim.store.objects)
+        assert ("Mount its volume" in ask(sim).error_message, {}) == (True, sim.store.objects)
 
         sim.store.objects.update(real)
         assert (0, numbered(9)) == (ask(sim).error_code, archived(sim))
@@ -254,7 +256,7 @@ def test_a_recovered_cluster_changes_nothing_under_the_old_prefix_and_asks_for_a
         sim.run(8)
 
         assert ({} if is_emptied else real) == sim.store.objects
-        assert "set kbroker.bucket.url to a new, empty prefix" in status(sim).problem
+        assert "Set kbroker.bucket.url to a new, empty prefix" in status(sim).problem
         sim.store.objects.update(real)
         restart(sim, SECOND)
         offloaded(sim)

@@ -110,9 +110,9 @@ def test_followers_go_on_after_their_connections_were_reset(sim):
 @pytest.mark.parametrize(
     ("body", "why"),
     [
-        (bytes(12), "request of 12 bytes"),
-        (frames.REQUEST.pack(2, 99, 0, 0, False, 0, 0, 0), "request of version 2"),
-        (frames.REQUEST.pack(1, 99, 0, 0, False, 0, 5, 0), "not that of its entries"),
+        (bytes(12), "request has an invalid size of 12 bytes"),
+        (frames.REQUEST.pack(2, 99, 0, 0, False, 0, 0, 0), "request has version 2"),
+        (frames.REQUEST.pack(1, 99, 0, 0, False, 0, 5, 0), "not match its entries"),
     ],
     ids=["short", "newer", "cut"],
 )

@@ -77,7 +77,7 @@ def test_a_balance_is_refused_while_a_broker_of_an_older_version_is_registered(f
     older = RegisterBroker(7, UUID(int=7), UUID(int=7), [], feature_level=features.MOVES - 1, fenced=True)
     four.propose(four[0], older)
 
-    with pytest.raises(KafkaError, match="upgrade or unregister broker 7"):
+    with pytest.raises(KafkaError, match="Upgrade or unregister broker 7"):
         ask(four, AlterMovesRequest(balance=True))
 
 
@@ -106,7 +106,7 @@ def test_a_leaving_broker_stops_cleanly_and_takes_no_replica_meanwhile(four):
     "broker, code, words",
     [
         (9, ErrorCode.BROKER_ID_NOT_REGISTERED, "the cluster has 0, 1, 2, 3"),
-        (3, ErrorCode.INVALID_REQUEST, "wide-0: 4 replica(s) need as many brokers, and 3 can hold them"),
+        (3, ErrorCode.INVALID_REQUEST, "wide-0: 4 replica(s) need as many brokers, but only 3 can host them"),
     ],
 )
 def test_a_removal_that_cannot_end_is_refused_at_once(four, broker, code, words):

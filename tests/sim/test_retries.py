@@ -121,7 +121,7 @@ def test_a_group_gets_an_option_only_after_a_rolling_upgrade_and_then_keeps_olde
 
     [refusal] = sim.wait(sim.client.ask(sim[0], configure_request(GROUP, **option))).responses
     assert E.UNSUPPORTED_VERSION == refusal.error_code
-    assert "upgrade or unregister broker 2" in refusal.error_message
+    assert "Upgrade or unregister broker 2" in refusal.error_message
 
     sim.stop(sim[2])
     sim.start(sim[2])

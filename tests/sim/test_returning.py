@@ -101,7 +101,7 @@ def test_a_restarted_broker_is_ready_when_it_is_back_in_its_sets(sim):
     sim[2].threads.pools["sync"].work.hold()
     sim.start()
     sim.run(1)
-    assert "catches up" in sim[2].node.health.why_not_ready
+    assert "is catching up" in sim[2].node.health.why_not_ready
 
     sim[2].threads.pools["sync"].work.release()
     sim.until(lambda: sim[2].node.health.why_not_ready is None)

@@ -27,7 +27,7 @@ def test_a_single_broker_names_the_file_and_the_offsets_and_changes_nothing():
         sim.run(1500)
 
         [line] = sim[0].lines("log damaged")
-        assert f"{SEGMENT}: its CRC is wrong; offsets 1 to 2 are in doubt" in line
+        assert f"{SEGMENT}: its CRC is wrong; offsets 1 to 2 may be damaged" in line
         assert content == sim[0].read(SEGMENT)
         assert 3 == write(sim, b"fourth")
 

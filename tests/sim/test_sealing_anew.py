@@ -95,7 +95,7 @@ def test_lost_chunks_of_a_partly_offloaded_archive_keep_the_blocks_that_no_disk_
         assert numbered(20) == sim.wait(sim.client.values("t"))  # the readers remember the old blocks
         lost = lose(sim, "chunk")
 
-        assert "delete the records below offset 12, and none above" in ask(sim).error_message
+        assert "delete the records below offset 12, but none above" in ask(sim).error_message
         sim.run(3)
 
         assert (extent_of(before), 1) == (extent_of(archive_of(sim)), archive_of(sim).revision)
@@ -113,7 +113,7 @@ def test_a_lost_manifest_of_a_partly_offloaded_archive_is_not_replaced_by_itself
         before = seal(sim)
         lost = lose(sim, "manifest")
 
-        assert "delete the records below offset 12, and none above" in ask(sim).error_message
+        assert "delete the records below offset 12, but none above" in ask(sim).error_message
         sim.run(3)
         assert before == archive_of(sim)
 
@@ -205,7 +205,8 @@ def test_nothing_is_sealed_anew_while_a_broker_lacks_the_level(monkeypatch):
         lose(sim, "manifest")
 
         assert (
-            "delete no records, since the leader seals anew what its disk has, once" in ask(sim).error_message
+            "do not delete any records, because the leader will upload the records on its disk again, once"
+            in ask(sim).error_message
         )
         sim.run(3)
         assert before == archive_of(sim)

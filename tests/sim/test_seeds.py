@@ -91,7 +91,7 @@ def test_an_empty_founder_waits_for_a_stopped_broker_that_must_answer_first(sing
 
     sim[0].start()
     sim.run(10)
-    assert "no cluster is founded without broker 1" in sim[0].lines("waiting for the cluster")[-1]
+    assert "a new cluster cannot be formed without broker 1" in sim[0].lines("waiting for the cluster")[-1]
     member.start()
     sim.run(30)
 
@@ -140,7 +140,7 @@ def test_a_broker_with_only_a_seed_founds_nothing_and_says_what_it_lacks():
         sim.run(6)
 
         [line] = sim[1].lines("waiting for the cluster")
-        assert "check that --seed names" in line
+        assert "Check that --seed points to" in line
         assert f"{sim[0].ip}:{PORT}" in line
 
 
@@ -207,7 +207,7 @@ def test_a_copy_from_the_time_alone_never_leads_while_a_member_is_reachable(sing
     sim[0].restore(copies[copied])
     leaders = leaders_among([sim[0]])
 
-    with pytest.raises(StartError, match="remove that folder"):
+    with pytest.raises(StartError, match=r"[Rr]emove that folder"):
         sim.start(sim[0])
 
     assert (set(), True, True) == (leaders, sim[1].serving, sim[2].serving)
@@ -234,7 +234,7 @@ def test_a_copy_that_has_led_out_of_reach_ends_when_it_meets_a_member(single, wa
     sim[2].resume()
     sim.until(lambda: not sim[0].running)
 
-    assert "remove that folder" in str(sim[0].error)
+    assert "remove that folder" in str(sim[0].error).lower()
     sim.wait(sim.client.create_topic("afterwards", replicas=[[1, 2]]))
 
 
@@ -313,7 +313,7 @@ def test_an_open_broker_that_has_stored_records_meanwhile_stops_and_keeps_them(s
     sim[2].start()
     sim.until(lambda: not sim[0].running, 5)
 
-    assert "start it on an empty data directory, and it joins" in str(sim[0].error)
+    assert "start it on an empty data directory so that it joins" in str(sim[0].error)
     with pytest.raises(StartError, match="has stored data in it"):
         sim.start(sim[0])
     sim.move(sim[0], port=PORT + 1)
@@ -362,7 +362,7 @@ def test_an_old_copy_that_ran_alone_stops_when_a_later_member_calls(single):
     member.start()
     sim.until(lambda: not sim[0].running, 5)
 
-    assert "delete nothing: stop broker 1, and start this one again" in str(sim[0].error)
+    assert "do not delete anything. Stop broker 1, and restart this broker" in str(sim[0].error)
     sim.stop(member)
     sim.start(sim[0])
     assert [b"alone"] == sim.wait(sim.client.values("t"))
@@ -503,7 +503,7 @@ def test_an_old_copy_and_a_former_voter_that_have_elected_a_controller_both_end_
 
     assert [None] * 3 == [each.error for each in cluster]
     for broker in sim[0], sim[1]:
-        assert "remove that folder, and this broker joins them" in str(broker.error)
+        assert "Remove that folder so that this broker joins the others" in str(broker.error)
         broker.remove("cluster")
     sim.start()
     assert [b"a"] == sim.wait(sim.client.values("t"))

@@ -170,7 +170,7 @@ def test_no_record_of_a_share_group_is_written_while_an_older_broker_is_register
     sim.run(0.5)
     member = SimSharer(sim.client, "anne")
 
-    with pytest.raises(KafkaError, match=r"UNSUPPORTED_VERSION.*upgrade or unregister broker 2"):
+    with pytest.raises(KafkaError, match=r"UNSUPPORTED_VERSION.*Upgrade or unregister broker 2"):
         sim.wait(sim.client.retry(lambda: member.heartbeat("t")))
     assert SHARE_STATE_TOPIC not in sim[0].state.topics
     assert not any(

@@ -102,4 +102,4 @@ def test_no_record_goes_while_a_broker_that_serves_has_never_responded(monkeypat
     monkeypatch.setattr(DiskRetention, "_tell_tiered_bytes", lambda *_: (yield 1))
     with stalled(1, (0, 1)) as sim:
         assert 0 == exceed(sim, 13)
-        assert "does not tell" in sim.wait(sim.client.ask(sim[0], DescribeRefusalsRequest())).above_share
+        assert "has not reported" in sim.wait(sim.client.ask(sim[0], DescribeRefusalsRequest())).above_share

@@ -75,8 +75,8 @@ def lines(sim, event):
     ("fault", "evidence"),
     [
         (slow_disk, "flushes"),
-        (repeated_pauses, "stood still"),
-        (pauses_beyond_the_session, "stood still"),
+        (repeated_pauses, "was stalled"),
+        (pauses_beyond_the_session, "was stalled"),
         (lossy_link, "round trips"),
     ],
 )
@@ -155,7 +155,7 @@ def test_a_demoted_broker_is_unready_unless_another_broker_is(sim, acknowledged)
     slow = demoted_follower(sim)
     [sound] = sim.others(slow, sim.controller())
     assert [slow] == unready(sim)
-    assert "Restart or replace this one first" in slow.node.health.why_not_ready
+    assert "Restart or replace this broker first" in slow.node.health.why_not_ready
 
     sound.kill()
     sim.until(lambda: sound.id not in slow.state.unfenced)
@@ -178,7 +178,7 @@ def test_a_broker_that_stays_out_of_sync_is_unready_until_it_keeps_up(sim, ackno
 
     sim.run(20)
     assert [broker] == unready(sim)
-    assert "does not keep up" in broker.node.health.why_not_ready
+    assert "is not keeping up" in broker.node.health.why_not_ready
 
     syncs.release()
     sim.until(lambda: not unready(sim), 20)

@@ -239,7 +239,7 @@ def test_a_restore_without_a_bucket_borrows_until_it_gets_a_new_prefix(sim):
     assert ((URL,), 18) == (sim.newest.state.former_urls, partition_of(sim).log.start)
     assert sim[0].lines("unless this is a drill, set kbroker.bucket.url")
     restart(sim, URL, {"kbroker.restore.url": ""})
-    assert f"Do not empty {URL}:" in ask(sim).error_message
+    assert f"Do not empty {URL}, because" in ask(sim).error_message
     restart(sim, SECOND)
     assert (numbered(24), source) == (copied(sim), sim.store.objects)
 
@@ -309,7 +309,10 @@ def test_a_former_prefix_that_refuses_is_not_forgotten(sim):
     sim.store.on_request.append(refuse)
     restart(sim, SECOND)
 
-    assert "(access denied): let the brokers read the former prefix" in ask(sim, seconds=3).error_message
+    assert (
+        "(access denied). Grant the brokers read access to the former prefix"
+        in ask(sim, seconds=3).error_message
+    )
     sim.store.on_request.remove(refuse)
     assert numbered(18) == copied(sim)
 
@@ -378,7 +381,7 @@ def test_a_source_whose_name_begins_the_new_prefix_is_warned_of_after_the_copy()
 
         response = ask(sim)
 
-        assert (0, True) == (response.error_code, f"{URL}/, with its final slash" in response.warnings[0])
+        assert (0, True) == (response.error_code, f"{URL}/ with the trailing slash" in response.warnings[0])
         assert (
             f"Keep the former prefix until `kbroker backup now` and then `kbroker backup verify {SECOND}` have "
             "succeeded, and no other cluster reads it"

@@ -45,7 +45,7 @@ def test_the_hint_after_a_lost_folder_warns_that_a_deletion_would_take_the_archi
         sim.start()
 
         [line] = sim[0].lines("logs begin above their saved start offset")
-        assert "but not in a tiered topic" in line
+        assert "Do not use DeleteRecords on a tiered topic" in line
         assert [*numbered(9), b"after"] == sim.wait(sim.client.values("t"))
 
 

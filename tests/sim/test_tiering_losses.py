@@ -58,7 +58,7 @@ def test_an_audit_that_outlasts_its_client_answers_one_timely_repeat(monkeypatch
         sealed(sim, numbered(10))
         monkeypatch.setattr(audit.Auditor, "compare", slowly)
         monkeypatch.setattr(audit, "RESULT_SECONDS", 8)
-        assert "the check of its objects goes on" in ask(sim, seconds=2).error_message
+        assert "its objects are still being checked" in ask(sim, seconds=2).error_message
         sim.run(pause)
 
         assert code == ask(sim, seconds=2).error_code
@@ -111,7 +111,7 @@ def test_a_sweep_waits_for_the_audit_of_an_older_point(monkeypatch):
         sealed(sim, numbered(10))
         swept(sim)
         monkeypatch.setattr(audit.Auditor, "_next_listed", late)
-        assert "the check of its objects goes on" in ask(sim, seconds=1).error_message
+        assert "its objects are still being checked" in ask(sim, seconds=1).error_message
 
         for _ in range(16):  # later seals replace the manifest that the audit needs
             write(sim, *numbered(3))
@@ -183,7 +183,7 @@ def test_an_empty_folder_in_place_of_the_bucket_gets_nothing_until_the_bucket_is
         sim.run(5)
 
         assert ({}, 1) == (sim.store.objects, status(sim).lost_objects)
-        assert "mount its volume" in status(sim).problem
+        assert "Mount its volume" in status(sim).problem
         sim.store.objects.update(real)
         offloaded(sim)
         sim.run(3)
@@ -203,7 +203,7 @@ def test_a_bucket_that_goes_during_an_upload_gets_no_point():
         real = dict(sim.store.objects)
         sim.store.on_stored.append(lambda *_: [sim.store.objects.pop(each, None) for each in real])
 
-        assert "mount its volume" in ask(sim).error_message
+        assert "Mount its volume" in ask(sim).error_message
         assert [] == list(filter(layout.point_number, sim.store.objects))
 
 

@@ -350,7 +350,7 @@ def test_no_transaction_begins_while_an_older_broker_is_registered(sim):
     scene = Scene(sim)
 
     assert E.TRANSACTIONAL_ID_AUTHORIZATION_FAILED == scene.error_of(SimProducer(sim.client, "id").init())
-    assert any(each.lines("upgrade or unregister broker 2") for each in sim.brokers)
+    assert any(each.lines("Upgrade or unregister broker 2") for each in sim.brokers)
     assert TRANSACTIONS_TOPIC not in sim[0].state.topics
     assert (None, 0) == transaction_version(sim)
 

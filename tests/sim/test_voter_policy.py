@@ -187,7 +187,7 @@ def test_a_removal_that_leaves_no_live_majority_is_refused_and_its_fix_works():
     with started("---") as sim:
         lose(sim, sim[2])
 
-        with pytest.raises(KafkaError, match="start broker 2 first, or remove it too"):
+        with pytest.raises(KafkaError, match="Start broker 2 first, or remove it too"):
             remove(sim, 1)
         with pytest.raises(KafkaError, match="No running broker would be left"):
             remove(sim, 0, 1, 2)
@@ -201,7 +201,7 @@ def test_a_dead_voter_with_an_only_replica_is_not_removed(four):
     four.wait(four.client.create_topic("t", replicas=[[2]]))
     lose(four, four[2])
 
-    with pytest.raises(KafkaError, match="t-0: there is no leader to copy from: start broker 2"):
+    with pytest.raises(KafkaError, match=r"t-0: there is no leader to copy from\. Start broker 2"):
         remove(four, 2)
 
 
@@ -222,7 +222,7 @@ def test_no_voter_is_removed_while_another_broker_has_an_older_version(four):
     older = RegisterBroker(7, UUID(int=7), UUID(int=7), [], feature_level=features.MOVES, fenced=True)
     four.propose(four[0], older)
 
-    with pytest.raises(KafkaError, match="upgrade or unregister broker 7"):
+    with pytest.raises(KafkaError, match="Upgrade or unregister broker 7"):
         remove(four, 2)
     remove(four, 2, 7)
     four.until(lambda: [0, 1, 3] == voters(four))
@@ -316,5 +316,5 @@ def test_kafkas_requests_are_refused_with_kafkas_codes(four):
     lose(four, four[3])
     lose(four, four[2])
     assert ErrorCode.REQUEST_TIMED_OUT == ask(four, AddRaftVoterRequest, 3).error_code
-    assert "start broker 2 first" in ask(four, RemoveRaftVoterRequest, 1).error_message
+    assert "Start broker 2 first" in ask(four, RemoveRaftVoterRequest, 1).error_message
     assert [0, 1, 2] == voters(four)

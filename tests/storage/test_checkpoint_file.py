@@ -187,9 +187,9 @@ def test_a_failed_write_now_keeps_deleted_partitions_marked(disk, opened, what):
 
 
 def test_a_file_that_could_not_be_read_may_name_any_partition(disk, opened):
-    disk.find(PATH).data[:] = b"no checkpoint"
+    disk.find(PATH).data[:] = b"not a version 0 checkpoint"
     again = Opened(disk)
-    with pytest.raises(ValueError, match="no checkpoint"):
+    with pytest.raises(ValueError, match="not a version 0 checkpoint"):
         again.file.read()
     assert INVOICES in again.file.deleted
 

@@ -48,7 +48,7 @@ def test_a_new_directory_gets_an_identity_that_stays(disk: MemoryDisk) -> None:
 @pytest.mark.parametrize(
     ("node_id", "cluster_id", "why"),
     [
-        (1, "cluster", "belongs to node 0, this is node 1"),
+        (1, "cluster", "belongs to node 0, but this is node 1"),
         (0, "other", "belongs to cluster cluster, not other"),
     ],
 )
@@ -82,9 +82,9 @@ def test_a_directory_in_use_is_refused(tmp_path_factory: pytest.TempPathFactory)
 
     # Only Linux tells which process has a lock.
     holder = (
-        "broker of this process"
+        "broker in this process"
         if os.path.exists("/proc/locks")
-        else "process, or by another broker of this one"
+        else "process, or by another broker in this process"
     )
     with pytest.raises(StartError, match=f"in use by another {holder}"):
         Broker(RealDisk(), path).directory.open(0, None)

@@ -484,8 +484,9 @@ def test_a_volume_that_cannot_sync_a_folder_says_so(tmp_path: Path, monkeypatch)
         RealDisk().sync_dir(str(tmp_path))
 
     assert (
-        "the data directory /data cannot be used (its file system cannot sync a folder): keep the data on a local "
-        "file system, or in a named volume of Docker, or name another (--data-dir)"
+        "the data directory /data cannot be used (its file system cannot sync a folder). "
+        "To fix this, keep the data on a local "
+        "file system, or in a named Docker volume, or use another data directory (--data-dir)"
     ) == disk_refusal(caught.value, "/data")
 
 

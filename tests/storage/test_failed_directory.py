@@ -56,11 +56,11 @@ def failing(disk, what, part, code):
 @pytest.mark.parametrize(
     ("code", "cure"),
     [
-        (errno.EIO, "errors of the disk in the system's log"),
-        (errno.EROFS, "mount it writable"),
-        (errno.ENOENT, "where no cleaner of temporary files comes"),
-        (errno.ESTALE, "where no cleaner of temporary files comes"),
-        (errno.EACCES, "let the broker's user write there"),
+        (errno.EIO, "disk errors in the system log"),
+        (errno.EROFS, "and remount it as writable"),
+        (errno.ENOENT, "where temporary-file cleaners cannot delete it"),
+        (errno.ESTALE, "where temporary-file cleaners cannot delete it"),
+        (errno.EACCES, "grant the broker's user write access"),
         (errno.ENOSPC, "free some space"),
         (errno.EFBIG, "ulimit -f"),
     ],
@@ -85,7 +85,7 @@ def test_a_write_that_fails_is_told_once_with_cause_and_cure(disk, broker, code)
         broker.other.append(batch(b"x"), 0)
 
     assert ErrorCode.KAFKA_STORAGE_ERROR == refused.value.code
-    assert broker.why.startswith("log directory /data failed: a write of orders-0 failed: ")
+    assert broker.why.startswith("log directory /data failed: a write to orders-0 failed: ")
     assert broker.why.endswith(f"{cure_of(OSError(code, ''))}, then start the broker again")
 
 
@@ -145,7 +145,10 @@ def test_a_segment_removed_by_another_program_is_noticed(disk, broker):
     broker.directory.look_for_files()
     broker.settle()
 
-    assert f"{LOG} was removed; something removed files below the running broker" in broker.why
+    assert (
+        f"{LOG} was removed. To fix this, restore the files that were removed while the broker was running"
+        in broker.why
+    )
 
 
 def test_an_older_segment_that_is_removed_is_noticed_by_its_next_reader(disk):

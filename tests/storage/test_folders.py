@@ -57,7 +57,9 @@ def test_two_topics_never_share_a_folder_where_case_is_ignored(caseless, first):
     if first == "found by a start":
         broker = started(caseless)
 
-    with pytest.raises(OSError, match="/data ignores case, and orders-0 has this folder: delete one"):
+    with pytest.raises(
+        OSError, match=r"/data is case-insensitive, and orders-0 already uses this folder\. Delete one"
+    ):
         write(broker, UPPER, UPPER_ID)
 
     assert (written, ["0"]) == (write(broker), folders(caseless))

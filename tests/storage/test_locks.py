@@ -84,7 +84,7 @@ def test_a_second_broker_of_this_process_is_refused_and_takes_nothing_from_the_f
         RealLock(path)
     Path(path).read_bytes()
 
-    assert "another broker of this process" == caught.value.strerror
+    assert "another broker in this process" == caught.value.strerror
     assert ["refused", "refused"] == [other(kind) for kind in KINDS]
     lock.release()
 
@@ -160,7 +160,7 @@ def test_the_refusal_lists_possible_holders_if_the_locks_holder_is_unknown(path,
     with pytest.raises(BlockingIOError) as caught:
         RealLock(path)
 
-    assert "another process, or by another broker of this one" == caught.value.strerror
+    assert "another process, or by another broker in this process" == caught.value.strerror
     lock.release()
 
 
@@ -183,5 +183,5 @@ def test_a_file_system_without_locks_is_refused_with_the_cure(monkeypatch):
         raise OSError(errno.ENOLCK, "No locks available", path)
 
     monkeypatch.setattr(disk, "lock", lock)
-    with pytest.raises(StartError, match=r"without locks .*mount it with locks"):
+    with pytest.raises(StartError, match=r"without locks .*Mount it with locking enabled"):
         Broker(disk).directory.open(0, "cluster")

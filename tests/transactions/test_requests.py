@@ -289,7 +289,7 @@ def test_a_verification_from_before_the_marker_is_void(scene):
     scene.wait(producer.end(commit=False))
     scene.sim.run(0.5)
 
-    with pytest.raises(KafkaError, match="a marker came before the batch"):
+    with pytest.raises(KafkaError, match="a transaction marker arrived before the batch"):
         partition.append(memoryview(bytearray(producer.batch("t", 0, b"late"))), -1, granted[partition])
 
 

@@ -15,8 +15,8 @@ from kbroker.cluster import snapshot
 from kbroker.cluster.archive import Archive, ObjectRef
 
 EARLIER_POINT_HINT = (
-    "If a manifest is lost, first save the records that an earlier point has: "
-    "`kbroker backup restore --topic TOPIC --point N --as NAME URL`"
+    "If a manifest is lost, first save the records from an earlier restore point with `kbroker backup "
+    "restore --topic TOPIC --point N --as NAME URL`"
 )
 
 

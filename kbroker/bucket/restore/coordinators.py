@@ -56,7 +56,7 @@ class Coordinators:
         try:
             found = await self._committed(topic, groups) | await self._share_starts(topic)
         except (ProtocolError, KafkaError) as error:
-            raise ObjectDamaged(f"the offsets of groups cannot be read: {error}") from None
+            raise ObjectDamaged(f"the group offsets cannot be read: {error}") from None
         return {group: found[group] for group in sorted(found) if not groups or group in groups}
 
     async def decided_commits(self, producer_ids: Iterable[int]) -> dict[int, frozenset[TopicPartition]]:
@@ -156,7 +156,7 @@ def _states_in(view: memoryview) -> Iterator[tuple[int, Transaction]]:
                 if found is not None and found[1] is not None:
                     yield record.offset, found[1]
     except (ProtocolError, KafkaError) as error:
-        raise ObjectDamaged(f"the states of transactions cannot be read: {error}") from None
+        raise ObjectDamaged(f"the transaction states cannot be read: {error}") from None
 
 
 def _take_all(data: bytes, newest: NewestRecords) -> None:

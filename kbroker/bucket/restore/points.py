@@ -48,7 +48,9 @@ def point_numbers(bucket: Bucket) -> list[int]:
     names = (each.name for each in islice(bucket.list(), SEARCHED_OBJECTS_MAX))
     below = sorted({f"{bucket.url}/{found[1]}" for found in map(_OF_A_BACKUP_BELOW.match, names) if found})
     hint = f", such as {' or '.join(below[:PREFIXES_NAMED_MAX])}" if below else ""
-    raise BucketRefused(f"{bucket.url} has no restore point: give the URL that kbroker.bucket.url had{hint}")
+    raise BucketRefused(
+        f"{bucket.url} has no restore point. Specify the URL that kbroker.bucket.url was set to{hint}"
+    )
 
 
 def read_summary(bucket: Bucket, number: int) -> Summary | ObjectDamaged | None:
@@ -71,7 +73,7 @@ def state_of(point: Point) -> Snapshot:
         saved = None
     if saved is None or saved.level_in_use > features.LEVEL:
         raise BucketRefused(
-            f"point {summary.number} needs a later kbroker: use version {summary.kbroker_version}"
+            f"point {summary.number} needs a newer version of kbroker. Use version {summary.kbroker_version}"
         )
     counts = {topic_id: len(entries) for _, topic_id, entries in saved.topics}
     names = {name for name, _, _ in saved.topics}
@@ -82,11 +84,11 @@ def state_of(point: Point) -> Snapshot:
         for url in saved.former_urls:
             parse_bucket_url(url)
     except ValueError:
-        raise ObjectDamaged(f"{damaged} (a former prefix is no URL of a bucket)") from None
+        raise ObjectDamaged(f"{damaged} (a former prefix is not a valid bucket URL)") from None
     except KafkaError as error:
         raise ObjectDamaged(f"{damaged} ({error.message})") from None
     if not (len(names) == len(counts) == len(saved.topics) and all(counts.values())):
-        raise ObjectDamaged(f"{damaged} (a topic is there twice, or has no partition)")
+        raise ObjectDamaged(f"{damaged} (a topic is listed twice or has no partitions)")
     if not all(entry.partition >= 0 and 0 <= entry.start <= entry.end for entry in point.entries):
         raise ObjectDamaged(f"{damaged} (a partition has wrong offsets)")
     return saved
@@ -154,16 +156,16 @@ def choose(
             passed_over.append(f"point {found.number} of {time_text(found.time_ms)} is partial: {flaw}")
         elif damage is not None and at_ms is None and not allow_partial:
             raise BucketRefused(
-                f"{bucket.url}: {damage}; --at {time_text(found.time_ms)} takes an earlier point, "
-                "and so does --allow-partial"
+                f"{bucket.url}: {damage}. Pass --at {time_text(found.time_ms)} or --allow-partial to use an "
+                "earlier point"
             )
         else:
             return Choice(found, passed_over)
-    when = "" if at_ms is None else f" of {time_text(at_ms)} or earlier"
+    when = "" if at_ms is None else f" from {time_text(at_ms)} or earlier"
     why = f" ({passed_over[0]})" if passed_over else ""
     if not passed_over and isinstance(oldest := summary_of(numbers[0]), Summary):
-        why = f" (the oldest is of {time_text(oldest.time_ms)})"
-    fix = "; --allow-partial takes a partial one" if has_partial else ""
+        why = f" (the oldest is from {time_text(oldest.time_ms)})"
+    fix = ". Pass --allow-partial to use a partial point" if has_partial else ""
     raise BucketRefused(
-        f"{bucket.url} has no whole point{when}{why}: `kbroker backup list` shows the points{fix}"
+        f"{bucket.url} has no complete point{when}{why}. Run `kbroker backup list` to see the points{fix}"
     )

@@ -84,13 +84,13 @@ class Fencing:
 
     def _why_absent(self, broker: Broker, ended: Mapping[int, int]) -> str | None:
         if ended.get(broker.id) == broker.epoch:
-            return "its process has ended"
+            return "its process has exited"
         if self._ticked_at <= self._older_leases_end:
             return None
         seconds = self._sessions.silence_seconds_max(broker)
         # one tick more: the first after a heartbeat also counts time from before it
         if self._silence.get(broker.epoch, 0.0) > seconds + self._tick_seconds:
             if broker.epoch in self._behind:
-                return "it cannot apply the cluster's log: check its disk"
+                return "it cannot apply the metadata log. Check its disk"
             return f"no heartbeat for {seconds:g} s"
         return None

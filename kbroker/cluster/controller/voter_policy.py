@@ -87,7 +87,7 @@ class _Choice:
 
     def wished(self) -> Step | None:
         barred = [id for id in self._voters if self._members[id].wish is False]
-        return self._promote(self._preferred, "AddRaftVoter named it") or self._demote(barred)
+        return self._promote(self._preferred, "requested by AddRaftVoter") or self._demote(barred)
 
     def best(self, size: int) -> Step | None:
         missing, candidates = size - len(self._voters), self._candidates
@@ -103,9 +103,9 @@ class _Choice:
         if missing and len(candidates) >= min(missing, 2):
             return self._promote(candidates, too_few)
         if self._unwanted:
-            return self._promote(candidates, "a voter gives up its vote") or self._demote(self._unwanted)
+            return self._promote(candidates, "a voter is being removed") or self._demote(self._unwanted)
         if self._preferred:
-            return self._promote(self._preferred, "AddRaftVoter named it")
+            return self._promote(self._preferred, "requested by AddRaftVoter")
         return None if missing else self._spread()
 
     def _is_lost(self, voter: int) -> bool:
@@ -153,8 +153,12 @@ class _Choice:
 
     def _why_demoted(self, member: Member) -> str:
         if member.is_unwanted:
-            return "it is being removed" if member.leaving else "RemoveRaftVoter named it"
-        return "it stays away" if member.presence is Presence.AWAY else "the cluster has a voter too many"
+            return "it is being removed" if member.leaving else "requested by RemoveRaftVoter"
+        return (
+            "it has been down for too long"
+            if member.presence is Presence.AWAY
+            else "the cluster has too many voters"
+        )
 
     def _has_majority(self, voters: frozenset[int]) -> bool:
         return 2 * sum(self._members[id].is_ready for id in voters) > len(voters)

@@ -92,14 +92,14 @@ def outlook_of(plan: Plan, stalled: Container[str]) -> Work[Outlook]:
 
 def _broker_obstacles(plan: Plan) -> list[str]:
     layout, aims = plan.layout, plan.layout.aims
-    reasons = [f"the balance waits for broker {id}: start it, or remove it" for id in plan.awaited]
+    reasons = [f"rebalancing is waiting for broker {id}. Start or remove it" for id in plan.awaited]
     reasons += [
-        f"broker {id} takes no replicas: its disk is over {room.limit[0]}% full ({room.limit[1]})"
+        f"broker {id} cannot accept replicas because its disk is over {room.limit[0]}% full ({room.limit[1]})"
         for id in layout.open
         if aims.balance and (room := layout.rooms[id]).free_bytes < 0
     ]
     reasons += [
-        f"broker {id} takes no replicas: it is cordoned (cordoned.log.dirs)"
+        f"broker {id} cannot accept replicas because it is cordoned (cordoned.log.dirs)"
         for id in layout.staying
         if aims.balance and id not in layout.uncordoned
     ]
@@ -121,8 +121,9 @@ def _rack_obstacles(layout: Layout) -> Work[list[str]]:
                 pinned[id] += count
         yield 4 * len(layout.open)
     return [
-        f"broker {id} keeps more replicas than others, since partitions stay spread over racks: add brokers to "
-        f"{'those without a rack' if racks[id] is None else f'rack {racks[id]}'} until all racks have as many"
+        f"broker {id} keeps more replicas than others, since partitions stay spread across racks. Add "
+        f"brokers to {'those without a rack' if racks[id] is None else f'rack {racks[id]}'} until all racks "
+        "have the same number"
         for id in full
         if pinned[id] > even
     ]
@@ -132,18 +133,18 @@ def _why_stuck(layout: Layout, placed: Placed, stalled: Container[str]) -> str |
     view = placed.view
     if not placed.is_moving:
         waits = waits_for_replicas(layout, placed)
-        return "the move waits until all replicas are in sync and whole" if waits else None
+        return "the move waits until all replicas are in sync and intact" if waits else None
     if view.leader == NO_BROKER:
-        return "there is no leader to copy from: start the brokers of the ISR, or allow an unclean election"
+        return "there is no leader to copy from. Start the brokers in the ISR, or allow an unclean election"
     copying = [id for id in view.adding if id not in view.isr]
     for id in copying:
         if id not in layout.state.unfenced:
-            return f"broker {id}, which takes the replica, is down"
+            return f"broker {id}, which is to receive the replica, is down"
     if not copying:
-        return "too few of the replicas that stay are in sync: start their brokers"
+        return "too few of the remaining replicas are in sync. Start their brokers"
     if placed.name in stalled:
         return (
-            f"broker {copying[0]} has copied nothing for {STALLED_SECONDS:.0f} s: see its log and that of broker "
-            f"{view.leader}, and check the throttles"
+            f"broker {copying[0]} has copied nothing for {STALLED_SECONDS:.0f} s. See its log and the log of "
+            f"broker {view.leader}, and check the throttles"
         )
     return None

@@ -80,10 +80,10 @@ def _vacate(layout: Layout, brokers: frozenset[int]) -> Work[list[Blocked]]:
 
 def _obstacle(placed: Placed) -> str | None:
     if placed.is_manual:
-        return "a reassignment by a user is under way: wait for its end, or cancel it"
+        return "a manual reassignment is in progress. Wait for it to finish, or cancel it"
     if placed.view.leader == NO_BROKER:
         holders = _either(placed.view.isr or placed.start)
-        return f"there is no leader to copy from: start broker {holders}, or delete the topic"
+        return f"there is no leader to copy from. Start broker {holders}, or delete the topic"
     return None
 
 
@@ -106,15 +106,15 @@ def _target(layout: Layout, placed: Placed, old: int, of_topic: Counter[int]) ->
     if not mates:
         factor, brokers = len(placed.planned), len({*staying, *layout.uncordoned})
         return (
-            f"{factor} replica(s) need as many brokers, and {brokers} can hold them: add or uncordon a broker, or lower "
-            "the replication factor"
+            f"{factor} replica(s) need as many brokers, but only {brokers} can host them. Add or uncordon a "
+            "broker, or lower the replication factor"
         )
     # A rebuild takes any rack. A removal waits for a broker that keeps the spread, if the cluster has one.
     mates_max = max(min(mates.values()), layout.rack_mates(placed.planned, old, without=old))
     fitting = [id for id, count in mates.items() if count <= mates_max or old in layout.aims.gone]
     running = [id for id in fitting if id in layout.open]
     if not running:
-        return f"no broker that could take the replica is running: start broker {_either(fitting)}"
+        return f"no broker that could host the replica is running. Start broker {_either(fitting)}"
     roomy = [id for id in running if layout.has_room(placed, id)]
     roomy = roomy or [id for id in running if layout.can_make_room(placed, id)]
     if not roomy:
@@ -128,10 +128,10 @@ def _too_full(layout: Layout, brokers: list[int], *, may_delete: bool = False) -
     if may_delete:
         percent, option = layout.aims.disk_percent_max, "kbroker.move.disk.percent.max"
     has_share = may_delete and layout.usage[brokers[0]].has_share
-    too_few = ", and too few of its records may go" * has_share
+    too_few = ", and too few of its records can be deleted" * has_share
     age = "lower kbroker.retention.disk.min.age.ms, " * has_share
     return (
-        f"the disk of broker {_either(brokers)} would be over {percent}% full{too_few}: free some space, "
+        f"the disk of broker {_either(brokers)} would be over {percent}% full{too_few}. Free some space, "
         f"{age}or raise {option}"
     )
 

@@ -24,7 +24,7 @@ from kbroker.cooperative import Work
 # Returns the partitions that their preferred leaders could lead, and do not.
 Elections = Callable[[], Work[list[tuple[UUID, int]]]]
 
-_CROWDED = "no broker of another rack can take them: start or add one"
+_CROWDED = "no broker in another rack can host them. Start or add a broker in another rack"
 
 
 class Policy:
@@ -158,7 +158,7 @@ def _facts(aims: Aims, moves: list[c.PlannedMove], outlook: Outlook) -> dict[str
     causes += [f"broker {id} leaves" for id in sorted(aims.leaving) if outlook.replicas[id]]
     causes += ["balance"] * aims.balance + ["a rack is back"] * bool(aims.spread_to)
     facts: dict[str, object] = {
-        "why": ", ".join(causes) or "earlier moves are taken back",
+        "why": ", ".join(causes) or "earlier moves are being reverted",
         "partitions": len(moves),
         "bytes_left": sum(each.bytes_left for each in outlook.left),
     }

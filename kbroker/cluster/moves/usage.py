@@ -76,7 +76,7 @@ class UsageExchange:
         try:
             message = _decoder.decode(payload)
         except msgspec.MsgspecError as error:
-            raise ProtocolError(f"not a message about disk usage: {error}") from None
+            raise ProtocolError(f"not a valid disk usage message: {error}") from None
         if isinstance(message, UsageQuestion):
             self._queue.add_last(self._answer(sender, message.number))
         else:

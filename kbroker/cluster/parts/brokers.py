@@ -131,7 +131,7 @@ class Brokers:
                 ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker ID {gone} is not currently registered"
             )
         if gone in self.unfenced:
-            return KafkaError(ErrorCode.INVALID_REQUEST, f"Broker {gone} is running: stop it first.")
+            return KafkaError(ErrorCode.INVALID_REQUEST, f"Broker {gone} is running. Stop it first.")
         self._forget_broker(gone, change)
         return None
 

@@ -85,7 +85,9 @@ class Configs:
         if wanted.replace and mirror_mark(before):  # tools that replace all configs do not know the mark
             after |= {name: before[name] for name in MIRROR_MARKS if name in before and name not in after}
         if (why := refusal_of_change(before, after)) is not None:
-            return KafkaError(ErrorCode.INVALID_CONFIG, f"The topic {wanted.name} keeps its state: {why}.")
+            return KafkaError(
+                ErrorCode.INVALID_CONFIG, f"The state of topic {wanted.name} cannot be changed: {why}."
+            )
         if wanted.type == ResourceType.TOPIC and (why := refusal_of_switch(before, after)) is not None:
             return KafkaError(ErrorCode.INVALID_CONFIG, why)
         # a broker's option set to its former value counts as a change: the file it names may be a new one

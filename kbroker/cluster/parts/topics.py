@@ -251,7 +251,7 @@ class Topics:
         if len(topic.partitions) != more.first:
             return KafkaError(
                 ErrorCode.INVALID_PARTITIONS,
-                f"The topic {topic.name} has {len(topic.partitions)} partitions by now.",
+                f"The topic {topic.name} now has {len(topic.partitions)} partitions.",
             )
         for replicas in more.replicas:
             change.partitions_changed.append((topic, len(topic.partitions)))

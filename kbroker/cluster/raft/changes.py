@@ -87,41 +87,39 @@ class VoterChanges:
         if not core.engine.leads or self._machine.term < core.engine.term:
             raise KafkaError(ErrorCode.NOT_CONTROLLER)
         if self.under_way:
-            raise KafkaError(
-                ErrorCode.REQUEST_TIMED_OUT, "Another change of the voters is under way: try again."
-            )
+            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "Another voter change is in progress. Try again.")
         brokers = self._machine.state.brokers
         features.check_level(features.VOTER_CHANGES, brokers.values())
         for voter in self._journal.voter_set.ids:
             if voter in core.connected and voter not in brokers:
                 raise KafkaError(
                     ErrorCode.UNSUPPORTED_VERSION,
-                    f"Voter {voter} runs and has not registered, so its version is unknown: try again.",
+                    f"Voter {voter} is running but has not registered, so its version is unknown. Try again.",
                 )
 
     def _with(self, broker: int, core: Core) -> tuple[int, ...]:
         ids = self._journal.voter_set.ids
         if broker in ids:
-            raise KafkaError(ErrorCode.DUPLICATE_VOTER, f"Broker {broker} is a voter already.")
+            raise KafkaError(ErrorCode.DUPLICATE_VOTER, f"Broker {broker} is already a voter.")
         if broker not in self._machine.state.brokers:
             raise KafkaError(
-                ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker} is not registered: start it."
+                ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker} is not registered. Start it."
             )
         if broker not in core.ready_brokers:
             raise KafkaError(
                 ErrorCode.REQUEST_TIMED_OUT,
-                f"Broker {broker} has not caught up with the cluster's log: start it, or try again.",
+                f"Broker {broker} has not caught up with the metadata log. Start it, or try again.",
             )
         return tuple(sorted([*ids, broker]))
 
     def _without(self, broker: int) -> tuple[int, ...]:
         ids = self._journal.voter_set.ids
         if broker not in ids:
-            raise KafkaError(ErrorCode.VOTER_NOT_FOUND, f"Broker {broker} is no voter.")
+            raise KafkaError(ErrorCode.VOTER_NOT_FOUND, f"Broker {broker} is not a voter.")
         if broker == self._node_id:  # PySyncObj would go on counting its leader
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST,
-                f"Broker {broker} is the controller: another voter must take over first.",
+                f"Broker {broker} is the controller. Another voter must take over first.",
             )
         return tuple(id for id in ids if id != broker)
 
@@ -131,5 +129,5 @@ class VoterChanges:
             missing = ", ".join(map(str, voters.without(*ready)))
             raise KafkaError(
                 ErrorCode.NOT_ENOUGH_REPLICAS,
-                f"The new voters would have no majority that runs: start broker {missing} first.",
+                f"A majority of the new voters would not be running. Start broker {missing} first.",
             )

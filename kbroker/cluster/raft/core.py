@@ -199,7 +199,7 @@ class Core:
             return
         index = answer.index if isinstance(answer, m.Appended) else 0
         if index > self._journal.last_index:
-            raise ProtocolError(f"broker {sender} acknowledges entry {index}, which was never sent")
+            raise ProtocolError(f"broker {sender} acknowledged entry {index}, which was never sent")
         self._followers.answered(sender, answer, self._time.now())
         # A learner has forgotten the terms that it knew: it would help a deposed leader to commit.
         if sender in self._voters and not answer.learning:
@@ -210,7 +210,7 @@ class Core:
         # The sender need not be among the voters: this broker may lack its promotion.
         if self.engine.leads or self._has_other_leader(message.term, leader):
             raise _conflict(
-                f"broker {leader} sends entries, and does not lead term {message.term}", leader, message
+                f"broker {leader} sent entries but is not the leader for term {message.term}", leader, message
             )
         self.engine.follow(message.term, leader)
         self._elections.leader_heard()

@@ -77,8 +77,8 @@ class Enrollment:
     def _check(self, origin: Origin) -> None:
         if self._cluster_id is not None and not same_cluster_id(self._cluster_id, origin.cluster_id):
             raise StartError(
-                f"{self._folder} belongs to cluster {origin.cluster_id}, not {self._cluster_id}: "
-                "use another data directory (--data-dir)"
+                f"{self._folder} belongs to cluster {origin.cluster_id}, not {self._cluster_id}. Use another "
+                "data directory (--data-dir)"
             )
 
     @property
@@ -191,23 +191,26 @@ class Enrollment:
         node_id, voters, standings = self._peers.node_id, self._peers.voters, self._standings()
         if self._outdated_by is not None:
             return StartError(
-                f"{self._folder} is an old copy from when this broker was the only voter, and broker {self._outdated_by} "
-                "has a later log: remove that folder, and this broker joins the others; if they have no other voter, "
-                "also run `kbroker recover` on the most recent of their directories"
+                f"{self._folder} is an old copy from when this broker was the only voter, and broker "
+                f"{self._outdated_by} has a newer log. Remove that folder so that this broker joins the "
+                "others. If they have no other voter, also run `kbroker recover` on the most recent of "
+                "their directories"
             )
         if self._has_diverged:
             return StartError(
-                f"{self._folder} holds committed entries that the log of {forming.brokers(self.divergence.holders)} lacks, "
-                "since voters ran on old copies: remove that folder, and this broker joins them; if clients have written "
-                "to it meanwhile, start it on an empty data directory instead. If this broker has the log to keep, stop "
-                "all and run `kbroker recover` on its directory"
+                f"{self._folder} contains committed entries that the log of "
+                f"{forming.brokers(self.divergence.holders)} does not have, because voters ran on old "
+                "copies. Remove that folder so that this broker joins the others. If clients have written "
+                "to this broker in the meantime, start it on an empty data directory instead. If this "
+                "broker has the log to keep, stop all brokers and run `kbroker recover` on its directory"
             )
         no_log = not self._may_form and forming.has_no_log(node_id, voters, standings)
         if no_log and self._has_heard_all(ALONE_LISTEN_SECONDS):
             return self._damage or StartError(
-                f"the data directory holds partitions, and neither {self._folder} nor another broker has a log that "
-                "knows their topics: start a member of its cluster first, or put that folder back. Without either, "
-                "start this broker once alone so that it adopts them"
+                f"the data directory contains partitions, but neither {self._folder} nor another broker has "
+                "a metadata log with their topics. Start a member of its cluster first, or put that folder "
+                "back. If neither is possible, start this broker once as a standalone broker so that it "
+                "adopts the partitions"
             )
         why = forming.refusal(node_id, voters, standings, self._folder)
         return None if why is None else StartError(why)
@@ -262,12 +265,12 @@ class Enrollment:
             if voter not in standings
         ]
         if not voters and not peers.connected:
-            missing.append(f"none has answered ({peers.why_missing(NO_BROKER)})")
+            missing.append(f"no broker has responded ({peers.why_missing(NO_BROKER)})")
         unheard = self._unheard_witnesses()
         if unheard and not missing and forming.has_no_log(peers.node_id, voters, standings):
             return (
-                f"no cluster is founded without {forming.brokers(unheard)}, where an earlier one's log may be: "
-                "start all brokers, or lower kbroker.cluster.founding.brokers"
+                f"a new cluster cannot be formed without {forming.brokers(unheard)}, which may have an "
+                "earlier cluster's log. Start all brokers, or lower kbroker.cluster.founding.brokers"
             )
         return "; ".join([forming.obstacle(voters, standings), *missing])
 

@@ -33,8 +33,9 @@ class Damaged(StartError):
 
     def __init__(self, path: str, why: str) -> None:
         super().__init__(
-            f"{path} is damaged ({why}): start this broker while the other voters run, and it copies the cluster's "
-            "log from them; without a majority, recover from another broker's directory or restore a copy"
+            f"{path} is damaged ({why}). Start this broker while the other voters are running, so that it "
+            "copies the metadata log from them. Without a majority, recover from another broker's directory "
+            "or restore a copy"
         )
         self.why = why
 
@@ -154,13 +155,15 @@ def read(data: bytes, path: str) -> Stored:
     """Return the content of a file. A torn last frame is left out; other damage raises Damaged."""
     if not data.startswith(HEADER):
         if data.startswith(HEADER[:-1]) and data[: len(HEADER)] > HEADER:
-            raise journal.newer(path, f"format {data[len(HEADER) - 1]}, {HEADER[-1]} is known")
+            raise journal.newer(
+                path, f"format {data[len(HEADER) - 1]}, but this version supports {HEADER[-1]}"
+            )
         raise Damaged(path, "its header is wrong")
     bodies, end = journal.whole_frames(data, len(HEADER))
     if not bodies:
         raise Damaged(path, "its snapshot has a bad checksum")
     if journal.was_synced(data, end):
-        raise Damaged(path, f"a bad checksum at byte {end}, before what was acknowledged later")
+        raise Damaged(path, f"a bad checksum at byte {end}, before data that was acknowledged later")
     try:
         head = msgspec.msgpack.decode(bodies[0][1:], type=Head)
         writes = [head.write, *(msgspec.msgpack.decode(body[1:], type=Write) for body in bodies[1:])]

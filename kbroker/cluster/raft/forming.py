@@ -64,8 +64,9 @@ def refusal(node_id: int, voters: Voters, standings: Standings, folder: str) -> 
         )
         if is_foreign and (each.leads or id in voters):
             return (
-                f"this broker belongs to cluster {own.cluster_id}, broker {id} to cluster {each.cluster_id}: correct "
-                "--seed, or give all the same kbroker.cluster.id or none and start the wrong one on an empty data directory"
+                f"this broker belongs to cluster {own.cluster_id}, but broker {id} belongs to cluster "
+                f"{each.cluster_id}. Correct --seed, or use the same kbroker.cluster.id (or none) on all "
+                "brokers and start the misconfigured broker on an empty data directory"
             )
     return None
 
@@ -82,21 +83,23 @@ def _all_answered(node_id: int, founders: Voters, standings: Standings) -> bool:
 
 
 def _refusal_of_single(node_id: int, founders: Voters, others: Standings, folder: str) -> str | None:
-    holds = f"{folder} holds the data of a broker that ran alone"
+    holds = f"{folder} contains the data of a standalone broker"
     if node_id not in founders:
         return (
-            f"{holds}, and broker {node_id} is no voter: use an empty data directory to join a cluster, "
-            "or start it with kbroker.cluster.open=true and without --seed, so that others can join it"
+            f"{holds}, and broker {node_id} is not a voter. Use an empty data directory to join a cluster, "
+            "or start the broker with kbroker.cluster.open=true and without --seed, so that others can join "
+            "it"
         )
     if alone := [id for id, each in others.items() if each.ran_alone and id in founders]:
         return (
-            f"{holds}, and so does the directory of {brokers(alone)}; they cannot be merged: "
-            "keep one, and start the other voters on empty data directories"
+            f"{holds}, and so does the directory of {brokers(alone)}. They cannot be merged. Keep one, and "
+            "start the other voters on empty data directories"
         )
     if holders := [id for id, each in others.items() if each.origin]:
         return (
-            f"{holds}, and a cluster exists on {brokers(holders)}: use an empty data directory to join it, or remove "
-            "that folder from a restored copy; after `kbroker recover`, remove the folder `cluster` on the other brokers"
+            f"{holds}, and a cluster exists on {brokers(holders)}. Use an empty data directory to join it, "
+            "or remove that folder from a restored copy. After `kbroker recover`, remove the `cluster` "
+            "folder on the other brokers"
         )
     return None
 
@@ -116,19 +119,25 @@ def obstacle(voters: Voters, standings: Standings) -> str:
     answered = {id: standings[id] for id in voters if id in standings}
     holders = [id for id, each in standings.items() if each.origin]
     if not voters:
-        return "joining needs a member: check that --seed names the inter-broker listener of one that runs"
+        return (
+            "joining a cluster requires a running member. Check that --seed points to the inter-broker "
+            "listener of a running broker"
+        )
     if not holders and (kept := [id for id, each in standings.items() if not each.may_form]):
         return (
-            f"no new cluster is formed while {brokers(kept)} can reach or hold data of an earlier one: "
-            f"start a broker that has its log, or {_RECOVER}"
+            f"a new cluster cannot be formed while {brokers(kept)} can reach an earlier cluster or may have "
+            f"its data. Start a broker that has its log, or {_RECOVER}"
         )
     if not any(each.elected for each in standings.values()):
-        return f"a new cluster needs all {len(voters)} voters, and joining a cluster needs its leader"
+        return (
+            f"all {len(voters)} voters must be running to form a new cluster, or the leader must be "
+            "reachable to join an existing one"
+        )
     lost = [id for id, each in answered.items() if each.learning or not each.origin]
     if not voters.is_majority(voters.without(*lost)):
         return (
-            f"{brokers(lost)} lost the cluster's log, and the others are no majority: bring the disks back, "
-            f"or {_RECOVER}; the log is on {brokers(holders)}"
+            f"{brokers(lost)} lost the cluster's log, and the others are not a majority. Bring the disks "
+            f"back, or {_RECOVER}. The log is on {brokers(holders)}"
         )
     abstaining = f", not counting {brokers(lost)} with a new or restored disk" if lost else ""
     return f"an election needs {voters.majority} of {len(voters)} voters{abstaining}"

@@ -37,7 +37,8 @@ def _load() -> Any:
         sys.modules.update(public)
     if module.VERSION != VERSION:
         raise StartError(
-            f"a cluster needs PySyncObj {VERSION}, and {module.VERSION} is installed: pip install pysyncobj=={VERSION}"
+            f"a cluster needs PySyncObj {VERSION}, but {module.VERSION} is installed. Run `pip install "
+            f"pysyncobj=={VERSION}`"
         )
     module.createJournal = lambda journal: journal  # the option `journalFile` carries the journal itself
     module.createPoller = lambda kind: SimpleNamespace(poll=lambda seconds: None)

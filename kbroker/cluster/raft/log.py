@@ -242,9 +242,12 @@ class RaftLog:
     def waiting_for(self) -> str:
         """Return why proposals are not applied yet, for a log line: who is missing and why, and the cure."""
         if self.is_stuck:
-            return f"{self._store.path} cannot be written: free some space, or raise the limit of open files"
+            return f"{self._store.path} cannot be written. Free some space, or raise the open file limit"
         if self.leader != NO_BROKER:
-            return f"broker {self.leader} leads, and this broker has applied the log up to entry {self._machine.index}"
+            return (
+                f"broker {self.leader} is the leader, and this broker has applied the log up to entry "
+                f"{self._machine.index}"
+            )
         return self._enrollment.waiting_for()
 
     def on_change(self, call: Callable[[Change], None]) -> None:
@@ -517,7 +520,7 @@ class RaftLog:
         except Unreadable as error:
             self._refuse(
                 StartError(
-                    f"the cluster's log holds what a newer version wrote ({error}): upgrade this broker"
+                    f"the metadata log contains data written by a newer version ({error}). Upgrade this broker"
                 )
             )
             return
@@ -628,5 +631,5 @@ def _check_forwarded(sender: int, message: m.Forward) -> None:
         machine.decode(message.data)
     except Unreadable as error:
         raise ProtocolError(
-            f"broker {sender} proposes a command that this version does not know: {error}"
+            f"broker {sender} proposed a command that this version does not support: {error}"
         ) from error

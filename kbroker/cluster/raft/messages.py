@@ -161,4 +161,4 @@ def decode(payload: bytes) -> Message:
     try:
         return _decoder.decode(payload)
     except UNDECODABLE as error:
-        raise ProtocolError(f"not a message of the cluster's log: {error}") from error
+        raise ProtocolError(f"not a valid metadata log message: {error}") from error

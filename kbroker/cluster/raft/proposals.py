@@ -78,13 +78,16 @@ class Proposals:
     def add(self, command: bytes, done: Resume, term: int | None) -> None:
         """Take a proposal, or refuse it at once."""
         if len(command) > COMMAND_BYTES_MAX:
-            why = f"the change takes {len(command)} bytes, {COMMAND_BYTES_MAX} are allowed: split the request"
+            why = (
+                f"the change is {len(command)} bytes, but the limit is {COMMAND_BYTES_MAX}. Split the request"
+            )
             done(None, KafkaError(ErrorCode.POLICY_VIOLATION, why))
         elif len(self._waiting) >= WAITING_MAX or self._waiting_bytes + len(command) > WAITING_BYTES_MAX:
             done(
                 None,
                 KafkaError(
-                    ErrorCode.REQUEST_TIMED_OUT, "too many changes wait for the cluster's log: try again"
+                    ErrorCode.REQUEST_TIMED_OUT,
+                    "too many changes are waiting for the metadata log. Try again",
                 ),
             )
         else:
@@ -149,7 +152,10 @@ class Proposals:
         """End the proposals whose time is over."""
         now = self._clock.monotonic()
         if self._waiting and next(iter(self._waiting.values())).deadline <= now:
-            why = f"no majority of the voters confirmed the change within {TIMEOUT_SECONDS:g} s; it may still be applied"
+            why = (
+                f"the change was not confirmed by a majority of the voters within {TIMEOUT_SECONDS:g} s. It "
+                "may still be applied"
+            )
             self._fail(lambda waiting: waiting.deadline <= now, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why))
 
     def end_decisions(self, led_term: int | None) -> None:

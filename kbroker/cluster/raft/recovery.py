@@ -80,7 +80,7 @@ def plan(
     stored, machine = _load(disk, folder)
     state = machine.state
     if _is_just_recovered(stored, state, node_id):
-        raise StartError(f"{folder} was recovered already: start this broker")
+        raise StartError(f"{folder} has already been recovered. Start this broker")
     amend(state)
     elsewhere, behind = [], []
     for topic, index, partition in state.partitions():

@@ -66,7 +66,7 @@ class Download:
         data = bytes(self._data)
         self.forget(sender)
         if (len(data), crc32c(data)) != (piece.size, piece.crc):
-            raise ProtocolError(f"the snapshot of broker {sender} arrived damaged; it is fetched again")
+            raise ProtocolError(f"the snapshot of broker {sender} arrived damaged and will be fetched again")
         voters_in(data)  # raises before the journal has changed
         return Snapshot(piece.index, piece.term, data)
 

@@ -62,9 +62,9 @@ async def check_manifests(
             log = partial(logger.error, partition=partition, why=str(error))
             if isinstance(error, BucketRefused):  # the manifest may well be there
                 end = min(local_starts[archive.key], archive.end)
-                hint = "let the brokers read the prefix"
+                hint = "grant the brokers read access to the prefix"
                 if end > archive.start:
-                    hint += f". If it is gone for good, delete the records below offset {end}"
+                    hint += f". If it is permanently lost, delete the records below offset {end}"
                 log("tiered records unreadable", offsets=offsets, cure=hint)
                 continue
             # The local log may have some of the archive's records, which are then sealed again.
@@ -80,8 +80,8 @@ def warn_of(state: ClusterState, *, has_bucket: bool) -> None:
     """Log which prefixes a restored cluster depends on."""
     if state.former_urls:
         hint = (
-            "delete nothing under the former prefix until `kbroker backup now` and then `kbroker backup verify` on "
-            "the new one have succeeded, and no other cluster reads the former one"
+            "do not delete anything under the former prefix until `kbroker backup now` and then `kbroker "
+            "backup verify` on the new prefix have succeeded, and no other cluster reads the former prefix"
         )
         logger.warning(
             "tiered records are read from the source of the restore",

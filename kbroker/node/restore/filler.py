@@ -68,8 +68,8 @@ class Filler:
         plan = await self._source.call(partial(reads.plan, wanted=wanted, indexes={}))
         if (needed := self._bytes_to_append(plan)) > (free := directory.disk.free_bytes(directory.path)):
             raise StartError(
-                f"the restore needs {size_text(needed)} in {directory.path}, where {size_text(free)} are free: "
-                "give it a larger volume, and the next start goes on"
+                f"the restore needs {size_text(needed)} in {directory.path}, but only {size_text(free)} are "
+                "free. Enlarge the volume, then restart the broker to resume the restore"
             )
         if is_first:
             logger.info(
@@ -93,7 +93,7 @@ class Filler:
                     fields["transactions_aborted_in"] = aborted_in
                 if filling.log.tp.topic == GROUPS_TOPIC:
                     fields["cure"] = (
-                        "groups may have older offsets or none: check them before their consumers start"
+                        "groups may have older offsets or none. Check the offsets before the consumers start"
                     )
                 logger.error("records not restored", **fields)
         for entry in self._point.entries if self._point is not None else ():
@@ -107,7 +107,7 @@ class Filler:
         state, directory, settings = self._state, self._directory, self._services.settings
         point = await self._source.call(partial(read_point, number=restore.point))
         if point.summary.token != restore.token:
-            raise ObjectDamaged(f"point {restore.point} was replaced by that of another cluster")
+            raise ObjectDamaged(f"point {restore.point} was replaced by a point from another cluster")
         point = self._point = replace(point, entries=archives.local_entries(point, state.archives))
         settings.apply_dynamic("", state.config(ResourceType.BROKER, ""))  # the defaults of topics
 
@@ -176,9 +176,10 @@ class Filler:
         loss, why = new[0]
         if not self._services.settings.kbroker_restore_partial_enable:
             raise StartError(
-                f"the backup cannot be restored: {why}. It held the offsets {losses.offsets_text(*loss[2:])} of "
-                f"{self._partition_of(loss[:2])}. Put the object back, or start again with --allow-partial, which "
-                "restores all that is sound: `kbroker backup verify` names all offsets that are not"
+                f"the backup cannot be restored: {why}. It contained the offsets "
+                f"{losses.offsets_text(*loss[2:])} of {self._partition_of(loss[:2])}. Put the object back, "
+                "or start again with --allow-partial, which restores all intact records. Run `kbroker "
+                "backup verify` to list the damaged offsets"
             )
         command = c.NoteLosses([each.loss for each in new])
         try:
@@ -218,7 +219,7 @@ class Filler:
             each.check()
             if each.log.flushed < each.entry.end:
                 raise StartError(
-                    f"{each.log.tp} was not written to its end: the next start goes on with the restore"
+                    f"{each.log.tp} was not written completely. Restart the broker to resume the restore"
                 )
             each.save_start()
         await self._until_starts_saved()

@@ -23,13 +23,13 @@ def objection(bucket: Bucket, *, own: BucketUrl, source: BucketUrl) -> str | Non
     newest = points.read_summary(bucket, numbers[-1])
     time = f" of {points.time_text(newest.time_ms)}" if isinstance(newest, Summary) else ""
     is_tiered = isinstance(newest, Summary) and newest.archived_bytes
-    keep = f". Do not empty {own}: the only copy of tiered records may be there" if is_tiered else ""
+    keep = f". Do not empty {own}, because the only copy of tiered records may be there" if is_tiered else ""
     flags = shlex.join(["--restore", str(own), "--set", f"kbroker.bucket.url={_beside(own, source)}"])
     return (
-        f"nothing is restored, since kbroker.bucket.url holds restore points: {own} has point {numbers[-1]}{time}, "
-        f"which may be later than all of {source}. To restore from there, start every broker without --at and with "
-        f"{flags} (in the Helm chart: bucket.restoreFrom and bucket.url). To restore {source} all the same, set "
-        "kbroker.bucket.url to an empty prefix" + keep
+        f"nothing was restored, because kbroker.bucket.url already contains restore points. {own} has point "
+        f"{numbers[-1]}{time}, which may be newer than every point in {source}. To restore from there, start "
+        f"every broker without --at and with {flags} (in the Helm chart: bucket.restoreFrom and bucket.url). "
+        f"To restore {source} anyway, set kbroker.bucket.url to an empty prefix" + keep
     )
 
 

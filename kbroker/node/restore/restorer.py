@@ -70,13 +70,14 @@ class Restorer:
             asked = self._settings.kbroker_restore_at or restore.asked_time
             if (str(self._url), asked) != (restore.url, restore.asked_time):
                 raise StartError(
-                    f"the cluster of {path} holds point {restore.point} of {restore.url}, of "
-                    f"{points.time_text(restore.time_ms)}: leave --restore out to go on with it, or {_ON_EMPTY}"
+                    f"the cluster in {path} was restored from point {restore.point} of {restore.url}, taken "
+                    f"at {points.time_text(restore.time_ms)}. Omit --restore to continue with this data, or "
+                    f"{_ON_EMPTY}"
                 )
         elif opened.partitions or state.is_used:
             raise StartError(
-                f"the cluster of {path} is in use, and --restore replaces no data: leave --restore out, or {_ON_EMPTY}, "
-                "each with --restore"
+                f"{path} belongs to a cluster that is already in use, and --restore does not replace "
+                f"existing data. Omit --restore, or {_ON_EMPTY}, each with --restore"
             )
 
     async def run(
@@ -101,8 +102,8 @@ class Restorer:
                 await self._fill_as_the_others(services, filler, propose)
         except (ObjectMissing, ObjectDamaged) as error:
             raise StartError(
-                f"the backup cannot be restored: {error}. Put the object back, or {_ON_EMPTY} with another point (--at): "
-                "`kbroker backup verify` checks one"
+                f"the backup cannot be restored: {error}. Put the object back, or {_ON_EMPTY} with another "
+                "point (--at). To check a point, run `kbroker backup verify`"
             ) from None
         except BucketError as error:
             goes_on = state.is_restoring and isinstance(error, BucketUnavailable)
@@ -133,7 +134,7 @@ class Restorer:
             bucket = Source(self._open_bucket(own), clock=self._clock, threads=self._threads)
             why = await bucket.call(partial(own_bucket.objection, own=own, source=self._url))
         except BucketError as error:
-            why = f"nothing is restored until kbroker.bucket.url is known to hold no later points: {error}"
+            why = f"nothing is restored until kbroker.bucket.url is known to contain no newer points: {error}"
         if (
             why is not None and services.cluster.state.restored is None
         ):  # else another broker has begun meanwhile
@@ -179,8 +180,8 @@ class Restorer:
         command = c.BeginRestore(restore, snapshot.encode(forked))
         if settings.cluster is not None and len(command.state) > STATE_BYTES_MAX:
             raise StartError(
-                f"the topics, users and ACLs of point {summary.number} take more than {STATE_BYTES_MAX >> 20} MiB: "
-                "restore it on a broker that runs alone, and let the others join that one"
+                f"the topics, users and ACLs of point {summary.number} exceed {STATE_BYTES_MAX >> 20} MiB. "
+                "Restore it on a standalone broker, then add the other brokers"
             )
         try:
             features.check(command, state.brokers.values())
@@ -211,7 +212,7 @@ class Restorer:
                 "the restore waits for as many brokers as the lost cluster had: those that start in time get the replicas",
                 brokers=former,
                 seconds=FORMER_BROKERS_SECONDS,
-                cure="set kbroker.cluster.founding.brokers to the number of the new ones",
+                cure="set kbroker.cluster.founding.brokers to the number of brokers in the new cluster",
             )
             await waiting.until(
                 self._clock, lambda: have_started(former), FORMER_BROKERS_SECONDS, poll_seconds=POLL_SECONDS
@@ -246,16 +247,18 @@ def _source_of(settings: Settings) -> BucketUrl | None:
     if not settings.kbroker_restore_url:
         if settings.kbroker_restore_at:
             raise StartError(
-                "--at (kbroker.restore.at) chooses a point of a backup: name that with --restore URL"
+                "--at (kbroker.restore.at) selects a restore point in a backup. Specify the backup with "
+                "--restore URL"
             )
         return None
     try:
         url = parse_bucket_url(settings.kbroker_restore_url)
     except ValueError as error:
-        raise StartError(f"--restore (kbroker.restore.url) is no URL of a bucket: {error}") from None
+        raise StartError(f"--restore (kbroker.restore.url) is not a valid bucket URL: {error}") from None
     if settings.kbroker_bucket_url and url.overlaps(parse_bucket_url(settings.kbroker_bucket_url)):
         raise StartError(
-            f"a restore never writes to its source, {url}: give kbroker.bucket.url another prefix, beside that one"
+            f"a restore never writes to its source, {url}. Set kbroker.bucket.url to another prefix that "
+            "does not overlap the source"
         )
     return url
 
@@ -267,7 +270,7 @@ def _time_of(settings: Settings, clock: Clock) -> int | None:
         return parse_time(text, clock.wall_ms())
     except ValueError as error:
         raise StartError(
-            f"--at (kbroker.restore.at): {error}; `kbroker backup list` has each point's time"
+            f"--at (kbroker.restore.at): {error}. Run `kbroker backup list` to see the time of each point"
         ) from None
 
 
@@ -293,5 +296,8 @@ def _warn_of_retention(saved: snapshot.Snapshot, former: dict[str, str]) -> None
     elif not saved.topic_defaults:
         logger.warning(
             "the point lacks the lost cluster's defaults of retention: this broker's apply",
-            cure="give it the same log.retention.* and log.cleanup.policy, or --suspend-retention",
+            cure=(
+                "set the same log.retention.* and log.cleanup.policy as in the original cluster, or pass "
+                "--suspend-retention"
+            ),
         )

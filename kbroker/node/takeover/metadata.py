@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 logger = logs.get_logger("security")
 
-_OVERRIDE = "or set kbroker.adopt.without.acls=true to serve every client"
+_OVERRIDE = "or set kbroker.adopt.without.acls=true to allow access for all clients"
 
 
 async def take_over(services: Services, partitions: Mapping[TopicPartition, UUID]) -> None:
@@ -39,7 +39,7 @@ async def take_over(services: Services, partitions: Mapping[TopicPartition, UUID
         logger.warning(
             "ACLs of Apache Kafka not taken over, nor the configs of groups",
             why=f"{_folder(services.settings)}: {found.fault}",
-            cure="if it had any, apply the file of `kbroker export` with `kbroker import`",
+            cure="if Kafka had any, apply the file from `kbroker export` with `kbroker import`",
         )
         return
     if acls := found.acls:
@@ -71,7 +71,12 @@ def checked(
             _refuse_if_networks_differ(folder, found)
     if settings.cluster:
         for group, name in found.group_configs:
-            _name_lost(group, name, "a cluster takes over none", "start this broker once alone, or import it")
+            _name_lost(
+                group,
+                name,
+                "a multi-broker cluster does not adopt group configs",
+                "start this broker once as a standalone broker, or import the config",
+            )
     return found
 
 
@@ -108,12 +113,12 @@ def _refuse_if_networks_differ(folder: str, found: KafkaMetadata) -> None:
         if allows and readable and not matched:
             fault = "Kafka before 4.4 ignores such a permission, and this broker would let those clients in"
         elif not allows and names_network(acl.host) and not readable and matched:
-            fault = "Its host is no network, so this broker would deny nothing"
+            fault = "Its host is not a valid network, so this broker would deny nothing"
         else:
             continue
         raise StartError(
-            f"{folder} holds the {acl.in_a_line()}. {fault}: remove it "
-            "in Kafka, or set kbroker.adopt.without.acls=true to take it over as it is"
+            f"{folder} contains the {acl.in_a_line()}. {fault}. Remove the ACL in Kafka, or set "
+            "kbroker.adopt.without.acls=true to adopt it unchanged"
         )
 
 
@@ -121,17 +126,18 @@ def _refuse_if_more_open(settings: Settings, folder: str, acls: list[Acl], fault
     if not settings.authorizer_class_name:
         if acls:
             raise StartError(
-                f"{folder} holds ACLs of Apache Kafka, which this broker would not enforce: "
-                f"set authorizer.class.name as Kafka had it, {_OVERRIDE}"
+                f"{folder} contains ACLs from Apache Kafka, which this broker would not enforce. Set "
+                f"authorizer.class.name to the value used in Kafka, {_OVERRIDE}"
             )
     elif settings.allow_everyone_if_no_acl_found:
         if fault:
             raise StartError(
-                f"the ACLs of Apache Kafka cannot be read from {folder} ({fault}), so all topics would be open: set "
-                f"allow.everyone.if.no.acl.found=false until `kbroker import` has brought the ACLs back, {_OVERRIDE}"
+                f"the Apache Kafka ACLs cannot be read from {folder} ({fault}), so all topics would be open. "
+                "Set allow.everyone.if.no.acl.found=false until `kbroker import` has restored the ACLs, "
+                f"{_OVERRIDE}"
             )
         if acls and settings.cluster:
             raise StartError(
-                f"{folder} holds ACLs of Apache Kafka, which a cluster does not take over: "
-                f"start this broker once alone, {_OVERRIDE}"
+                f"{folder} contains ACLs from Apache Kafka, which a multi-broker cluster does not adopt. "
+                f"Start this broker once as a standalone broker, {_OVERRIDE}"
             )

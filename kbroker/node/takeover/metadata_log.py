@@ -63,13 +63,13 @@ def read_metadata(disk: Disk, folder: str, partitions: Mapping[TopicPartition, U
     except (ValueError, ProtocolError, KafkaError) as error:
         found.fault = str(error)
     else:
-        found.fault = f"it does not know the topic {min(unknown.values())}" if unknown else None
+        found.fault = f"it does not contain the topic {min(unknown.values())}" if unknown else None
     return found
 
 
 def _replay(value: bytes, found: KafkaMetadata, unknown_topics: dict[bytes, str]) -> None:
     if len(value) < _BODY_AT or value[0] != _FRAME or (value[1] in _READ and value[2]):
-        raise ValueError("it holds a record of an unknown version")
+        raise ValueError("it contains a record of an unknown version")
     kind = value[1]
     if kind == _TOPIC:
         unknown_topics.pop(decode(TopicRecord, 0, value, _BODY_AT).topic_id, None)
@@ -87,7 +87,7 @@ def _replay(value: bytes, found: KafkaMetadata, unknown_topics: dict[bytes, str]
     elif kind == _REMOVE_ACL:
         found.acls_by_id.pop(decode(RemoveAccessControlEntryRecord, 0, value, _BODY_AT).id, None)
     elif kind == _ABORT_TRANSACTION:
-        raise ValueError("it holds an aborted migration from ZooKeeper")
+        raise ValueError("it contains an aborted migration from ZooKeeper")
 
 
 def _replay_config(config: ConfigRecord, group_configs: dict[tuple[str, str], str]) -> None:
@@ -104,7 +104,7 @@ def _log(disk: Disk, folder: str) -> Iterator[RecordBatch]:
     names = disk.list(folder)
     segments = list(filter(_SEGMENT.fullmatch, names))
     if not segments:
-        raise ValueError("it holds no segment")
+        raise ValueError("it contains no segments")
     offset = 0
     if snapshot := max(filter(_SNAPSHOT.fullmatch, names), default=None):
         offset = int(snapshot[:20])
@@ -115,7 +115,7 @@ def _log(disk: Disk, folder: str) -> Iterator[RecordBatch]:
             )
             yield batch
         if not complete:
-            raise ValueError(f"{snapshot} is cut off")
+            raise ValueError(f"{snapshot} is truncated")
     first = max((name for name in segments if int(name[:20]) <= offset), default=segments[0])
     for name in segments[segments.index(first) :]:
         _check_no_gap(offset, int(name[:20]))
@@ -129,7 +129,7 @@ def _log(disk: Disk, folder: str) -> Iterator[RecordBatch]:
 
 def _check_no_gap(expected_offset: int, found_offset: int) -> None:
     if found_offset > expected_offset:
-        raise ValueError(f"it lacks the offsets {expected_offset} to {found_offset - 1}")
+        raise ValueError(f"it is missing offsets {expected_offset} to {found_offset - 1}")
 
 
 def _batches(disk: Disk, folder: str, name: str, from_offset: int) -> Iterator[RecordBatch]:

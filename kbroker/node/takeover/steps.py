@@ -43,7 +43,10 @@ async def take_over(services: Services, folders: Mapping[TopicPartition, UUID]) 
         "log directory of Apache Kafka adopted without its topics' configs: nothing is deleted by age or size",
         directory=directory.path,
         topics=len(topics),
-        cure="set retention.ms, other topic configs and quotas (kbroker import), and SCRAM users (kbroker user create)",
+        cure=(
+            "set retention.ms, other topic configs and quotas (`kbroker import`), and SCRAM users (`kbroker "
+            "user create`)"
+        ),
     )
     openings = [
         open_log(directory, tp, topic_id, services.settings.topic_config(state.topic_config(tp.topic)))
@@ -57,8 +60,8 @@ async def take_over(services: Services, folders: Mapping[TopicPartition, UUID]) 
     # A later start cuts a log at a gap above its recovery point.
     if not await checkpointed(directory, [each for each in opened if each.may_have_gaps]):
         raise StartError(
-            f"{directory.path} is not taken over, because its recovery points cannot be saved: "
-            "free some space, or mend the error that is logged above, and start again"
+            f"{directory.path} cannot be adopted because its recovery points cannot be saved. Free some "
+            "space, or fix the error logged above, then restart the broker"
         )
 
 
@@ -84,7 +87,7 @@ def open_log(directory: LogDirectory, tp: TopicPartition, topic_id: UUID, config
         logger.warning(
             "log treated as compacted, although Kafka's cleaner-offset-checkpoint does not name it",
             partition=str(tp),
-            cure="none is needed if its topic is compacted. Otherwise records are missing between its offsets",
+            cure="no action is needed if its topic is compacted. Otherwise records are missing between its offsets",
         )
 
 

@@ -60,6 +60,6 @@ def _check_pairs(stored: Mapping[TopicPartition, UUID], path: str) -> None:
             other = by_id.setdefault(topic_id, tp)
         if other_id != topic_id or other.topic != tp.topic:
             raise StartError(
-                f"{path} holds the folders {other} and {tp}, whose topic names and ids "
-                f"({uuid_text(topic_id)} in the latter) do not go together: move one of them elsewhere"
+                f"{path} contains the folders {other} and {tp}, whose topic names and ids "
+                f"({uuid_text(topic_id)} in the latter) conflict. Move one of them elsewhere"
             )

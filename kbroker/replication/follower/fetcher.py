@@ -175,7 +175,7 @@ class Fetcher(Fetching, LinkUser, Settler):
         version, invitations, parts = ANSWER.unpack_from(frame, at)
         at += ANSWER.size
         if version != VERSION or at + invitations * INVITATION.size + parts * PART_BYTES > end:
-            raise ProtocolError(f"a leader's answer of version {version} cannot be read")
+            raise ProtocolError(f"a leader's response with version {version} cannot be read")
         for _ in range(invitations):
             topic_id, index, epoch = INVITATION.unpack_from(frame, at)
             at += INVITATION.size
@@ -219,7 +219,7 @@ class Fetcher(Fetching, LinkUser, Settler):
             number, kind, epoch, offset, watermark, start, size = unpack_part(frame, at)
             at += PART_BYTES + size
             if size < 0 or at > end:
-                raise ProtocolError("a leader's answer ends within its records")
+                raise ProtocolError("a leader's response is truncated in the middle of its records")
             if kind != PRODUCERS:  # the leader awaits no confirmation of those
                 total += size
             if kind == THROTTLED_RECORDS:

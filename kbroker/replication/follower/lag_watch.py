@@ -125,7 +125,7 @@ class LagWatch:
         """Return why the lag does not fall, and the way out."""
         is_held_back = any(self._is_throttled_below_disk(partition) for partition, _ in self._lagging())
         if self._admission.is_saturated and not is_held_back:
-            return "its disk is saturated", f"{_LOWER_THE_LOAD}, or give it a faster disk"
+            return "its disk is saturated", f"{_LOWER_THE_LOAD}, or use a faster disk"
         for partition, view in self._lagging():
             if is_throttled(partition, self._context.node_id):
                 rates = "leader.replication.throttled.rate and follower.replication.throttled.rate"

@@ -62,7 +62,10 @@ class LastCopies:
                 partition=str(partition.tp),
                 offsets=f"{lost[0]}-{lost[-1]}",
                 folder=folder,
-                cure="put the objects back, or read the folder with kbroker dump-log and produce again what is needed",
+                cure=(
+                    "put the objects back, or read the folder with `kbroker dump-log` and produce the "
+                    "records you need again"
+                ),
             )
         elif self._problem != str(error):
             self._problem = str(error)

@@ -113,7 +113,7 @@ class LeaderLink:
             self._heard_at = self._clock.monotonic()
         self._silent_ticks += 1
         if self._silent_ticks > SILENT_TICKS_MAX:
-            return self._connection.close(TimeoutError("the leader does not answer"))
+            return self._connection.close(TimeoutError("the leader is not responding"))
         self._call_in(TICK_SECONDS, self._tick)
         self._user.tick(silent=self._silent_ticks > 1)
 

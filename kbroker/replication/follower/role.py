@@ -451,7 +451,7 @@ class Following(FollowerRole):
                 partition=str(self.partition.tp),
                 offsets=f"{first}-{end - 1}",
                 folder=folder,
-                cure="read them with kbroker dump-log, produce again what is needed, then remove the folder",
+                cure="read them with `kbroker dump-log`, produce the records you need again, then remove the folder",
             )
         truncation = self._truncation
         if truncation is None:  # STOPPED meanwhile

@@ -91,12 +91,14 @@ class Followers(Leader):
     def on_frame(self, connection: Connection, buffer: memoryview, start: int, end: int) -> None:
         """Take a follower's request. Its first one opens a session, in place of the follower's last."""
         if end - start < REQUEST.size:
-            raise ProtocolError(f"a follower's request of {end - start} bytes")
+            raise ProtocolError(f"a follower's request has an invalid size of {end - start} bytes")
         session = self._sessions.get(connection.context)
         if session is None or session.connection is not connection:
             version, broker_epoch = REQUEST.unpack_from(buffer, start)[:2]
             if version != VERSION:
-                raise ProtocolError(f"a follower's request of version {version}; this broker knows {VERSION}")
+                raise ProtocolError(
+                    f"a follower's request has version {version}, but this broker supports {VERSION}"
+                )
             if self._stopped or (session is not None and session.broker_epoch > broker_epoch):
                 return connection.close()
             if session is not None:

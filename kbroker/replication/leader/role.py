@@ -176,7 +176,7 @@ class Leading(LeaderRole):
         there, needed = self.in_sync.keeping_up, self.in_sync.view.needed
         self.shortage = None
         if there < needed:
-            self.shortage = f"{self.partition.tp} has {there} in-sync replicas, and acks=all needs {needed}"
+            self.shortage = f"{self.partition.tp} has {there} in-sync replicas, but acks=all needs {needed}"
 
     def end(self) -> None:
         """End the role with its epoch: no position of it counts in another (rule 11)."""

@@ -135,7 +135,7 @@ class FollowerSession(Session, Settler):
         _, _, taken, portion, ping, forgets, fetches, reports = REQUEST.unpack_from(frame, at)
         at += REQUEST.size
         if at + forgets * FORGET.size + fetches * FETCH.size + reports * PROGRESS_BYTES != end:
-            raise ProtocolError("the size of a follower's request is not that of its entries")
+            raise ProtocolError("the size of a follower's request does not match its entries")
         if fetches:
             self._quiet_reviews = 0
         self._in_flight -= taken

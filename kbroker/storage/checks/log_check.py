@@ -96,7 +96,7 @@ class LogCheck:
                 elif suspected != self.place:  # one wrong read proves nothing of the disk
                     suspected = self.place
                 else:
-                    offsets = f"offsets {found.offset} to {max(found.offset, stretch.end - 1)} are in doubt"
+                    offsets = f"offsets {found.offset} to {max(found.offset, stretch.end - 1)} may be damaged"
                     log.damaged(Damaged(found.position, f"{stretch.path}: {found.damage}; {offsets}"))
                     return False
         return log.broken is None

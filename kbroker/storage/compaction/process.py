@@ -84,7 +84,7 @@ class ProcessRound:
             status = self._reap(process)
             if self._stopped:
                 raise Stopped
-            raise OSError(f"the process that compacts ended with status {status}")
+            raise OSError(f"the compaction process exited with status {status}")
         answer = _ANSWER.decode(line)
         self._is_paused = isinstance(answer, Written)
         if isinstance(answer, Written | Cleaned):

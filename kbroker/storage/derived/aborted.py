@@ -88,7 +88,7 @@ class AbortedIndex:
         if raw:
             shorts = array("h", raw)  # no step of Python for each entry: there may be 100,000
             if check and any(shorts[::_SHORTS]):
-                raise ValueError(f"an entry of another version than {_VERSION}")
+                raise ValueError(f"an entry has a version other than {_VERSION}")
             del shorts[::_SHORTS]
             numbers = array("q", shorts.tobytes())
             if _SWAP:
@@ -97,7 +97,7 @@ class AbortedIndex:
                 numbers[at::4] for at in range(4)
             )
             if check and not index._adds_up():
-                raise ValueError("offsets that cannot be those of transactions")
+                raise ValueError("invalid transaction offsets")
         return index
 
     def _adds_up(self) -> bool:

@@ -165,7 +165,7 @@ def read_page(disk: Disk, folder: str, page: Page, *, wait: bool = True) -> Abor
     with suppress(FileNotFoundError), closing(disk.open(path)) as file:
         if file.read_into(memoryview(raw), page.position, wait=wait) == len(raw) and crc32c(raw) == page.crc:
             return AbortedIndex.decode(bytes(raw), check=False)
-    raise OSError(errno.EBADMSG, f"{path} is missing or has changed; a restart of the broker rebuilds it")
+    raise OSError(errno.EBADMSG, f"{path} is missing or has changed. Restart the broker to rebuild it")
 
 
 def index_path(folder: str, base: int) -> str:

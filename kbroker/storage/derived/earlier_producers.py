@@ -56,5 +56,5 @@ def decode(data: memoryview) -> ProducerStates:
             empty = Producer(epoch, b"", 0, timestamp, coordinator_epoch, -1)
             states.producers[producer_id] = empty.with_batches(sent, timestamp)
     if at != len(data):
-        raise ProtocolError("the leader's state of producers is incomplete")
+        raise ProtocolError("the leader's producer state is incomplete")
     return states

@@ -162,7 +162,9 @@ class ProducerStates:
         if known is None:
             return None  # an unknown producer may start anywhere: its state may have expired
         if epoch < known.epoch:
-            why = f"producer {producer_id} comes with epoch {epoch}, epoch {known.epoch} has written"
+            why = (
+                f"producer {producer_id} sent epoch {epoch}, but has already written with epoch {known.epoch}"
+            )
             raise KafkaError(ErrorCode.INVALID_PRODUCER_EPOCH, why)
         if epoch > known.epoch:
             if first != 0:
@@ -178,7 +180,7 @@ class ProducerStates:
             if self.recall is not None:
                 self.read_earlier_batches()
                 return self.check(producer_id, epoch, first, count)
-            why = f"producer {producer_id} sends sequence {first}, {expected} is next"
+            why = f"producer {producer_id} sent sequence {first}, but {expected} was expected"
             raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)
         return None
 
@@ -431,10 +433,10 @@ def transactions_in(raw: bytes) -> tuple[dict[int, int], bool]:
 def _entries(raw: bytes) -> bytes:
     """Check a snapshot's header, and return the bytes of its entries."""
     if len(raw) < _HEAD.size + _COUNT.size:
-        raise ValueError("the snapshot is torn")
+        raise ValueError("the snapshot is incomplete")
     version, crc = _HEAD.unpack_from(raw)
     if version != _VERSION:
-        raise ValueError(f"a snapshot of version {version}")
+        raise ValueError(f"unsupported snapshot version {version}")
     if crc32c(raw[_HEAD.size :]) != crc:
         raise ValueError("the snapshot's CRC is wrong")
     (count,) = _COUNT.unpack_from(raw, _HEAD.size)

@@ -297,7 +297,7 @@ class TransactionFiles:
                 try:
                     entries = AbortedIndex.decode(raw)
                     if entries.between(0, least):
-                        raise ValueError(f"a marker below {least}, where none can be")
+                        raise ValueError(f"an unexpected marker below offset {least}")
                 except ValueError as error:
                     logger.warning("index of aborted transactions made anew", file=file.path, why=str(error))
                     return None

@@ -261,8 +261,9 @@ class Transactions:
 def unknown_outcome(skipped: Skipped) -> str:
     """Return the message for records whose transactions may have ended in skipped batches."""
     return (
-        f"damage hides whether the records from offset {skipped.first} on were committed: "
-        f"restore the segment file and restart, or run `kbroker topic delete-records` up to offset {skipped.end}"
+        f"the log is damaged, so it is unknown whether the records from offset {skipped.first} on were "
+        "committed. Restore the segment file and restart, or run `kbroker topic delete-records` up to "
+        f"offset {skipped.end}"
     )
 
 

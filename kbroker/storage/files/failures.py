@@ -36,20 +36,20 @@ def cure_of(error: BaseException | None) -> str:
     if isinstance(error, MemoryError):
         return "make more memory available to the broker"
     if isinstance(error, FoldersNotSynced):
-        return "keep the data on a local file system, or in a named volume of Docker"
+        return "keep the data on a local file system, or in a named Docker volume"
     if code in _GONE:
         return (
-            "something removed files below the running broker: keep its data where no cleaner of temporary files "
-            "comes, put back what is missing if you can"
+            "restore the files that were removed while the broker was running if you can, and keep the data "
+            "where temporary-file cleaners cannot delete it"
         )
     if code == errno.EROFS:
-        return "its file system has become read-only: find out why (dmesg), mount it writable"
+        return "find out why the file system has become read-only (dmesg) and remount it as writable"
     if code in FULL:
         return "free some space"
     if code in SCARCE:
-        return "let the broker have more file descriptors (LimitNOFILE, ulimit -n) or memory"
+        return "allow the broker more file descriptors (LimitNOFILE, ulimit -n) or memory"
     if code in _FORBIDDEN:
-        return "let the broker's user write there"
+        return "grant the broker's user write access"
     if code == errno.EFBIG:
-        return "let the broker write larger files (LimitFSIZE, ulimit -f)"
-    return "look for errors of the disk in the system's log (dmesg)"
+        return "raise the broker's file size limit (LimitFSIZE, ulimit -f)"
+    return "look for disk errors in the system log (dmesg)"

@@ -161,7 +161,7 @@ def _open_direct(path: str, opened: ExitStack) -> int:
         fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC | os.O_DIRECT)
     except OSError as error:
         if error.errno == errno.EINVAL:
-            raise OSError(errno.EINVAL, "the file system has no direct I/O") from error
+            raise OSError(errno.EINVAL, "the file system does not support direct I/O") from error
         raise
     opened.callback(os.close, fd)
     return fd
@@ -186,7 +186,7 @@ def _timespec(seconds: int) -> object:
 def _setup_error(call: str, code: int) -> OSError:
     if code == errno.EAGAIN:
         return OSError(
-            code, "other programs use all of the kernel's contexts: raise the sysctl fs.aio-max-nr"
+            code, "other programs are using all of the kernel's AIO contexts. Raise the sysctl fs.aio-max-nr"
         )
     return OSError(code, f"the system refuses {call}: {os.strerror(code)}")
 

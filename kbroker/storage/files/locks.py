@@ -110,9 +110,9 @@ def holder_of(fd: int) -> str:
     """Name the process that has locked the file of this descriptor, as far as the system tells it."""
     pid = _locker(fd)
     if pid is None:
-        return "another process, or by another broker of this one"
+        return "another process, or by another broker in this process"
     if pid == os.getpid():
-        return "another broker of this process"
+        return "another broker in this process"
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
             words = file.read().split(b"\0")

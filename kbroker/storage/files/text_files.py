@@ -170,5 +170,5 @@ def _lines(disk: Disk, path: str) -> list[str]:
     if not lines:  # Kafka makes the file before it has anything to say
         return []
     if len(lines) < 2 or lines[0] != _VERSION or int(lines[1]) != len(lines) - 2:
-        raise ValueError(f"{path} is no checkpoint of version {_VERSION}, or is torn")
+        raise ValueError(f"{path} is not a version {_VERSION} checkpoint, or is incomplete")
     return lines[2:]

@@ -62,7 +62,9 @@ class Group(NamedTuple):
         """The entries, read again. OSError if they are not what they were."""
         entries = _entries_at(self.source, self.position, self.size)
         if entries is None:
-            raise OSError(errno.EIO, f"the journal's group {self.sequence} reads differently each time")
+            raise OSError(
+                errno.EIO, f"the journal's group {self.sequence} returns different data on each read"
+            )
         return entries
 
 
@@ -152,7 +154,7 @@ def decode(files: Mapping[str, Source], journal_id: int) -> Contents:
     headers = [header for data in files.values() if (header := decode_header(data)) is not None]
     for header in headers:
         if header.version != VERSION:
-            raise ValueError(f"has version {header.version}, {VERSION} is known")
+            raise ValueError(f"has version {header.version}, but only {VERSION} is supported")
     # The headers are written one after the other, so a power cut tears one at most.
     firsts = [header.first for header in headers if header.journal_id == journal_id]
     first = max(firsts, default=0)
@@ -160,7 +162,7 @@ def decode(files: Mapping[str, Source], journal_id: int) -> Contents:
     sequences = {group.sequence for each in groups.values() for group in each}
     next_sequence = max(sequences, default=first) + 1
     if not firsts:  # void groups cannot be told from live ones
-        return Contents(journal_id, {}, next_sequence, [*damage, "no file has its header"])
+        return Contents(journal_id, {}, next_sequence, [*damage, "no file has a valid header"])
     # Rule J7: a group is written after the one before it is synced, so only the last one can be torn.
     if sequences and (bad := next_sequence - first - len(sequences)):
         damage.append(f"{bad} of its {next_sequence - first} groups of entries cannot be read")

@@ -101,10 +101,11 @@ def replay(
             if error.errno not in FULL:
                 raise
             raise StartError(
-                f"the data directory {path} cannot be used ({error.strerror}). Acknowledged records in its journal need "
-                f"{size_text(segments.lacking_bytes(groups))}: enlarge the volume, or free some space until df shows "
-                "that much as available. A snapshot or another program may take every block that is freed. "
-                f"Never remove {' or '.join(format.FILES)}, which hold this broker's only copy of these records"
+                f"the data directory {path} cannot be used ({error.strerror}). Acknowledged records in its "
+                f"journal need {size_text(segments.lacking_bytes(groups))}. Enlarge the volume, or free some "
+                "space until df shows that much as available. A snapshot or another program may use up "
+                f"every block that is freed. Never remove {' or '.join(format.FILES)}, which contain this "
+                "broker's only copy of these records"
             ) from error
     yield from _sync(disk, segments.written)
     if groups:
@@ -181,7 +182,7 @@ def _read(disk: Disk, path: str, journal_id: int, opened: ExitStack) -> format.C
     try:
         contents = format.decode(files, journal_id)
     except ValueError as error:
-        raise StartError(f"the journal in {path} {error}: start the version that wrote it") from error
+        raise StartError(f"the journal in {path} {error}. Start the version that wrote it") from error
     return contents._replace(damage=contents.damage + bad_blocks[:1])
 
 
@@ -190,9 +191,9 @@ def _tell_of_damage(path: str, damage: list[str], *, alone: bool) -> None:
         "journal damaged: records acknowledged since the last checkpoint may be lost",
         path=path,
         why="; ".join(damage),
-        cure="send the records of the last minutes again"
+        cure="send the records from the last few minutes again"
         if alone
-        else "none is needed for partitions with other replicas: their logs are compared",
+        else "no action is needed for partitions with other replicas, because their logs are compared",
     )
 
 
@@ -318,7 +319,7 @@ def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:
         "records of a lost folder put aside",
         folder=folder,
         offsets=f"{first}-{runs[-1].end - 1}",
-        cure="if the partition has no other replica, read them with kbroker dump-log and produce them again",
+        cure="if the partition has no other replica, read them with `kbroker dump-log` and produce them again",
     )
 
 

@@ -194,8 +194,11 @@ class LastRun:
                 "logs begin above their saved start offset",
                 partitions=",".join(map(str, self._late_starts[:NAMED_MAX])),
                 number=len(self._late_starts),
-                cure="if their first segments were removed by hand, put them back, or confirm the start by "
-                "DeleteRecords, but not in a tiered topic: that would delete its records in the bucket",
+                cure=(
+                    "if their first segments were removed by hand, put them back, or confirm the start "
+                    "offset with DeleteRecords. Do not use DeleteRecords on a tiered topic, because that "
+                    "would delete its records in the bucket"
+                ),
             )
         self.journalled, self._compared, self._late_starts = {}, {}, []
 
@@ -222,5 +225,5 @@ def _tell_of_losses(tp: TopicPartition, expected: Expected, found: Found, verdic
             "a segment is missing or too short",
             partition=str(tp),
             offset=found.hole_at,
-            cure="none is needed if another replica is whole. To free space, lower retention.bytes",
+            cure="no action is needed if another replica is intact. To free space, lower retention.bytes",
         )

@@ -76,12 +76,12 @@ class TailCheck:
         self._end = segments[first].base
         for at, segment in enumerate(segments[first:], first):
             if not self._follows(segment):
-                self._put_aside_from(at, f"its first offset is {segment.base}, {self._end} is next")
+                self._put_aside_from(at, f"its first offset is {segment.base}, but {self._end} was expected")
                 break
             self._checked.append(segment)
             if (torn := (yield from self._check_segment(segment))) is not None:
                 yield from self._cut(segment, torn)
-                self._put_aside_from(at + 1, "the segment before it was cut")
+                self._put_aside_from(at + 1, "the previous segment was truncated")
                 break
         if self._fsync and (self._end > point or not segments[-1].size):
             for offset in (each for each in found.snapshots if each >= point):
@@ -116,7 +116,7 @@ class TailCheck:
                 return False
             elif not self._ends_damaged:
                 self._keep(
-                    self._checked[-1], Damaged(self._checked[-1].size, f"offset {segment.base} is next")
+                    self._checked[-1], Damaged(self._checked[-1].size, f"offset {segment.base} was expected")
                 )
         self._end, self._ends_damaged = segment.base, False
         return True

@@ -131,7 +131,7 @@ def walk(
     from_, have = at, 0  # buffer[:have] is the file from position `from_` on
     while at < end:
         if at + HEADER_SIZE > end:
-            raise Damaged(at, f"{end - at} bytes are no batch header")
+            raise Damaged(at, f"{end - at} bytes are too few for a batch header")
         if at + HEADER_SIZE > from_ + have:
             from_ = at
             have = _read_headers(file, buffer[: min(len(buffer), end - at)], at, wait=wait)
@@ -182,7 +182,7 @@ def walk_produced_in_slices(
             yield BatchHeader(at, *_HEADER.unpack_from(buffer, start))
         at += 12 + length
     if strict and at < end:
-        raise Damaged(at, "no whole batch begins here")
+        raise Damaged(at, "no complete batch begins here")
 
 
 def seek(file: File, at: int, end: int, offset: int, *, wait: bool = True) -> tuple[int, int] | None:
@@ -203,14 +203,16 @@ def seek(file: File, at: int, end: int, offset: int, *, wait: bool = True) -> tu
         base, length, magic, last_offset_delta = unpack(buffer, start)
         after = at + 12 + length
         if magic != 2 or length < _LENGTH_AT_LEAST or after > end:
-            raise Damaged(at, f"magic {magic}, a batch of {length} bytes, {end - at - 12} are there")
+            raise Damaged(
+                at, f"invalid batch: magic {magic}, length {length} bytes, {end - at - 12} bytes available"
+            )
         if base + last_offset_delta >= offset:
             if base > offset and at == indexed > 0:  # the reader would skip the batches before
-                raise Damaged(at, f"the index has offset {offset} or less here, and the batch has {base}")
+                raise Damaged(at, f"the index has offset {offset} or less here, but the batch has {base}")
             return at, after
         at = after
     if at < end:
-        raise Damaged(at, f"{end - at} bytes are no batch header")
+        raise Damaged(at, f"{end - at} bytes are too few for a batch header")
     return None
 
 
@@ -229,7 +231,9 @@ def boundary(file: File, at: int, end: int, target: int, *, wait: bool = True) -
         _, length, magic, _ = unpack(buffer, start)
         after = at + 12 + length
         if magic != 2 or length < _LENGTH_AT_LEAST or after > end:
-            raise Damaged(at, f"magic {magic}, a batch of {length} bytes, {end - at - 12} are there")
+            raise Damaged(
+                at, f"invalid batch: magic {magic}, length {length} bytes, {end - at - 12} bytes available"
+            )
         if after > target:
             break
         at = after
@@ -271,7 +275,7 @@ def _whole_batches(read: Read, at: int, end: int, chunk: int, enough: int, *, ch
             if at >= enough:
                 return
             if at + HEADER_SIZE > end:
-                raise Damaged(at, f"{end - at} bytes are no batch header")
+                raise Damaged(at, f"{end - at} bytes are too few for a batch header")
             data = _at_least(HEADER_SIZE, read(at, min(chunk, end - at)), at)
             from_, start, have = at, 0, len(data)
         base, length, epoch, magic, crc, attributes, last_delta, max_timestamp = unpack(data, start)
@@ -279,7 +283,7 @@ def _whole_batches(read: Read, at: int, end: int, chunk: int, enough: int, *, ch
         after, following = start + size, at + size  # in `data`, and in the file
         if magic != 2 or length < _LENGTH_AT_LEAST or following > end or base < 0 or last_delta < 0:
             raise Damaged(
-                at, f"no batch: magic {magic}, {size} bytes of {end - at}, offset {base} + {last_delta}"
+                at, f"invalid batch: magic {magic}, {size} bytes of {end - at}, offset {base} + {last_delta}"
             )
         if checked:
             found = crc32c(data[start + _CRC_FROM : after])
@@ -325,13 +329,13 @@ def check_place(
     least that of the batch before, and is the one that the log has noted for its offsets.
     """
     if base < expected or (base > expected and not gaps):
-        raise Damaged(at, f"a batch has offset {base} where {expected} is next")
+        raise Damaged(at, f"a batch has offset {base} where {expected} was expected")
     if not base <= last < end:
-        raise Damaged(at, f"a batch has offsets {base} to {last}, and must end below {end}")
+        raise Damaged(at, f"a batch has offsets {base} to {last}, but must end below {end}")
     if epoch_before is not None and epoch < epoch_before:
         raise Damaged(at, f"epoch {epoch} after epoch {epoch_before}")
     if epoch_noted is not None and epoch != epoch_noted:
-        why = f"offset {base} has leader epoch {epoch}, and leader-epoch-checkpoint says {epoch_noted}"
+        why = f"offset {base} has leader epoch {epoch}, but leader-epoch-checkpoint says {epoch_noted}"
         raise Damaged(at, why)
 
 
@@ -361,7 +365,8 @@ def _check_header(batch: BatchHeader, end: int) -> None:
         raise Damaged(batch.position, f"magic {batch.magic} instead of 2")
     if batch.length < _LENGTH_AT_LEAST or batch.position + 12 + batch.length > end:
         raise Damaged(
-            batch.position, f"a batch of {batch.length} bytes, {end - batch.position - 12} are there"
+            batch.position,
+            f"a batch has a length of {batch.length} bytes, with {end - batch.position - 12} bytes available",
         )
     if batch.base < 0 or batch.last_offset_delta < 0 or batch.records < 0:
         raise Damaged(

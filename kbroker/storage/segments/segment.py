@@ -553,7 +553,9 @@ class Segment:
             for batch in scan.walk(self.file, at, self.size):
                 if expected >= 0 and batch.last != expected:
                     raise scan.Damaged(
-                        at, f"the index has a batch up to {expected} here, it is up to {batch.last}"
+                        at,
+                        f"the index expects a batch ending at offset {expected} here, but the batch ends "
+                        f"at {batch.last}",
                     )
                 expected = -1
                 if batch.base >= below:

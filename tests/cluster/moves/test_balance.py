@@ -141,7 +141,7 @@ def test_a_disk_that_is_too_full_takes_nothing_and_is_named():
 
     assert 0 == stage.counts()[4]
     assert spread(stage.counts(), range(4)) <= 1
-    assert ["broker 4 takes no replicas"] == [each.partition(":")[0] for each in stage.warnings]
+    assert ["broker 4 cannot accept replicas"] == [each.partition(" because")[0] for each in stage.warnings]
 
 
 def test_a_balance_waits_while_a_broker_is_down_and_says_so():
@@ -149,7 +149,7 @@ def test_a_balance_waits_while_a_broker_is_down_and_says_so():
     stage.fence(4)
 
     assert not stage.round()
-    assert ["the balance waits for broker 4: start it, or remove it"] == stage.warnings
+    assert ["rebalancing is waiting for broker 4. Start or remove it"] == stage.warnings
     stage.unfence(4)
     stage.settle()
     assert 6 == stage.counts()[4]

@@ -166,4 +166,4 @@ def test_a_balance_names_the_brokers_that_racks_keep_full(racks, named):
     stage.apply(c.BeginBalance())
     stage.settle()
 
-    assert named == [each.split()[1] for each in stage.warnings if "spread over racks" in each]
+    assert named == [each.split()[1] for each in stage.warnings if "spread across racks" in each]

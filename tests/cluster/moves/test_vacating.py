@@ -44,7 +44,7 @@ def test_a_removal_keeps_the_spread_over_racks_and_waits_for_the_broker_that_doe
     stage.fence(4)
 
     assert not stage.round()
-    assert ["no broker that could take the replica is running: start broker 4"] == stage.warnings
+    assert ["no broker that could host the replica is running. Start broker 4"] == stage.warnings
     stage.unfence(4)
     stage.settle()
     assert [(4, 0, 1)] == stage.replicas()
@@ -56,14 +56,14 @@ def test_the_last_broker_of_a_rack_can_be_removed():
     stage.settle()
 
     assert [(2, 0, 1)] == stage.replicas()
-    assert [True] == ["no broker of another rack" in each for each in stage.warnings]
+    assert [True] == ["no broker in another rack" in each for each in stage.warnings]
 
 
 @pytest.mark.parametrize(
     "replicas, fault, words",
     [
-        ((0, 1, 2, 3, 4), lambda stage: None, "5 replica(s) need as many brokers, and 4 can hold them"),
-        ((3,), lambda stage: stage.fence(3), "no leader to copy from: start broker 3"),
+        ((0, 1, 2, 3, 4), lambda stage: None, "5 replica(s) need as many brokers, but only 4 can host them"),
+        ((3,), lambda stage: stage.fence(3), "no leader to copy from. Start broker 3"),
         ((0, 1, 2, 3), lambda stage: stage.restart(4, cordoned=True), "uncordon a broker"),
         ((0, 1, 2, 3), lambda stage: stage.free_bytes.update({4: DISK_BYTES // 5 + 999}), "over 80% full"),
     ],
@@ -86,7 +86,7 @@ def test_a_move_to_a_broker_that_stays_away_gets_another_target():
     stage.fence(first)
 
     assert not after(stage, AWAY_SECONDS - 1)
-    assert f"broker {first}, which takes the replica, is down" in stage.warnings
+    assert f"broker {first}, which is to receive the replica, is down" in stage.warnings
     assert after(stage, 1)
     stage.settle()
 
@@ -253,7 +253,7 @@ def test_a_rebuild_warns_once_if_it_gives_up_the_spread_over_racks(racks, warnin
     stage.settle()
 
     assert [(2, 0, 1)] == stage.replicas()
-    assert [True] * warnings == ["no broker of another rack" in each for each in stage.warnings]
+    assert [True] * warnings == ["no broker in another rack" in each for each in stage.warnings]
 
 
 def test_a_rebuild_ends_when_the_broker_returns():

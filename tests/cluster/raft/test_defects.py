@@ -136,7 +136,7 @@ def test_a_follower_with_a_conflicting_tail_and_a_long_backlog_converges_in_few_
 @pytest.mark.parametrize("kind", [b"\x02", b"\x03"], ids=["membership", "code version"])
 def test_pysyncobjs_own_commands_cannot_enter_the_log(group, kind):
     """Its changes of membership are unsafe."""
-    with pytest.raises(ProtocolError, match="broker 1 proposes a command that this version does not know"):
+    with pytest.raises(ProtocolError, match="broker 1 proposed a command that this version does not support"):
         group.inject(1, 0, m.Forward(group[0].status.term, kind + pickle.dumps(["add", 3])))
 
 

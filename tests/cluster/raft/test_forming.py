@@ -51,7 +51,7 @@ def test_voters_with_different_cluster_ids_form_nothing():
 
     group.run(1)
 
-    assert "belongs to cluster a, broker 2 to cluster b" in group.processes[1].refused
+    assert "belongs to cluster a, but broker 2 belongs to cluster b" in group.processes[1].refused
     assert [] == group.disks[0].list(FOLDER)
 
 
@@ -76,7 +76,7 @@ def test_partitions_without_a_log_keep_an_empty_cluster_from_forming():
 
     group.run(1)
 
-    assert "start this broker once alone" in group.processes[2].refused
+    assert "start this broker once as a standalone broker" in group.processes[2].refused
     assert [] == group.disks[0].list(FOLDER)
 
 
@@ -135,11 +135,11 @@ def test_two_brokers_that_ran_alone_are_both_refused_and_keep_their_data():
     group.start().run(1)
 
     for id, topic in enumerate("ab"):
-        assert "keep one, and start the other voters on empty data directories" in group.processes[id].refused
+        assert "Keep one, and start the other voters on empty data directories" in group.processes[id].refused
         assert [topic] == list(group.run_alone(id).state.topics)
 
 
-@pytest.mark.parametrize("id, words", [(2, "a cluster exists on broker"), (3, "broker 3 is no voter")])
+@pytest.mark.parametrize("id, words", [(2, "a cluster exists on broker"), (3, "broker 3 is not a voter")])
 def test_a_broker_that_ran_alone_does_not_join_a_cluster_that_exists(group, id, words):
     group.wipe(2)
     group.run_alone(id, "mine")
@@ -154,7 +154,7 @@ def test_a_member_of_a_cluster_does_not_start_alone(group):
     group.crash(0)
 
     with pytest.raises(
-        StartError, match=r"start this broker with kbroker\.cluster\.voters .* `kbroker recover`"
+        StartError, match=r"Start this broker with kbroker\.cluster\.voters .* `kbroker recover`"
     ):
         group.run_alone(0)
 
@@ -308,7 +308,7 @@ def test_a_founder_without_a_link_to_the_last_log_hears_of_it_from_another(group
     group.run(5)
 
     assert [] == group.disks[0].list(FOLDER)
-    assert "while brokers 1, 2 can reach or hold data of an earlier one" in group[0].waiting_for()
+    assert "while brokers 1, 2 can reach an earlier cluster or may have its data" in group[0].waiting_for()
 
 
 def test_a_broker_without_a_vote_is_a_learner_on_a_new_or_restored_disk(group):

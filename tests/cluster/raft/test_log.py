@@ -155,7 +155,7 @@ def test_a_committed_command_of_a_newer_version_is_not_skipped(group):
     group.inject(0, 1, m.Append(term, index, term, [(term, entry)], index + 1))
     group.run(0.1)
 
-    assert group.processes[1].refused.endswith("upgrade this broker")
+    assert group.processes[1].refused.endswith("Upgrade this broker")
     assert index == group[1].status.index
 
 

@@ -69,7 +69,7 @@ def test_one_voter_grows_to_three_and_shrinks_to_another():
 
 
 def test_a_set_of_voters_cannot_be_forwarded(four):
-    with pytest.raises(ProtocolError, match="broker 1 proposes a command that this version does not know"):
+    with pytest.raises(ProtocolError, match="broker 1 proposed a command that this version does not support"):
         four.inject(1, 0, m.Forward(four[0].status.term, format.with_voters(VoterSet((1,)))))
 
 
@@ -355,10 +355,10 @@ def test_nothing_new_is_stored_before_the_first_change(small_journal, four):
 
 def test_an_older_broker_holds_changes_up_until_it_is_unregistered(four):
     four.commit(0, registration(2, level=features.VOTER_CHANGES - 1))
-    assert "upgrade or unregister broker 2" in four.promote(3).error.message
+    assert "Upgrade or unregister broker 2" in four.promote(3).error.message
 
     four.commit(0, c.UnregisterBroker(2))
-    assert "Voter 2 runs and has not registered" in four.demote(2).error.message
+    assert "Voter 2 is running but has not registered" in four.demote(2).error.message
 
     four.crash(2)
     four.settle(four.demote(2))
@@ -397,7 +397,7 @@ def test_a_demotion_that_leaves_no_running_majority_is_refused(four):
 
     refusal = four.demote(1).error
 
-    assert (ErrorCode.NOT_ENOUGH_REPLICAS, True) == (refusal.code, "start broker 2" in refusal.message)
+    assert (ErrorCode.NOT_ENOUGH_REPLICAS, True) == (refusal.code, "Start broker 2" in refusal.message)
 
 
 def test_a_change_is_answered_when_the_log_closes(four):

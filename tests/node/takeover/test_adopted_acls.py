@@ -174,13 +174,13 @@ def test_the_acls_of_a_kafka_without_topics_are_taken_over_by_a_single_broker_on
     voters = [f"{node}@127.0.0.1:{port}" for node, port in enumerate(free_ports(3), 1)]
     voter = {"listeners": voters[0].replace("1@", "PLAINTEXT://"), "kbroker.cluster.voters": ",".join(voters)}
 
-    with pytest.raises(StartError, match="once alone"):
+    with pytest.raises(StartError, match="once as a standalone broker"):
         denied(directory, OPEN | voter)
     assert ["plain"] == denied(directory, OPEN)
 
 
 def test_acls_without_an_authorizer_stop_the_start_until_the_operator_confirms(directory):
-    with pytest.raises(StartError, match=r"set authorizer\.class\.name"):
+    with pytest.raises(StartError, match=r"Set authorizer\.class\.name"):
         denied(directory, {})
 
     assert [] == denied(directory, CONFIRMED)
@@ -191,9 +191,9 @@ def test_acls_without_an_authorizer_stop_the_start_until_the_operator_confirms(d
     "damage, cause",
     [
         (shutil.rmtree, "No such file"),
-        (lambda folder: (folder / FIRST).unlink(), "lacks the offsets 1 to 1"),
-        (lambda folder: (folder / SNAPSHOT).unlink(), "does not know the topic"),
-        (rewrite(SNAPSHOT, lambda data: data.removesuffix(FOOTER)), "is cut off"),
+        (lambda folder: (folder / FIRST).unlink(), "is missing offsets 1 to 1"),
+        (lambda folder: (folder / SNAPSHOT).unlink(), "does not contain the topic"),
+        (rewrite(SNAPSHOT, lambda data: data.removesuffix(FOOTER)), "is truncated"),
         (rewrite(SECOND, lambda data: data[:-1]), "damaged at byte 0"),
         (rewrite(SECOND, lambda data: data.replace(b"plain", b"plein")), "damaged at byte 0"),
         (rewrite(SECOND, lambda _: batch(2, only_hr_reads("plain", 3, version=1))), "unknown version"),

@@ -58,7 +58,7 @@ def test_an_adopted_topic_has_unlimited_retention(name, configs):
 def test_a_name_with_two_ids_or_an_id_with_two_names_is_refused(stored):
     first, second = stored
 
-    with pytest.raises(StartError, match=f"/data holds the folders {first} and {second}"):
+    with pytest.raises(StartError, match=f"/data contains the folders {first} and {second}"):
         adopted_topics(stored, lambda tp: 0, path="/data")
 
 

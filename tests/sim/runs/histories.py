@@ -304,9 +304,7 @@ class _Run:
             return
         require(log_id_of(machine) != side.log_id, f"later history ended: {machine}: {machine.error}")
         # It has kept the old log, or has joined old brokers before it reached the recovered one.
-        if log_id_of(machine) and re.search(
-            "remove that folder|have followed a recovery", str(machine.error)
-        ):
+        if log_id_of(machine) and re.search("[Rr]emove that folder|come from a recovery", str(machine.error)):
             machine.remove("cluster")
 
     def _swap(self, side: _Side, old: SimBroker) -> None:

@@ -18,7 +18,7 @@ from tests.sim.world.scheduler import Violation, require
 # The fixes that a broker may name when it ends.
 START_AGAIN = re.compile(rf"directory {DATA_DIR} (failed|cannot be used)")
 REMOVE_FILE = re.compile(rf"{DATA_DIR}/([^\s:,]+).*(move it away|or remove it)", re.DOTALL)
-EMPTY_DIRECTORY = re.compile(r"an empty data directory|use another data directory")
+EMPTY_DIRECTORY = re.compile(r"an empty data directory|[Uu]se another data directory")
 OLD_COPY = re.compile(rf"{DATA_DIR}/(\S+) is an old copy from when this broker was the only voter")
 EXITS_PER_DAMAGE_MAX = 3
 

@@ -269,7 +269,9 @@ def _damage_found(broker: SimBroker) -> list[str]:
     dropped = broker.lines("log dropped") if broker.lines("log directory full") else []
     emptied = [f"{word} " for line in dropped for word in line.split() if word.startswith("partition=")]
     lines = [line for event in DAMAGE_FOUND for line in broker.lines(event)]
-    return [line for line in lines if not ("lacks records" in line and any(each in line for each in emptied))]
+    return [
+        line for line in lines if not ("is missing records" in line and any(each in line for each in emptied))
+    ]
 
 
 async def _with_three_replicas(stage: Stage, kinds: Sequence[str]) -> None:

@@ -103,7 +103,7 @@ def test_a_killed_process_raises_os_error(broker):
     process._process = running
     os.kill(running.pid, signal.SIGKILL)
 
-    with pytest.raises(OSError, match="ended with status -9"):
+    with pytest.raises(OSError, match="exited with status -9"):
         process.next()
 
 

@@ -44,7 +44,7 @@ def test_a_written_txnindex_is_read_back(count):
     ids=["producer", "first offset", "marker before its records", "marker before the last one"],
 )
 def test_an_impossible_txnindex_entry_is_damage(entry):
-    with pytest.raises(ValueError, match="cannot be"):
+    with pytest.raises(ValueError, match="invalid transaction offsets"):
         AbortedIndex.decode(index_of(*ENTRIES, entry).encode())
 
 

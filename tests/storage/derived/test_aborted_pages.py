@@ -271,7 +271,7 @@ def test_an_index_that_is_damaged_after_the_start_is_an_error_until_a_restart_re
     life.checkpoint()
 
     with pytest.raises(
-        KafkaError, match=r"KAFKA_STORAGE_ERROR.*txnindex is missing or has changed; a restart"
+        KafkaError, match=r"KAFKA_STORAGE_ERROR.*txnindex is missing or has changed\. Restart"
     ):
         life.markers()
     assert {TP} == life.log.health.damaged
@@ -348,7 +348,7 @@ def test_each_start_refuses_the_records_whose_marker_a_damaged_batch_may_hide(
     tiny, caplog, index_interval_bytes, readable_from
 ):
     life, markers = rebuilt_across_damage(3, index_interval_bytes=index_interval_bytes)
-    advice = f"from offset 2 on were committed: restore the segment file .* to offset {readable_from}"
+    advice = f"from offset 2 on were committed. Restore the segment file .* to offset {readable_from}"
 
     for clean in (True, False, True):
         assert life.log.health.is_damaged(TP)

@@ -554,7 +554,9 @@ def test_a_journal_of_a_later_version_is_refused(logs):
     header = format.Header(logs.directory.identity.journal_id, 1, version=format.VERSION + 1)
     logs.disk.open(JOURNAL_FILES[0]).write_at([format.encode_header(header)], 0)
 
-    with pytest.raises(StartError, match="has version 2, 1 is known: start the version that wrote it"):
+    with pytest.raises(
+        StartError, match=r"has version 2, but only 1 is supported\. Start the version that wrote it"
+    ):
         logs.open()
 
 

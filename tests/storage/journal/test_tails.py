@@ -424,7 +424,7 @@ def test_an_error_of_the_disk_in_a_tail_fails_the_directory_and_the_journal_stay
     wait(logs)
     logs.directory.close()
 
-    assert "a write of orders-0 failed" in str(logs.directory.health.failed)
+    assert "a write to orders-0 failed" in str(logs.directory.health.failed)
     logs.power_cut()
     logs.check()
 

@@ -253,7 +253,7 @@ def test_a_start_that_cannot_save_a_loss_is_refused_until_there_is_space(killed,
     flip_a_bit_of_the_large_batch(killed)
     with monkeypatch.context() as patched:
         patched.setattr(CheckpointFile, "_write_beside", full)
-        with pytest.raises(StartError, match=r"t-0 has lost records.*free some space"):
+        with pytest.raises(StartError, match=r"t-0 has lost records.*Free some space"):
             Broker(DURABLE, data_dir=killed).start()
 
     with Broker(DURABLE, data_dir=killed) as broker:
