@@ -114,8 +114,8 @@ async def create(
       kbroker user create ann
       kbroker user create billing --password-file billing.password --client-files billing
     """
-    from kbroker.cli.setup.clients import PURPOSES
     from kbroker.client import users
+    from kbroker.client.config_files import PURPOSES
 
     shown, password = printable(name), _new_password(session, name, password_file)
     files = (
@@ -166,8 +166,8 @@ def _client_files(
     session: Session, folder: Path, *, name: str, password: str, mechanism: str | None
 ) -> UserFiles:
     """Prepare the files. Their mechanism defaults to the administrator's, which the listener is known to offer."""
-    from kbroker.cli.setup.clients import Login
     from kbroker.cli.setup.user_files import UserFiles
+    from kbroker.client.config_files import Login
 
     own = session.reach.sasl
     default = own.mechanism if own and own.mechanism in MECHANISMS else MECHANISMS[-1]

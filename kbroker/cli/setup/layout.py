@@ -7,16 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from kbroker.cli.setup.clients import ClientAccess, Login, client_texts
+from kbroker.client.config_files import ClientAccess, Login, client_texts
 from kbroker.config.listeners import is_loopback
 from kbroker.config.properties import properties_text
 from kbroker.model import host_port
-from kbroker.security.authority import broker_name
+from kbroker.security import preset
 
-ADMIN = "admin"
-MECHANISM = "SCRAM-SHA-512"
-USERS_FILE = "users.txt"
-CERTS = "certs"
 DEFAULT_FOLDER = "kafka"
 # Brokers with lower ids found the cluster.
 # More voters make every change of metadata slower, and few need to survive three losses.
@@ -38,7 +34,7 @@ class Member(NamedTuple):
     @property
     def names(self) -> list[str]:
         """The hosts in its certificate."""
-        return [self.host, "localhost", "127.0.0.1", "::1"]
+        return [self.host, *preset.LOOPBACK_NAMES]
 
 
 def members_of(hosts: Sequence[str], port: int, admin_port: int | None) -> list[Member]:
@@ -84,8 +80,8 @@ class Layout:
         servers = [host_port(member.host, member.port) for member in self.members]
         if not self.secure:
             return client_texts(ClientAccess(servers))
-        login = Login(MECHANISM, ADMIN, password)
-        return client_texts(ClientAccess(servers, login, tls=True, ca_file=self._trusted()))
+        login = Login(preset.MECHANISM, preset.ADMIN, password)
+        return client_texts(ClientAccess(servers, login, tls=True, ca_file=str(self.folder / preset.CA_FILE)))
 
     def _suffix(self, member: Member) -> str:
         return f"-{member.node_id}" if len(self.members) > 1 else ""
@@ -117,29 +113,12 @@ class Layout:
         }
 
     def _security(self, member: Member) -> list[str]:
-        keystore = self.folder / CERTS / f"{broker_name(member.node_id)}.pem"
-        tls = {"ssl.keystore.type": "PEM", "ssl.keystore.location": str(keystore), **self._truststore()}
-        if len(self.members) > 1:
-            tls["listener.name.broker.ssl.client.auth"] = "required"
-        users = {
-            "sasl.enabled.mechanisms": MECHANISM,
-            "kbroker.sasl.users.file": str(self.folder / USERS_FILE),
-        }
-        rights = {
-            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            "allow.everyone.if.no.acl.found": "false",
-            "super.users": f"User:{ADMIN}",
-        }
+        tls = preset.tls_options(str(self.folder), member.node_id, has_peers=len(self.members) > 1)
+        users = preset.sasl_options(str(self.folder))
         return [
             properties_text(
                 "`kbroker certs renew` in this folder replaces the keystore, without a restart.", tls
             ),
             properties_text("`kbroker user` adds further users.", users),
-            properties_text("Other users may do only what `kbroker acl` allows them.", rights),
+            properties_text("Other users may do only what `kbroker acl` allows them.", preset.ACL_OPTIONS),
         ]
-
-    def _truststore(self) -> dict[str, str]:
-        return {"ssl.truststore.type": "PEM", "ssl.truststore.location": self._trusted()}
-
-    def _trusted(self) -> str:
-        return str(self.folder / CERTS / "ca.pem")

@@ -26,8 +26,9 @@ from kbroker.cli.common import Failure
 from kbroker.cli.output import did_you_mean, printable
 from kbroker.cli.proposals import command_line
 from kbroker.cli.setup import files
-from kbroker.cli.setup.layout import CERTS, DEFAULT_FOLDER
+from kbroker.cli.setup.layout import DEFAULT_FOLDER
 from kbroker.security.authority import Authority, Identity, Key, new_authority
+from kbroker.security.preset import CERTS
 
 AUTHORITY = "ca"
 

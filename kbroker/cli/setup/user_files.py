@@ -20,8 +20,8 @@ from kbroker.cli.client_settings import PEM
 from kbroker.cli.common import Failure
 from kbroker.cli.output import printable
 from kbroker.cli.setup import files
-from kbroker.cli.setup.clients import ClientAccess, Login, client_texts
 from kbroker.client.cluster import Cluster
+from kbroker.client.config_files import ClientAccess, Login, client_texts
 from kbroker.client.errors import Cause, ClientError
 from kbroker.client.sasl import Credentials
 from kbroker.client.settings import ClientSettings

@@ -1,4 +1,4 @@
-"""The files for kcat, Java and Python clients that `init` and `user create` write. Pure: returns their texts."""
+"""The settings of kcat, Java and Python clients for a cluster, as options and as the text of files. Does no I/O."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class ClientAccess:
 
 def client_texts(access: ClientAccess) -> dict[str, str]:
     """Return the files by name. kcat has no escapes, so values must be printable, without a space at either end."""
-    java, librdkafka, python = _java(access), _librdkafka(access), _kafka_python(access)
+    java, librdkafka, python = _java(access), librdkafka_options(access), kafka_python_options(access)
     return {
         "client.properties": properties_text(
             "For Java clients, Kafka's tools and kbroker --command-config.", java
@@ -104,7 +104,8 @@ def _java(access: ClientAccess) -> dict[str, str]:
     return options
 
 
-def _librdkafka(access: ClientAccess) -> dict[str, str]:
+def librdkafka_options(access: ClientAccess) -> dict[str, str]:
+    """Return the options of kcat and confluent-kafka."""
     options = _common(access)
     if login := access.login:
         options |= {"sasl.username": login.user, "sasl.password": login.password}
@@ -115,7 +116,8 @@ def _librdkafka(access: ClientAccess) -> dict[str, str]:
     return options
 
 
-def _kafka_python(access: ClientAccess) -> dict[str, object]:
+def kafka_python_options(access: ClientAccess) -> dict[str, object]:
+    """Return the keyword arguments of kafka-python's clients."""
     options: dict[str, object] = {name.replace(".", "_"): value for name, value in _common(access).items()}
     options["bootstrap_servers"] = access.servers
     if login := access.login:
