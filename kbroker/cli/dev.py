@@ -7,8 +7,8 @@ import selectors
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -16,6 +16,7 @@ import click
 
 from kbroker import __version__
 from kbroker.children.ports import reserve_port
+from kbroker.children.secured import Secrets, conflicting_option, is_secured
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, spawn, start_command, voter_count
 from kbroker.cli import GivenPath
 from kbroker.console.site import DEFAULT_PORT
@@ -39,6 +40,11 @@ _SET_HERE = {
 @click.command()
 @click.option(
     "--brokers", type=click.IntRange(1, BROKERS_MAX), default=3, help="Number of brokers [default: 3]."
+)
+@click.option(
+    "--secure",
+    is_flag=True,
+    help="Enable TLS, SCRAM and ACLs, with mutual TLS between the brokers, and write client files for the user admin.",
 )
 @click.option(
     "--port",
@@ -82,6 +88,7 @@ _SET_HERE = {
 def dev(
     *,
     brokers: int,
+    secure: bool,
     port: int,
     data_dir: Path | None,
     assignments: tuple[str, ...],
@@ -96,26 +103,23 @@ def dev(
     \b
     Examples:
       kbroker dev
+      kbroker dev --secure
       kbroker dev --brokers 1 --data-dir ./data
       kbroker dev --apply kafka.yaml
     """
     given = _options_of(assignments)
+    _check_security(data_dir, given, secure=secure)
     paths = _checked_paths(files) if files else []
     if data_dir is not None:
         _check_voters(data_dir, brokers)
     with ExitStack() as stack:
-        ports = [
-            port + n if port else stack.enter_context(reserve_port()).getsockname()[1] for n in range(brokers)
-        ]
+        ports = list(range(port, port + brokers)) if port else _free_ports(stack, brokers)
         folder = data_dir or Path(stack.enter_context(TemporaryDirectory(prefix="kbroker-dev-")))
+        secrets = _prepare_secrets(folder, brokers) if secure else None
+        peer_ports = _free_ports(stack, brokers) if secure else ports
         commands = [
-            start_command(
-                cluster_options(n, ports[: voter_count(brokers)])
-                | {"listeners": f"PLAINTEXT://localhost:{at}", "log.dirs": f"{folder.absolute()}/broker-{n}"}
-                | given,
-                temporary=None if data_dir else str(folder),
-            )
-            for n, at in enumerate(ports)
+            start_command(options, temporary=None if data_dir else str(folder))
+            for options in _broker_options(folder, ports, peer_ports, given, secrets)
         ]
         servers = ",".join(f"localhost:{at}" for at in ports)
         data = f"data in {folder}{'' if data_dir else ' (removed at the end)'}"
@@ -128,26 +132,96 @@ def dev(
 
         def announce() -> None:
             click.echo(f"kbroker {__version__} serving on {servers}, {data}")
-            for line in offered.lines:
+            for line in offered.lines + (instructions(secrets, servers) if secrets else []):
                 click.echo(line, err=True)  # scripts read the one line of stdout
 
+        def write_files() -> None:
+            if secrets:
+                with _reporting_file_errors():
+                    write_client_files(secrets, servers, offered.registry_url)
+
         def on_serving() -> None:
+            write_files()  # only now is it certain that no running cluster uses the existing files
             if not paths:
                 return announce()
-            applying = Applying(paths, servers, offered.registry_url, selector, announce, supervisor.fail)
+            applying = Applying(
+                paths, servers, login_file, offered.registry_url, selector, announce, supervisor.fail
+            )
             stack.callback(applying.stop)
             return None
 
         supervisor = _Supervisor(commands, selector, on_serving)
         stack.callback(supervisor.kill)
         supervisor.start_due()
+        from kbroker.cli.dev_clients import PROPERTIES_FILE, instructions, write_client_files
         from kbroker.cli.dev_services import Applying, offer  # while the brokers start
 
-        offered = offer(
-            servers, selector, stack, ports={name: at for name, at, is_off in wanted if not is_off}
-        )
+        login_file = secrets.path(PROPERTIES_FILE) if secrets else None
+        service_ports = {name: at for name, at, is_off in wanted if not is_off}
+        offered = offer(servers, selector, stack, ports=service_ports, login_file=login_file)
+        if login_file and not os.path.exists(login_file):
+            write_files()  # a request may start the console or the registry before the brokers serve
         if not supervisor.run():
             raise SystemExit(1)
+
+
+def _free_ports(stack: ExitStack, count: int) -> list[int]:
+    return [stack.enter_context(reserve_port()).getsockname()[1] for _ in range(count)]
+
+
+def _broker_options(
+    folder: Path,
+    ports: Sequence[int],
+    peer_ports: Sequence[int],
+    given: dict[str, str],
+    secrets: Secrets | None,
+) -> Iterator[dict[str, str]]:
+    """Yield the options of each broker."""
+    for node_id, port in enumerate(ports):
+        address = f"localhost:{port}"
+        options = cluster_options(node_id, peer_ports[: voter_count(len(ports))])
+        options |= {
+            "listeners": f"PLAINTEXT://{address}",
+            "log.dirs": f"{folder.absolute()}/broker-{node_id}",
+        }
+        options |= given
+        if secrets:
+            options |= secrets.broker_options(node_id, address, f"127.0.0.1:{peer_ports[node_id]}", given)
+        yield options
+
+
+def _check_security(data_dir: Path | None, given: Mapping[str, str], *, secure: bool) -> None:
+    """Refuse to serve a secured directory without security, or to replace a part of the security setup."""
+    if not secure and data_dir is not None and is_secured(str(data_dir)):
+        raise click.ClickException(
+            f"{data_dir} contains a secured cluster. Add `--secure`, or choose another directory with `--data-dir`."
+        )
+    if secure and (name := conflicting_option(given)):
+        raise click.UsageError(
+            f"{name} cannot be changed together with --secure. Remove it from `--set`, or run "
+            "`kbroker init --secure` to get configuration files that you can edit."
+        )
+
+
+def _prepare_secrets(folder: Path, brokers: int) -> Secrets:
+    with _reporting_file_errors():
+        folder.mkdir(parents=True, exist_ok=True)
+        secrets = Secrets.of_cluster(str(folder.absolute()))
+        secrets.prepare(range(brokers))
+    return secrets
+
+
+@contextmanager
+def _reporting_file_errors() -> Iterator[None]:
+    try:
+        yield
+    except StartError as error:
+        raise click.ClickException(str(error)) from None
+    except OSError as error:
+        raise click.ClickException(
+            f"Cannot set up the certificates and client files ({error}). "
+            "Choose a writable directory with `--data-dir`."
+        ) from None
 
 
 def _checked_paths(values: Sequence[str]) -> list[str]:

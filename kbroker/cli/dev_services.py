@@ -41,8 +41,9 @@ def offer(
     stack: ExitStack,
     *,
     ports: Mapping[str, int | None],
+    login_file: str | None = None,
 ) -> Offered:
-    """Listen on the `ports` of "console" and "registry"."""
+    """Listen on the `ports` of "console" and "registry". `login_file` has the client properties of a secured cluster."""
     lines, console, registry, url, variables = [], None, None, None, {}
     if "console" in ports:
         site = None
@@ -66,12 +67,24 @@ def offer(
     listeners = [each for each in (console, registry) if each is not None]
     if listeners:
         name = "console" if console else "registry"
-        arguments = [name, "-b", servers, "--socket-fd", str(listeners[0].fileno())]
+        arguments = [name, *_connection(servers, login_file), "--socket-fd", str(listeners[0].fileno())]
         if console and registry:
             arguments += ["--registry-fd", str(registry.fileno())]
-            variables[LOGIN_VARIABLE] = ""  # that of another registry
+            variables[LOGIN_VARIABLE] = "SASL_INHERIT" if login_file else ""  # replaces another registry's
+        elif registry and login_file:
+            arguments.append("--require-login")
         stack.callback(_OnDemand(arguments, listeners, variables, selector).stop)
     return Offered(lines, url)
+
+
+def _connection(servers: str, login_file: str | None) -> list[str]:
+    return ["-b", servers, *(["--command-config", login_file] if login_file else [])]
+
+
+def _environment(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return a child's environment, without the user's password for another cluster."""
+    passwords = ("KBROKER_PASSWORD", "KBROKER_PASSWORD_FILE")
+    return {name: value for name, value in os.environ.items() if name not in passwords} | dict(variables)
 
 
 def refuse_waiting(listener: socket.socket) -> None:
@@ -89,6 +102,7 @@ class Applying:
         self,
         paths: list[str],
         servers: str,
+        login_file: str | None,
         registry_url: str | None,
         selector: selectors.BaseSelector,
         on_success: Callable[[], None],
@@ -97,19 +111,19 @@ class Applying:
         self._paths, self._selector = paths, selector
         self._on_success, self._on_failure = on_success, on_failure
         registry = [f"{FLAG}={registry_url}"] if registry_url else []
+        connection = _connection(servers, login_file)
         self._process = subprocess.Popen(
             child_command(
-                ["apply", "--dev", "--yes", "--allow-outside-schemas", "-b", servers, *registry, "--", *paths]
+                ["apply", "--dev", "--yes", "--allow-outside-schemas", *connection, *registry, "--", *paths]
             ),
             bufsize=0,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             # The user's variables name another cluster and another registry.
-            env={
-                **os.environ,
-                **dict.fromkeys((VARIABLE, LOGIN_VARIABLE, "KBROKER_BOOTSTRAP", "KBROKER_PROFILE"), ""),
-            },
+            env=_environment(
+                dict.fromkeys((VARIABLE, LOGIN_VARIABLE, "KBROKER_BOOTSTRAP", "KBROKER_PROFILE"), "")
+            ),
             process_group=0,
         )
         assert self._process.stdout is not None
@@ -165,7 +179,7 @@ class _OnDemand:
                 bufsize=0,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
-                env={**os.environ, **self._variables},
+                env=_environment(self._variables),
                 pass_fds=[listener.fileno() for listener in self._listeners],
                 process_group=0,
             )

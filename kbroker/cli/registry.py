@@ -63,6 +63,7 @@ _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
     "stderr].",
 )
 @click.option("--socket-fd", type=int, hidden=True)  # a listening socket of the parent
+@click.option("--require-login", is_flag=True, hidden=True)  # for `kbroker dev --secure`
 @remote
 async def registry(
     session: Session,
@@ -76,6 +77,7 @@ async def registry(
     host_names: tuple[str, ...],
     audit_log: str | None,
     socket_fd: int | None,
+    require_login: bool,
 ) -> None:
     """Serve Avro, Protobuf and JSON schemas by Confluent's REST API.
 
@@ -96,7 +98,7 @@ async def registry(
             "--host-name takes a name such as schemas.example.com, without a scheme or a port"
         )
     names = tuple(name.lower() for name in host_names)
-    site = Site(host, names, behind_proxy, https_cert, https_key, insecure, audit_log)
+    site = Site(host, names, behind_proxy, https_cert, https_key, insecure, audit_log, require_login)
     to_stderr()
     with (
         listen(host, port, "the registry")

@@ -44,8 +44,8 @@ async def serve(
 
 
 async def serve_embedded(settings: ClientSettings, listener: socket.socket) -> None:
-    """Serve on a loopback socket until cancelled."""
-    async with serving(Site(), settings, listener):
+    """Serve on a loopback socket until cancelled. If the brokers require a login, so does the registry."""
+    async with serving(Site(requires_login=settings.sasl is not None), settings, listener):
         await asyncio.Event().wait()
 
 

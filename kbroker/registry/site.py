@@ -24,11 +24,12 @@ class Site:
     key: Path | None = None
     insecure: bool = False
     audit_log: str | None = None  # None: stderr if the registry is shared, else off
+    requires_login: bool = False  # even on loopback
 
     def __post_init__(self) -> None:
         if self.key is not None and self.certificate is None:
             raise ClientError("--https-key needs --https-cert FILE")
-        if self.has_logins and not (self.certificate or self.behind_proxy):
+        if self.is_shared and self.has_logins and not (self.certificate or self.behind_proxy):
             raise ClientError(
                 "beyond loopback, users log in and passwords need TLS: give --https-cert FILE, or --behind-proxy if a "
                 "proxy in front of the registry has it; --insecure lets everybody read and change all schemas"
@@ -42,7 +43,7 @@ class Site:
     @property
     def has_logins(self) -> bool:
         """Whether a request needs a user of the brokers."""
-        return self.is_shared and not self.insecure
+        return self.requires_login or (self.is_shared and not self.insecure)
 
     def answers_to(self, name: str) -> bool:
         """Tell whether a Host header may have this name. A shared registry has names that it cannot know."""
