@@ -32,6 +32,8 @@ _SUMMARY_KEY = "kbroker_summary"
 _LEFT_BEHIND = f"created on the cluster in {BOOTSTRAP_VARIABLE}, and left there"
 _KEPT = "kept by reset(), because this run has not created them"
 _OTHER_ADDRESS = "passed with kafka_cluster, while kbroker_env named kafka_broker"
+_EMPTY_RESTART = "restarted a broker without its data"
+_SUMMARY_PLUGIN = "kbroker-left-behind"
 CHAOS_MARKER = "kafka_chaos"
 PORT_MAX = 65535
 
@@ -45,12 +47,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "file of `kbroker apply`, or several with commas, whose topics, configs and schemas every fixture has"
     )
     altering = f"let that file also change what the cluster in {BOOTSTRAP_VARIABLE} had before the run"
+    secure = "start the brokers of all fixtures with TLS, SCRAM and ACLs"
     group = parser.getgroup("kbroker")
     group.addoption("--kbroker-port", metavar="PORT", help=port)
     group.addoption("--kbroker-env", metavar="NAME", action="append", help=variables)
     group.addoption("--kbroker-registry-env", metavar="NAME", action="append", help=registry_variables)
     group.addoption("--kbroker-apply", metavar="FILE", help=file)
     group.addoption("--kbroker-alter-existing", action="store_true", help=altering)
+    group.addoption("--kbroker-secure", action="store_true", help=secure)
+    parser.addini("kbroker_secure", secure, type="bool", default=False)
     parser.addini("kbroker_alter_existing", altering, type="bool", default=False)
     parser.addini("kbroker_registry_env", registry_variables, type="args")
     parser.addini("kbroker_apply", file)
@@ -160,6 +165,11 @@ def _start_empty_broker(config: pytest.Config, options: Any) -> Any:
     if bootstrap := os.environ.get(BOOTSTRAP_VARIABLE):
         from kbroker.testing import ExternalBroker
 
+        if _is_secure(config, options):
+            raise pytest.UsageError(
+                f"kbroker_secure cannot secure the external cluster in {BOOTSTRAP_VARIABLE}. "
+                "Unset the variable, or run without `kbroker_secure`."
+            )
         may_alter = options.kbroker_alter_existing or config.getini("kbroker_alter_existing")
         external = ExternalBroker(bootstrap, alter_existing=may_alter).start()
         setattr(config, _EXTERNAL_ATTRIBUTE, external)
@@ -168,12 +178,28 @@ def _start_empty_broker(config: pytest.Config, options: Any) -> Any:
 
     port = _port(config, options)
     try:
-        return Broker(port=port).start()
+        broker = Broker(port=port, secure=_is_secure(config, options))
+        return _keeping_address(config, broker).start()
     except StartError as error:
         if not port:
             raise
         why = str(error).replace("(--port)", "(--kbroker-port=0 takes any free port)")
         raise pytest.UsageError(f"kbroker_port={port}: {why}") from None
+
+
+def _is_secure(config: pytest.Config, options: Any) -> bool:
+    return bool(options.kbroker_secure or config.getini("kbroker_secure"))
+
+
+def _keeping_address(config: pytest.Config, broker: Any) -> Any:
+    """Make a fixture's broker keep its address after `stop()`, because the application and later tests still use it."""
+
+    def note() -> None:
+        if summary := config.pluginmanager.get_plugin(_SUMMARY_PLUGIN):
+            summary.note_empty_restart()
+
+    broker.keep_address(note)
+    return broker
 
 
 def _ignore_profiles(config: pytest.Config) -> None:
@@ -199,7 +225,7 @@ def _port(config: pytest.Config, options: Any) -> int:
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the marker, and the check of faults."""
     config.pluginmanager.register(_FaultCheck(), "kbroker-faults")
-    config.pluginmanager.register(_Summary(config), "kbroker-left-behind")
+    config.pluginmanager.register(_Summary(config), _SUMMARY_PLUGIN)
     _start_early(config, config.option)  # where a conftest.py loads this plug-in, there was no earlier hook
     config.addinivalue_line(
         "markers",
@@ -233,6 +259,16 @@ class _Summary:
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
         self._lines: list[tuple[str, str]] = []  # each with its heading
+        self._test = ""
+
+    def pytest_runtest_logstart(self, nodeid: str) -> None:
+        """Remember which test is running."""
+        self._test = nodeid.partition("[")[0]
+
+    def note_empty_restart(self) -> None:
+        """Note that the running test has called `stop()` and then `start()` on a fixture's broker."""
+        hint = "`stop()` removes the broker's data. To test an outage, call `kill()` and then `start()`."
+        self._lines += [(_EMPTY_RESTART, hint), (_EMPTY_RESTART, self._test)]
 
     @pytest.hookimpl(trylast=True)  # after the test, and only if it has passed
     def pytest_runtest_call(self, item: pytest.Item) -> None:
@@ -378,7 +414,8 @@ def kafka_broker_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..
     with ExitStack() as brokers:  # stops each of them, the newest first, even if another does not stop
 
         def start(config: dict[str, Any] | None = None, **options: Any) -> Any:
-            broker = brokers.enter_context(Broker(config, **options))
+            options.setdefault("secure", _is_secure(request.config, request.config.option))
+            broker = brokers.enter_context(_keeping_address(request.config, Broker(config, **options)))
             _set_up(request, broker)
             return broker
 
@@ -393,7 +430,8 @@ def kafka_faults(request: pytest.FixtureRequest) -> Iterator[Any]:
     from kbroker.testing import FaultyBroker
 
     _ignore_profiles(request.config)
-    broker = FaultyBroker().start()
+    secure = _is_secure(request.config, request.config.option)
+    broker = _keeping_address(request.config, FaultyBroker(secure=secure)).start()
     try:
         _set_up(request, broker)
         yield broker
@@ -409,7 +447,7 @@ def kafka_cluster(request: pytest.FixtureRequest) -> Iterator[Any]:
     from kbroker.testing import Cluster
 
     _ignore_profiles(request.config)
-    with Cluster(3) as cluster:
+    with Cluster(3, secure=_is_secure(request.config, request.config.option)) as cluster:
         setattr(request.node, _BROKERS_ATTRIBUTE, cluster.brokers)
         _set_up(request, cluster)
         yield cluster

@@ -393,3 +393,25 @@ def test_the_summary_names_a_test_of_a_cluster_whose_variable_names_the_single_b
 async def test_a_wait_that_fails_on_the_event_loop_says_that_it_has_blocked_the_loop():
     with Broker() as broker, pytest.raises(TimeoutError, match="blocked the event loop"):
         broker.wait_for_records("orders", timeout=0)
+
+
+OUTAGE_TESTS = """
+def test_stopped(kafka_broker, kafka_faults, kafka_broker_factory):
+    for broker in (kafka_broker, kafka_faults, kafka_broker_factory()):
+        address = broker.bootstrap_servers
+        broker.produce("orders", "one")
+        broker.stop()
+        broker.start()
+        assert (address, []) == (broker.bootstrap_servers, broker.topics())
+
+def test_killed(kafka_broker):
+    kafka_broker.kill()
+    kafka_broker.start()
+"""
+
+
+def test_a_stopped_fixture_keeps_its_address_and_the_summary_suggests_kill(tmp_path):
+    summary = run(tmp_path, OUTAGE_TESTS).partition("restarted a broker without its data")[2]
+
+    assert "call `kill()`" in summary
+    assert ["test_stopped"] == re.findall(r"::(\w+)", summary)

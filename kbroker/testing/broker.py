@@ -18,7 +18,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
-from kbroker.testing.contents import Contents, Stored
+from kbroker.testing.contents import Contents, Stored, access_to, check_secure_options
 from kbroker.testing.folders import absolute, make_folder, remove_folder
 from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
 from kbroker.testing.provided_topics import ProvidedTopics
@@ -29,6 +29,8 @@ from kbroker.testing.text import NOT_RUNNING, config_name, config_text
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from kbroker.children.secured import Secrets
+    from kbroker.client.config_files import ClientAccess
     from kbroker.node.node import Node
     from kbroker.testing.broker_thread import BrokerThread
     from kbroker.testing.registry import SchemaRegistry
@@ -55,7 +57,8 @@ class Broker(Contents):
 
     `config` holds options by Kafka's names, dots or underscores: Broker({"num.partitions": 3}) or
     Broker(num_partitions=3). `data_dir` keeps the data of one Broker for the next; without it they go with the broker.
-    `port` is where it listens on 127.0.0.1; 0: any free one.
+    `port` is where it listens on 127.0.0.1; 0: any free one. `secure` enables TLS, SCRAM and ACLs, and `client_config`
+    returns the settings that clients then need.
     """
 
     # Whether the broker runs in this process, where `call` reaches it, instead of the process of brokers.
@@ -67,6 +70,7 @@ class Broker(Contents):
         *,
         data_dir: str | Path | None = None,
         port: int = 0,
+        secure: bool = False,
         **options: Any,
     ) -> None:
         given = {**(config or {}), **options}
@@ -74,10 +78,15 @@ class Broker(Contents):
         for name in ("log.dirs", "log.dir"):
             if name in named:
                 raise ValueError(f"{name}: say where the data are with data_dir={named[name]!r}")
+        if secure:
+            check_secure_options(named)
         if port:
             if "listeners" in named:
                 raise ValueError(f"port={port} is for a broker without listeners: set the port there")
             named["listeners"] = f"PLAINTEXT://127.0.0.1:{port}"
+        self.secure = secure
+        self._secrets: Secrets | None = None
+        self._on_empty_restart: Callable[[], None] | None = None  # set for a fixture's broker
         self._given = sorted(named)
         self._config = {**TEST_CONFIG, **named}
         self._own_dir = data_dir is None
@@ -106,13 +115,39 @@ class Broker(Contents):
         if self._dir is None:
             self._dir = make_folder()
         try:
-            self._running = self._begin({**self._config, **self._same_port(), "log.dirs": self._dir})
+            config = {**self._config, **self._same_port(), "log.dirs": self._dir}
+            self._running = self._begin(self._secured(config) if self.secure else config)
         except BaseException:
             if made:
                 self._remove_dir()
+            if not self._port:
+                self._remove_secrets()
             raise
+        if made and self._port and self._on_empty_restart is not None:
+            self._on_empty_restart()
         self._port = self._running.address()[1]
         return self
+
+    def keep_address(self, on_empty_restart: Callable[[], None]) -> None:
+        """Keep the port, the certificates and the password after `stop`. The fixtures call this.
+
+        `on_empty_restart` is called when the broker starts again after `stop` has removed its data.
+        """
+        self._on_empty_restart = on_empty_restart
+
+    def _secured(self, config: dict[str, str]) -> dict[str, str]:
+        from kbroker.children.secured import Secrets
+
+        node_id = int(config.get("node.id", config.get("broker.id", "0")))
+        self._secrets = self._secrets or Secrets(make_folder())
+        self._secrets.prepare([node_id])
+        address = config["listeners"].partition("://")[2]
+        return config | self._secrets.broker_options(node_id, address, None, config)
+
+    def _remove_secrets(self) -> None:
+        if self._secrets is not None:
+            remove_folder(self._secrets.folder)
+            self._secrets = None
 
     def _begin(self, config: dict[str, str]) -> BrokerThread | RemoteBroker:
         for name, value in config.items():
@@ -150,7 +185,9 @@ class Broker(Contents):
         try:
             self._end(killed=False)
         finally:
-            self._port = 0
+            if self._on_empty_restart is None:
+                self._port = 0
+                self._remove_secrets()
             self._remove_dir()
 
     def restart(self) -> None:
@@ -249,6 +286,9 @@ class Broker(Contents):
             return []
         pages = self._serving().records(topic, partition, isolation)
         return [record for index, page in pages for record in in_partition(index, page)]
+
+    def _access(self) -> ClientAccess:
+        return access_to(self.bootstrap_servers, self._secrets)
 
     def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
         return self._serving().append(topic, records, partition, partitioner)

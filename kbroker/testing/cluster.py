@@ -15,17 +15,18 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
+from kbroker.children.secured import PEER_LISTENER, Secrets, is_secured
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, start_command, voter_count
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.config.options import ConfigSource, ResourceType
-from kbroker.errors import ErrorCode
+from kbroker.errors import ErrorCode, StartError
 from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from kbroker.protocol.wire import Message
 from kbroker.testing import external, leaders
 from kbroker.testing.broker import TEST_CONFIG
 from kbroker.testing.cluster_broker import ClusterBroker
-from kbroker.testing.contents import Contents, Stored
+from kbroker.testing.contents import Contents, Stored, access_to, check_secure_options
 from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
 from kbroker.testing.folders import make_folder, remove_folder
 from kbroker.testing.provided_topics import ProvidedTopics
@@ -33,7 +34,9 @@ from kbroker.testing.record import Record
 from kbroker.testing.text import config_name, raise_if_refused
 
 if TYPE_CHECKING:
+    from kbroker.client.config_files import ClientAccess
     from kbroker.testing.registry import SchemaRegistry
+    from kbroker.testing.secured_client import Connector
 
 # A start is waited for in steps, which are counted: a test may have frozen the time.
 START_STEP_MS = 50
@@ -50,6 +53,7 @@ class Cluster(Contents):
 
     `config` and `options` hold options of all brokers, as for `Broker`, and `per_broker` those of single ones by id. In a
     value, `{id}` stands for the broker's id, `{port}` for its port, and `{port:NAME}` for a further free port.
+    `secure` enables TLS, SCRAM and ACLs, with mutual TLS between the brokers.
     """
 
     def __init__(
@@ -60,6 +64,7 @@ class Cluster(Contents):
         per_broker: Mapping[int, Mapping[str, Any]] | None = None,
         voters: int | None = None,
         data_dir: str | Path | None = None,
+        secure: bool = False,
         **options: Any,
     ) -> None:
         if not isinstance(brokers, int) or not 1 <= brokers <= BROKERS_MAX:
@@ -73,6 +78,9 @@ class Cluster(Contents):
             self[node_id].config.update(_named(own))
         self._kept_dir = None if data_dir is None else Path(data_dir).absolute()
         self._temporary_dir: str | None = None
+        self.secure = secure
+        self._secrets: Secrets | None = None
+        self._connector: Connector | None = None
         self._owner = os.getpid()
         self.provided_topics = ProvidedTopics()
 
@@ -90,6 +98,7 @@ class Cluster(Contents):
         """
         chosen = self._chosen(brokers)
         launched = [broker for broker in chosen if not broker.running]
+        self._prepare_security()
         try:
             for broker in launched:
                 folder = self._folder() / f"broker-{broker.id}"
@@ -114,6 +123,7 @@ class Cluster(Contents):
         if self._temporary_dir is not None:
             remove_folder(self._temporary_dir)
             self._temporary_dir = None
+        self._secrets = self._connector = None
         return None
 
     def kill(self, *brokers: int) -> None:
@@ -168,8 +178,26 @@ class Cluster(Contents):
         self._temporary_dir = self._temporary_dir or make_folder()
         return Path(self._temporary_dir)
 
+    def _prepare_security(self) -> None:
+        """Create the missing certificates of a secured cluster. Refuse to serve secured data without security."""
+        if self.secure:
+            from kbroker.testing.secured_client import Connector
+
+            for broker in self.brokers:
+                check_secure_options([*self.config, *broker.config])
+            self._secrets = Secrets.of_cluster(str(self._folder()))
+            self._secrets.prepare(broker.id for broker in self.brokers)
+            self._connector = Connector(self._access())
+        elif self._kept_dir is not None and is_secured(str(self._kept_dir)):
+            raise StartError(
+                f"{self._kept_dir} contains a secured cluster. Pass `secure=True`, or use another `data_dir`."
+            )
+
     def _options_of(self, broker: ClusterBroker) -> dict[str, Any]:
         given = {**TEST_CONFIG, **STEADY_CONFIG, "listeners": _PLAIN_LISTENER, **self.config, **broker.config}
+        if self._secrets is not None:
+            peer_address = f"127.0.0.1:{{port:{PEER_LISTENER}}}"
+            given |= self._secrets.broker_options(broker.id, "127.0.0.1:{port}", peer_address, given)
         between = given.get("inter.broker.listener.name", "")
         port_name = between if f"{{port:{between}}}" in str(given["listeners"]) else ""
         ports = [voter.port(port_name) for voter in self.brokers[: self._voters]]
@@ -189,7 +217,7 @@ class Cluster(Contents):
             late[0].serves(START_STEP_MS)
         else:
             raise late[0].start_error()
-        if all(
+        if self.secure or all(
             _PLAIN_LISTENER in str(self._options_of(each)["listeners"]).split(",") for each in self.brokers
         ):
             ids = {broker.id for broker in brokers if not broker.paused}
@@ -208,7 +236,7 @@ class Cluster(Contents):
             broker.send(number)
         return [broker.reap() for broker in brokers]
 
-    # -- use: these methods are clients of `{port}`, in plain text
+    # -- use: these methods are clients of `{port}`, in plain text unless the cluster is secured
 
     @property
     def bootstrap_servers(self) -> str:
@@ -299,14 +327,14 @@ class Cluster(Contents):
     def delete_topic(self, name: str) -> None:
         """Delete a topic and its records, and wait until every running broker knows that."""
         self.provided_topics.create_if_expected(self, name)
-        with ExternalBroker(self[self.controller()].bootstrap_servers) as client:
+        with self._client_of(self[self.controller()]) as client:
             client.delete_topic(name)
         unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         self._wait_for([name], f"forget the topic {name}", lambda view: view.topics[0].error_code == unknown)
 
     def topics(self) -> list[str]:
         """Return the names of all topics but the internal ones."""
-        with ExternalBroker(self[self.controller()].bootstrap_servers) as client:
+        with self._client_of(self[self.controller()]) as client:
             return client.topics()
 
     def records(
@@ -321,7 +349,7 @@ class Cluster(Contents):
         if not count and topic in self.provided_topics.expected:
             return found
         for index in range(count or 1) if partition is None else (partition,):
-            with ExternalBroker(self[self.leader_of(topic, index)].bootstrap_servers) as client:
+            with self._client_of(self[self.leader_of(topic, index)]) as client:
                 found += client.records(topic, index, isolation=isolation)
         return found
 
@@ -330,7 +358,7 @@ class Cluster(Contents):
             return client._append(topic, records, partition, partitioner)
 
     def _committed(self, group: str) -> list[tuple[str, int, int]]:
-        with ExternalBroker(self[self.coordinator_of(group)].bootstrap_servers) as client:
+        with self._client_of(self[self.coordinator_of(group)]) as client:
             return client._committed(group)
 
     def _lag(self, group: str, topic: str, partition: int | None) -> int:
@@ -343,14 +371,16 @@ class Cluster(Contents):
         from kbroker.testing.applying import apply_file
 
         servers = self[self.controller()].bootstrap_servers
-        created = apply_file(servers, paths, registry.url if registry else None, environment)
+        created = apply_file(
+            servers, paths, registry.url if registry else None, environment, connector=self._connector
+        )
         self._wait_for(
             created, "know the file's topics", lambda view: all(each.partitions for each in view.topics)
         )
 
     def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
         controller = self[self.controller()]
-        with ExternalBroker(controller.bootstrap_servers) as client:
+        with self._client_of(controller) as client:
             client._configure_group(group, config)
         asked = DescribeConfigsResource(
             resource_type=ResourceType.GROUP, resource_name=group, configuration_keys=list(config)
@@ -381,7 +411,19 @@ class Cluster(Contents):
             return all(part.leader_id in awake for part in parts if partition in (None, part.partition_index))
 
         self._wait_for([topic], f"know running leaders of {topic}", is_led)
-        return ExternalBroker(self[min(awake)].bootstrap_servers)
+        return self._client_of(self[min(awake)])
+
+    def _client_of(self, broker: ClusterBroker) -> ExternalBroker:
+        if self._connector is None:
+            return ExternalBroker(broker.bootstrap_servers)
+        from kbroker.testing.secured_client import SecuredClient
+
+        return SecuredClient(broker.bootstrap_servers, self._connector)
+
+    def _access(self) -> ClientAccess:
+        if self.secure and self._secrets is None:
+            raise RuntimeError("The cluster has no certificates yet. Call `start()`, or use a `with` block.")
+        return access_to(self.bootstrap_servers, self._secrets)
 
     def _awake(self) -> list[ClusterBroker]:
         awake = [broker for broker in self.brokers if broker.serves() and not broker.paused]
@@ -390,7 +432,8 @@ class Cluster(Contents):
         return awake
 
     def _ask(self, broker: ClusterBroker, request: Message, version: int) -> Any:
-        with closing(Wire((broker.host, broker.port()))) as wire:
+        connect = self._connector.connect if self._connector else Wire
+        with closing(connect((broker.host, broker.port()))) as wire:
             return wire.ask(request, version)
 
     def _views(self, topics: list[str]) -> list[MetadataResponse]:

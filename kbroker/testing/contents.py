@@ -21,6 +21,8 @@ from kbroker.testing.text import config_text
 if TYPE_CHECKING:
     from os import PathLike
 
+    from kbroker.children.secured import Secrets
+    from kbroker.client.config_files import ClientAccess
     from kbroker.testing.registry import SchemaRegistry
 
     FilePath = str | PathLike[str]
@@ -33,6 +35,7 @@ PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.005, 0.1
 # A wait that fails shows so many of the last records, and so many bytes of each key and value.
 SHOWN_RECORDS, SHOWN_BYTES = 5, 60
 PARTITIONERS = ("murmur2", "crc32")
+CLIENTS = ("confluent-kafka", "kafka-python", "aiokafka")
 NOW = -1  # as a timestamp: the time at which the record is sent
 
 Text = bytes | str | None
@@ -42,6 +45,11 @@ Stored = tuple[int, list[tuple[int, int]]]
 
 class Contents(ABC):
     """A broker or a cluster."""
+
+    secure = False  # whether it was created with `secure=True`
+
+    @abstractmethod
+    def _access(self) -> ClientAccess: ...
 
     @abstractmethod
     def create_topic(self, name: str, partitions: int = 1) -> str: ...
@@ -72,6 +80,26 @@ class Contents(ABC):
 
     @abstractmethod
     def _configure_group(self, group: str, config: dict[str, str | None]) -> None: ...
+
+    def client_config(self, client: str) -> dict[str, Any]:
+        """Return the connection settings for "confluent-kafka", "kafka-python" or "aiokafka".
+
+        With `secure=True`, they include the CA and the administrator's login.
+        """
+        from kbroker.client.config_files import kafka_python_options, librdkafka_options
+
+        if client not in CLIENTS:
+            raise ValueError(f"Unknown client {client!r}. Choose one of {', '.join(CLIENTS)}.")
+        access = self._access()
+        if client == "confluent-kafka":
+            return librdkafka_options(access)
+        options = kafka_python_options(access)
+        if client == "aiokafka" and access.tls:
+            import ssl
+
+            del options["ssl_cafile"]
+            options["ssl_context"] = ssl.create_default_context(cafile=access.ca_file)
+        return options
 
     def apply(
         self,
@@ -184,6 +212,25 @@ class Contents(ABC):
         A partition without a committed offset counts from its first record, so a group that never ran is behind.
         """
         return self._lag(group, topic, partition)
+
+
+def access_to(bootstrap_servers: str, secrets: Secrets | None) -> ClientAccess:
+    """Return what a client needs to connect to brokers, which are secured if they have secrets."""
+    from kbroker.client.config_files import ClientAccess
+
+    servers = bootstrap_servers.split(",")
+    return secrets.access(servers) if secrets else ClientAccess(servers)
+
+
+def check_secure_options(names: Iterable[str]) -> None:
+    """Raise ValueError if one of these options would replace a part of the security setup."""
+    from kbroker.children.secured import conflicting_option
+
+    if name := conflicting_option(names):
+        raise ValueError(
+            f"{name} cannot be changed on a secured broker. "
+            "Remove the option, or pass `secure=False` and configure security yourself."
+        )
 
 
 def _blocked_loop_hint() -> str:

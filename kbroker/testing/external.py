@@ -36,12 +36,15 @@ from kbroker.protocol.messages.topics import (
 )
 from kbroker.protocol.records import decode_records
 from kbroker.protocol.wire import Message
-from kbroker.testing.contents import NOW, Contents, Stored
+from kbroker.testing.contents import NOW, Contents, Stored, access_to
 from kbroker.testing.ownership import TEST_REGISTRY_PREFIX, Ownership
 from kbroker.testing.record import Record, in_partition
 from kbroker.testing.text import config_text, raise_if_refused
 
 if TYPE_CHECKING:
+    import ssl
+
+    from kbroker.client.config_files import ClientAccess
     from kbroker.testing.group_offsets import Position
     from kbroker.testing.registry import SchemaRegistry
 
@@ -143,6 +146,9 @@ class ExternalBroker(Contents):
         self.stop()
 
     # -- use
+
+    def _access(self) -> ClientAccess:
+        return access_to(self.bootstrap_servers, None)
 
     def create_topic(self, name: str, partitions: int = 1, config: Mapping[str, Any] | None = None) -> str:
         """Create a topic, wait until every partition has a leader, and return its name. KafkaError where Kafka refuses."""
@@ -413,14 +419,17 @@ class ExternalBroker(Contents):
         if wire is None or wire.ended():
             if wire is not None:
                 wire.close()
-            wire = self._wires[at] = Wire(at)
+            wire = self._wires[at] = self._connect(at)
         return wire
+
+    def _connect(self, at: Address) -> Wire:
+        return Wire(at)
 
 
 class Wire:
     """A blocking connection to an external Kafka, with one request at a time."""
 
-    def __init__(self, at: Address) -> None:
+    def __init__(self, at: Address, tls: ssl.SSLContext | None = None) -> None:
         self._broken = False
         self._at = at
         self._number = 0
@@ -429,6 +438,8 @@ class Wire:
         except OSError as error:
             raise ConnectionError(f"no Kafka answers at {host_port(*at)}: {error}") from error
         self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls is not None:
+            self._sock = tls.wrap_socket(self._sock, server_hostname=at[0])
 
     def ask(self, request: Message, version: int) -> Any:
         """Send a request and return its answer."""

@@ -7,6 +7,7 @@ import posix
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
+from kbroker.errors import StartError
 from kbroker.testing.messages import REGISTRY
 from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
 
@@ -39,6 +40,11 @@ class SchemaRegistry:
         """Start the registry, on the same port as before. StartError has the sentence of `kbroker registry`."""
         if self._owner and not (self._process and self._process.ended):
             return self
+        if getattr(self._kafka, "secure", False):
+            raise StartError(
+                "The test schema registry does not support secured brokers. "
+                "Run this test without `kbroker_secure`, or start the registry on a broker with `secure=False`."
+            )
         if can_start():
             self._process = own_process()
         else:

@@ -1,0 +1,60 @@
+"""The blocking client through which the methods of a secured `Cluster` reach its brokers.
+
+A secured cluster has no plaintext listener, so each connection does a TLS handshake and a SCRAM login as the
+administrator. The cluster opens many short connections, so `Connector` keeps the TLS context and the salted password.
+"""
+
+from __future__ import annotations
+
+import secrets
+import ssl
+from functools import cache, partial
+
+from kbroker.client.config_files import ClientAccess
+from kbroker.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
+from kbroker.security.sasl import scram
+from kbroker.testing.external import Address, ExternalBroker, Wire
+from kbroker.testing.text import raise_if_refused
+
+SASL_HANDSHAKE, SASL_AUTHENTICATE = 1, 1  # API versions
+
+
+class Connector:
+    """Opens authenticated connections."""
+
+    def __init__(self, access: ClientAccess) -> None:
+        assert access.login is not None
+        self.login = access.login
+        self.tls = ssl.create_default_context(cafile=access.ca_file)
+        self._mechanism = scram.BY_NAME[self.login.mechanism]
+        self._salted_password = cache(partial(self._mechanism.salted_password, self.login.password))
+
+    def connect(self, at: Address) -> Wire:
+        """Connect and log in. Raise KafkaError if the broker refuses the login."""
+        wire = Wire(at, self.tls)
+
+        def send(message: bytes) -> bytes:
+            response = wire.ask(SaslAuthenticateRequest(auth_bytes=message), SASL_AUTHENTICATE)
+            raise_if_refused(response)
+            return bytes(response.auth_bytes)
+
+        try:
+            wire.ask(SaslHandshakeRequest(mechanism=self.login.mechanism), SASL_HANDSHAKE)
+            client = scram.ScramClient(self._mechanism, self.login.user, secrets.token_hex(16))
+            challenge = send(client.first())
+            client.verify(send(client.final(challenge, self._salted_password)))
+        except BaseException:
+            wire.close()
+            raise
+        return wire
+
+
+class SecuredClient(ExternalBroker):
+    """An `ExternalBroker` whose connections are authenticated."""
+
+    def __init__(self, bootstrap_servers: str, connector: Connector) -> None:
+        super().__init__(bootstrap_servers)
+        self._connector = connector
+
+    def _connect(self, at: Address) -> Wire:
+        return self._connector.connect(at)
