@@ -24,7 +24,7 @@ class Reader:
     def __init__(self, home):
         self.home, self.log = home, home / "first-terminal"
         self.folder = shutil.copytree(
-            ROOT, home / "clone", ignore=shutil.ignore_patterns(".*", "__pycache__", "dist")
+            ROOT, home / "clone", ignore=shutil.ignore_patterns(".*", "__pycache__", "dist", "demo")
         )
         self.session = []  # commands whose effect on the shell lasts
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(OF_THIS_RUN)}

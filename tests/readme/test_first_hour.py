@@ -4,6 +4,7 @@ import re
 import signal
 import sys
 import urllib.request
+from contextlib import contextmanager
 
 import pytest
 
@@ -17,12 +18,14 @@ pytestmark = pytest.mark.timeout(800)
 README, TUTORIAL, FIXTURES = (
     (ROOT / page).read_text() for page in ("README.md", "docs/tutorial.md", "docs/testing.md")
 )
-SERVERS = "localhost:9092,localhost:9093,localhost:9094"
+NUMBERS = [str(number) for number in range(1, 2001)]
+FAILOVER = "Try a failover over TLS"
 
 
 def test_a_reader_follows_the_three_pages_with_one_environment(reader):
     require("kcat", "apt-get install kcat")
     follow_the_readme(reader)
+    follow_the_failover_of_the_readme(reader)
     # Another python3 that made it anew would leave the program of one Python with the library of the other.
     made = (settings := reader.folder / ".venv/pyvenv.cfg").stat().st_mtime_ns
     if python := reader.environment.get("PYTHON"):
@@ -39,6 +42,7 @@ def test_a_reader_follows_the_three_pages_with_one_environment(reader):
 
 @pytest.mark.long
 def test_the_tutorial_works_in_a_fresh_clone(reader):
+    require("kcat", "apt-get install kcat")
     follow_the_tutorial(reader)
 
 
@@ -59,8 +63,12 @@ def test_the_example_is_the_test_that_the_readme_shows():
     assert f"```python\n{(ROOT / 'examples/test_orders.py').read_text()}```" in README
 
 
+def test_the_example_is_the_program_that_the_tutorial_shows():
+    assert f"```python\n{(ROOT / 'examples/read_orders.py').read_text()}```" in TUTORIAL
+
+
 def follow_the_readme(reader):
-    (run, serving), *others = commands_in(README)
+    (run, serving), *others = [each for each in commands_in(README) if each not in steps(FAILOVER, README)]
     with reader.running(run, "ready in") as (_, started):
         found = re.search(
             as_pattern(serving.replace("/home/you", "...").strip()).replace("9092", r"(\d+)"), started
@@ -75,36 +83,57 @@ def follow_the_readme(reader):
                 reader.paste(command.replace("make", "make --dry-run", 1))
             elif not command.startswith("docker"):  # tests/image builds and runs the image
                 reader.paste(command.replace("localhost:9092", "$KBROKER_BOOTSTRAP"), shown)
+    del reader.environment["KBROKER_BOOTSTRAP"]
+
+
+def follow_the_failover_of_the_readme(reader):
+    dev, write, (describe, shown), (kill, _), write_more, read = steps(FAILOVER, README)
+    with running_cluster(reader, *dev) as started:
+        reader.paste(*write)
+        (leader,) = re.findall(
+            r"leader (\d)", reader.paste(describe, shown.replace("leader 0", "leader ..."))
+        )
+        reader.paste(kill.replace("PID", pid_of(leader, started)))
+        reader.paste(*write_more)
+        assert NUMBERS == reader.paste(*read).splitlines()
 
 
 def follow_the_tutorial(reader):
     for command, _ in steps("Install"):
         reader.paste(command)
-    (dev, shown), *settings = steps("Start three brokers")
-    with reader.running(f"{dev} --port 0", "schema registry") as (cluster, started):
-        (servers,) = re.findall(r"serving on (\S+),", started)
-        for line in shown.splitlines():
-            assert re.search(re.sub(r"\d{4}", r"\\d+", as_pattern(line)), started), line
+    dev, activate = steps("Start three brokers")
+    with running_cluster(reader, *dev) as started:
         reader.session = []  # the second terminal is a new one
-        for command, _ in settings:
-            reader.paste(command.replace(SERVERS, servers))
-        reader.paste("printenv KBROKER_BOOTSTRAP", f"{servers}\n")  # never the default address
+        reader.paste(*activate)
 
         leader = leader_after(reader, "Write records")
-        (pid,) = re.findall(rf"broker {leader} serves, pid (\d+)", started)
-        assert leader_after(reader, "Kill the leader", pid) in {"0", "1", "2"} - {leader}
-        (consume,) = steps("Read all records")
-        assert [str(number) for number in range(1, 2001)] == reader.paste(*consume).splitlines()
+        assert leader_after(reader, "Kill the leader", pid_of(leader, started)) in {"0", "1", "2"} - {leader}
+        assert [NUMBERS, NUMBERS] == [reader.paste(*read).splitlines() for read in steps("Read all records")]
         open_the_console(*re.findall(r"console at (\S+)", started))
+    (remove,) = steps("Clean up")
+    reader.paste(*remove)
+    assert not (reader.folder / "demo").exists()
 
+
+@contextmanager
+def running_cluster(reader, command, shown):
+    """Run `kbroker dev` on free ports in the first terminal, yield its output, and stop it with Ctrl-C."""
+    with reader.running(f"{command} --port 0", "topic describe") as (cluster, started):
+        for line in shown.splitlines():
+            assert re.search(re.sub(r"\d{4}", r"\\d+", as_pattern(line)), started), line
+        yield started
         cluster.send_signal(signal.SIGINT)
         assert 0 == cluster.wait(LIMIT_S)
-    assert [] == list(reader.home.glob("kbroker-dev-*"))
 
 
-def steps(heading):
-    """Return the tutorial's commands below a heading, each with the lines that it shows as its output."""
-    return commands_in(TUTORIAL.partition(f"\n## {heading}\n")[2].partition("\n## ")[0])
+def pid_of(broker, output):
+    (pid,) = re.findall(rf"broker {broker} serves, pid (\d+)", output)
+    return pid
+
+
+def steps(heading, page=TUTORIAL):
+    """Return a page's commands below a heading, each with the lines that it shows as its output."""
+    return commands_in(page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0])
 
 
 def leader_after(reader, heading, pid="PID"):
