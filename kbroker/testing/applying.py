@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, closing, suppress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from kbroker.bootstrap import parse_servers
 from kbroker.client.cluster import Cluster
+from kbroker.client.config_files import ClientAccess
 from kbroker.client.connection import Address, Connection
 from kbroker.client.errors import ClientError
 from kbroker.client.groups import list_all_groups
@@ -26,9 +28,6 @@ from kbroker.provisioning.plan import Choices
 from kbroker.provisioning.provisioner import Provisioner
 from kbroker.provisioning.reading import SectionRefused, read_cluster
 from kbroker.testing.ownership import Existing, Ownership
-
-if TYPE_CHECKING:
-    from kbroker.testing.secured_client import Connector
 
 # Workers of xdist apply one file at the same time, so one may see an entry that another has half created.
 SECOND_LOOK_SECONDS = 1.0
@@ -53,11 +52,11 @@ def apply_file(
     inside: Ask | None = None,
     *,
     sharing: Sharing | None = None,
-    connector: Connector | None = None,
+    access: ClientAccess | None = None,
 ) -> list[str]:
     """Apply files as `kbroker apply --dev` does, and return the topics that were created. ValueError if refused.
 
-    With `inside`, the requests go there in place of a socket. `connector` has the login for a secured cluster.
+    With `inside`, the requests go there in place of a socket. `access` has the login for a secured cluster.
     """
 
     async def run() -> list[str]:
@@ -67,7 +66,7 @@ def apply_file(
             if settings := registry_settings(ClientSettings(addresses), registry_url, by="schema_registry"):
                 registry = stack.enter_context(closing(Registry(settings)))
             cluster = await stack.enter_async_context(
-                _cluster_at(addresses, connector) if inside is None else _InsideCluster(addresses[0], inside)
+                _cluster_at(addresses, access) if inside is None else _InsideCluster(addresses[0], inside)
             )
             provisioner = Provisioner(
                 files, cluster, registry, Choices(dev=True), environment, may_lock_out=inside is not None
@@ -97,11 +96,11 @@ def apply_file(
         raise RuntimeError(f"{' with '.join(paths)} is not applied: {error}") from None
 
 
-def _cluster_at(addresses: Sequence[Address], connector: Connector | None) -> Cluster:
-    if connector is None:
+def _cluster_at(addresses: Sequence[Address], access: ClientAccess | None) -> Cluster:
+    if access is None or (login := access.login) is None:
         return Cluster(addresses)
-    login = connector.login
-    return Cluster(addresses, connector.tls, sasl=Credentials(login.mechanism, login.user, login.password))
+    tls = ssl.create_default_context(cafile=access.ca_file)
+    return Cluster(addresses, tls, sasl=Credentials(login.mechanism, login.user, login.password))
 
 
 async def _plan_beside_others(

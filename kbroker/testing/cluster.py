@@ -372,7 +372,7 @@ class Cluster(Contents):
 
         servers = self[self.controller()].bootstrap_servers
         created = apply_file(
-            servers, paths, registry.url if registry else None, environment, connector=self._connector
+            servers, paths, registry.url if registry else None, environment, access=self._access()
         )
         self._wait_for(
             created, "know the file's topics", lambda view: all(each.partitions for each in view.topics)

@@ -24,14 +24,14 @@ class Connector:
 
     def __init__(self, access: ClientAccess) -> None:
         assert access.login is not None
-        self.login = access.login
-        self.tls = ssl.create_default_context(cafile=access.ca_file)
-        self._mechanism = scram.BY_NAME[self.login.mechanism]
-        self._salted_password = cache(partial(self._mechanism.salted_password, self.login.password))
+        self._login = access.login
+        self._tls = ssl.create_default_context(cafile=access.ca_file)
+        self._mechanism = scram.BY_NAME[self._login.mechanism]
+        self._salted_password = cache(partial(self._mechanism.salted_password, self._login.password))
 
     def connect(self, at: Address) -> Wire:
         """Connect and log in. Raise KafkaError if the broker refuses the login."""
-        wire = Wire(at, self.tls)
+        wire = Wire(at, self._tls)
 
         def send(message: bytes) -> bytes:
             response = wire.ask(SaslAuthenticateRequest(auth_bytes=message), SASL_AUTHENTICATE)
@@ -39,8 +39,8 @@ class Connector:
             return bytes(response.auth_bytes)
 
         try:
-            wire.ask(SaslHandshakeRequest(mechanism=self.login.mechanism), SASL_HANDSHAKE)
-            client = scram.ScramClient(self._mechanism, self.login.user, secrets.token_hex(16))
+            wire.ask(SaslHandshakeRequest(mechanism=self._login.mechanism), SASL_HANDSHAKE)
+            client = scram.ScramClient(self._mechanism, self._login.user, secrets.token_hex(16))
             challenge = send(client.first())
             client.verify(send(client.final(challenge, self._salted_password)))
         except BaseException:
