@@ -2,7 +2,6 @@
 
 import json
 import selectors
-import shlex
 import socket
 import sys
 from contextlib import ExitStack
@@ -16,6 +15,7 @@ from kbroker.cluster.raft import format
 from kbroker.cluster.raft.machine import first_snapshot
 from kbroker.cluster.state import ClusterState
 from kbroker.cluster.voters import VoterSet
+from kbroker.extras import installing
 from tests.cli.conftest import LIMIT_S
 from tests.support.console import Visitor
 
@@ -94,9 +94,7 @@ def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatc
 
     assert console.startswith("console at ")
     assert registry.startswith(f"no schema registry: port {port} of 127.0.0.1 is taken")
-    assert lines(0)[1].endswith(
-        f"in kbroker's clone, run {shlex.quote(sys.executable)} -m pip install '.[registry]'"
-    )
+    assert lines(0)[1].endswith(f"in kbroker's clone, run {installing('registry')}")
 
 
 @pytest.mark.slow
