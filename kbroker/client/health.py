@@ -148,7 +148,8 @@ class Health:
 
     def __init__(self, survey: Survey) -> None:
         self._survey = survey
-        self._up = {id for id, each in survey.members.items() if not each.fenced} - survey.silent
+        unfenced = {id for id, each in survey.members.items() if not each.fenced}
+        self._up = unfenced - survey.silent - survey.stopping
         # A voter without a registration is down. Kafka's voters may be no brokers, and are never known to be.
         voting_brokers = (survey.quorum.voters or ()) if survey.quorum.are_brokers else ()
         self._down = {*survey.members, *voting_brokers} - self._up

@@ -86,6 +86,7 @@ class Survey:
     quorum: Quorum = field(default_factory=Quorum)
     controller: int | None = None  # None without a majority
     silent: frozenset[int] = frozenset()  # brokers that are not fenced, and do not answer
+    stopping: frozenset[int] = frozenset()  # brokers that still respond, but will exit within seconds
     min_in_sync: Mapping[str, MinInSync] = field(default_factory=dict)
     refusals: Mapping[Place, Refusal] = field(default_factory=dict)
     demotions: Mapping[int, str] = field(default_factory=dict)  # the reasons, by broker
@@ -133,6 +134,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         quorum=quorum,
         controller=cluster.controller_id if quorum.leader is None and quorum.has_majority else quorum.leader,
         silent=frozenset(cluster.silent.keys() & members),
+        stopping=frozenset(node for node, each in refusals.items() if each.is_stopping),
         min_in_sync=await _min_in_sync(cluster, answer.topics),
         refusals={(each.topic, each.partition): each for some in refusals.values() for each in some.refusals},
         demotions={each.broker_id: each.reason for some in refusals.values() for each in some.demotions},

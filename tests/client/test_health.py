@@ -49,6 +49,7 @@ def test_a_partition_has_its_condition_and_the_reason(judged, condition, reason,
     "judged, may_stop",
     [
         (health([0, 1, 2], [0, 1, 2]), [0, 1, 2, 3]),
+        (health([0, 1, 2], [0, 1, 2], stopping={2}), [2, 3]),
         (health([0, 1, 3], [0, 1, 3], down=[2]), [2, 3]),  # the other voters are the majority
         (health([1, 2, 3], [1, 2], down=[3]), [0, 3]),  # the partition has no replica to spare
         (health([1, 2, 3], [1, 2, 3], voters=(7, 8, 9), are_brokers=False), [0, 1, 2, 3]),  # Kafka's

@@ -57,6 +57,7 @@ class DescribeRefusalsResponse(Message, key=27500, valid="0", flexible=0):
     above_share: str = string(tag=1)  # why this broker's disk stays above kbroker.retention.disk.percent
     room_bytes: int = int64(tag=2, default=-1)  # for replicas that a user adds; -1: unknown
     saturation: Saturation | None = struct(Saturation, tag=3)  # of this broker's disk
+    is_stopping: bool = boolean(tag=4)  # this broker is only waiting for its consumers before it exits
 
 
 class DescribeMovesRequest(Message, key=27501, valid="0", flexible=0):

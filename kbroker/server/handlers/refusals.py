@@ -40,6 +40,7 @@ def handle_describe_refusals(
         demotions=[Demotion(broker_id=each.id, reason=each.demoted_for) for each in demoted],
         above_share=services.disk_retention.obstacle,
         saturation=_saturation(services),
+        is_stopping=services.partitions.is_leaving,
     )
     with suppress(OSError):
         response.room_bytes = yield from services.disk_retention.survey.room_bytes()
