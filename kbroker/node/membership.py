@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 from uuid import UUID
 
 from kbroker.cluster import commands as c
@@ -115,6 +116,7 @@ class Membership:
         self._cut_off: Callable[[bool], None] = lambda _: None
         self._ready = False
         self._closed = False
+        self._unanswered_since = inf  # see `confirm_majority`
         # It was in all its in-sync sets once. Until then a rolling restart must not take the next broker away.
         self._caught_up = False
         self._unfenced_at = 0.0
@@ -414,6 +416,16 @@ class Membership:
 
     # -- stop
 
+    def confirm_majority(self, done: Resume) -> None:
+        """Call `done` once a majority has responded. If none does, `leave` counts this wait toward its own."""
+
+        def responded(result: object = None, error: BaseException | None = None) -> None:
+            self._unanswered_since = inf
+            done(result, error)
+
+        self._unanswered_since = self._clock.monotonic()
+        self.log.barrier(responded)
+
     def move_leaders(self, done: Resume) -> None:
         """Propose that other brokers lead this broker's partitions. This broker stays unfenced and in sync."""
         self._bypass_demoted_successors()
@@ -434,7 +446,8 @@ class Membership:
         # broker for out of sync although nothing was committed without it.
         is_confirmed = partial(self._heartbeats.is_confirmed_since, self._clock.monotonic())
         has_controller = await self._while_majority(self.log.barrier, or_until=is_confirmed)
-        await self._committed(services)
+        if has_controller or self._clock.monotonic() - self._unanswered_since < COMMIT_SECONDS:
+            await self._committed(services)
         broker, is_fenced = self.registration.entry, False
         if broker is not None and has_controller:
             self._bypass_demoted_successors()
@@ -474,7 +487,7 @@ class Membership:
             is_slow = self._heartbeats.is_in_touch or waited < LEAVE_SECONDS + self.log.slack_seconds
             return bool(errors) or or_until() or not self.has_majority() or not is_slow
 
-        began = self._clock.monotonic()
+        began = min(self._clock.monotonic(), self._unanswered_since)
         ask(done)
         await waiting.until(self._clock, is_over, SLOW_LEAVE_SECONDS)
         return errors == [None] or (not errors and or_until())

@@ -110,7 +110,7 @@ class StopNotice:
         After a failure, reading stays paused. The move may still take effect, and would fail newly appended records.
         """
         services = self._services
-        if not await self._confirmed(services.cluster.barrier):
+        if not await self._confirmed(self._membership.confirm_majority):
             return False
         self._connections.hold_requests()
         await waiting.handlers_finished(services)

@@ -11,6 +11,7 @@ from kbroker.coordination.state_machine_loading import Loading
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import HeartbeatRequest
 from kbroker.protocol.messages.offsets import OffsetFetchRequest
+from kbroker.protocol.messages.own import DescribeRefusalsRequest
 from kbroker.storage.pacing.admission import Admission
 from tests.sim.client import records_in
 from tests.sim.cluster import SimCluster
@@ -143,6 +144,26 @@ def test_a_move_that_the_voters_do_not_confirm_is_given_up(sim):
     sim[0].stop()
 
     sim.until(lambda: sim[0].lines("stopping without waiting for consumers"), 2.1)
+
+
+@pytest.mark.parametrize("broker", range(3))
+def test_the_attempt_to_wait_does_not_prolong_a_stop_among_frozen_peers(broker):
+    def seconds(options):
+        with cluster(3, options) as sim:
+            connect_consumer(sim)
+            for each in sim.others(sim[broker]):
+                each.pause()
+            return seconds_of_stop(sim, sim[broker])
+
+    assert seconds({}) < seconds({"kbroker.stop.notice.ms": "0"}) + 0.1
+
+
+def test_only_the_waiting_broker_reports_that_it_is_stopping(sim):
+    consumer = begin_wait(sim)
+
+    responses = [sim.wait(consumer.ask(each, DescribeRefusalsRequest())) for each in sim.brokers]
+
+    assert [True, False, False] == [each.is_stopping for each in responses]
 
 
 @pytest.mark.parametrize(
