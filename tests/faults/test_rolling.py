@@ -112,9 +112,7 @@ def test_an_earlier_release_refuses_a_directory_with_a_journal(tmp_path, commit)
         pytest.skip(f"needs git and the commit {commit}: git fetch --unshallow")
 
     with (
-        pytest.raises(
-            AssertionError, match=r"has version 2, but only 1 is supported\. Start the version that wrote it"
-        ),
+        pytest.raises(AssertionError, match="has version 2, 1 is known: start the version that wrote it"),
         earlier,
     ):
         pass

@@ -187,7 +187,7 @@ def test_a_failed_write_now_keeps_deleted_partitions_marked(disk, opened, what):
 
 
 def test_a_file_that_could_not_be_read_may_name_any_partition(disk, opened):
-    disk.find(PATH).data[:] = b"not a version 0 checkpoint"
+    disk.find(PATH).data[:] = b"no checkpoint"
     again = Opened(disk)
     with pytest.raises(ValueError, match="not a version 0 checkpoint"):
         again.file.read()
