@@ -60,11 +60,9 @@ class Conversation:
         except h11.RemoteProtocolError as error:
             status = HTTPStatus(error.error_status_hint)
             if status is HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
-                raise BadRequest(
-                    status, f"the request's headers have more than {HEAD_BYTES_MAX} bytes"
-                ) from None
+                raise BadRequest(status, f"the request headers exceed {HEAD_BYTES_MAX} bytes") from None
             why = str(error).partition(": bytearray")[0]  # without the client's own bytes
-            raise BadRequest(status, f"{why}; this port speaks HTTP/1.1, without TLS") from None
+            raise BadRequest(status, f"{why}. This port serves HTTP/1.1 without TLS") from None
         if not isinstance(event, h11.Request):
             return None
         self._wants_body = event.method != b"HEAD"

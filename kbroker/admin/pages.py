@@ -37,13 +37,15 @@ class Pages:
         """Answer a request of the client at the address `client`."""
         found = self._pages.get(request.path)
         if found is None:
-            return Response(HTTPStatus.NOT_FOUND, f"the pages are {', '.join(self._pages)}\n")
+            return Response(
+                HTTPStatus.NOT_FOUND, f"page not found. The available pages are {', '.join(self._pages)}"
+            )
         methods, page = found
         if request.method not in methods:
             allowed = ", ".join(methods)
             return Response(
                 HTTPStatus.METHOD_NOT_ALLOWED,
-                f"{request.path} takes {allowed}\n",
+                f"{request.path} accepts only {allowed}\n",
                 headers=(("Allow", allowed),),
             )
         return page(request, client)
@@ -64,7 +66,7 @@ class Pages:
         if client not in LOCAL_ADDRESSES or request.header_names & RELAY_HEADERS:
             return Response(
                 HTTPStatus.FORBIDDEN,
-                "/drain takes requests from 127.0.0.1 or ::1 only, and none of a web page or a proxy\n",
+                "/drain accepts requests from 127.0.0.1 or ::1 only, and not from a web page or a proxy\n",
             )
         if self._health.drain():
             logger.info("draining: not ready from now on, clients that are connected are served")

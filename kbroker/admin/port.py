@@ -64,14 +64,15 @@ class AdminPort:
 
     def _why_not(self, error: OSError) -> str:
         if error.errno == errno.EADDRINUSE:
-            return f"port {self.port} of kbroker.admin.port is taken: stop who has it ({LIST_PORTS}), or choose another"
-        if error.errno == errno.EACCES:
             return (
-                f"kbroker.admin.port={self.port} needs the right to use ports below 1024: choose a higher one"
+                f"port {self.port} (kbroker.admin.port) is already in use. Choose another port, or stop "
+                f"the other process. To find the process, run `{LIST_PORTS}`"
             )
+        if error.errno == errno.EACCES:
+            return f"kbroker.admin.port={self.port} requires permission to use ports below 1024. Choose a higher port"
         return (
-            f"kbroker.admin.host={self._host} is no address of this machine ({error.strerror}): use localhost, 0.0.0.0, "
-            f"or one of `{LIST_ADDRESSES}`"
+            f"kbroker.admin.host={self._host} is not an address of this machine ({error.strerror}). Use "
+            f"localhost, 0.0.0.0, or an address listed by `{LIST_ADDRESSES}`"
         )
 
     def close(self) -> None:
@@ -101,7 +102,7 @@ class AdminPort:
         if isinstance(response.content, str) or sum(each.is_scrape for each in self._exchanges) < SCRAPES_MAX:
             return response
         return http.Response(
-            HTTPStatus.SERVICE_UNAVAILABLE, f"{SCRAPES_MAX} scrapes are in progress: try again\n"
+            HTTPStatus.SERVICE_UNAVAILABLE, f"{SCRAPES_MAX} scrapes are already in progress. Try again later"
         )
 
 

@@ -42,11 +42,11 @@ class Section:
 _requests = Section("Requests")
 REQUESTS = _requests.add(
     Counter, "kbroker_requests_total", "api",
-    help="Requests that were answered, or that ended without a response.",
+    help="Completed requests, including those that had no response.",
 )
 REQUEST_ERRORS = _requests.add(
     Counter, "kbroker_request_errors_total", "api", "error",
-    help="Requests that ended with this error code, for the whole request or for at least one of its items.",
+    help="Requests that returned this error code, for the whole request or for at least one of its items.",
 )
 REQUEST_DURATION = _requests.add(
     Histogram, "kbroker_request_duration_seconds", "api",
@@ -57,7 +57,7 @@ REQUEST_DURATION = _requests.add(
 _topics = Section("Topics and partitions")
 TOPIC_BYTES_IN = _topics.add(
     Counter, "kbroker_topic_appended_bytes_total", "topic",
-    help="Bytes of batches that were appended, as they are stored.",
+    help="Bytes appended to the topic, measured as the stored size of the batches.",
 )
 TOPIC_RECORDS_IN = _topics.add(
     Counter, "kbroker_topic_appended_records_total", "topic",
@@ -65,7 +65,7 @@ TOPIC_RECORDS_IN = _topics.add(
 )
 TOPIC_BYTES_OUT = _topics.add(
     Counter, "kbroker_topic_fetched_bytes_total", "topic",
-    help="Bytes of batches in Fetch responses.",
+    help="Bytes of record batches sent in Fetch responses.",
 )
 PARTITION_SIZE = _topics.add(
     Gauge, "kbroker_partition_size_bytes", "topic", "partition",
@@ -73,11 +73,11 @@ PARTITION_SIZE = _topics.add(
 )
 PARTITION_START = _topics.add(
     Gauge, "kbroker_partition_log_start_offset", "topic", "partition",
-    help="First offset that can be read. That of a tiered partition may lie in the bucket.",
+    help="First offset that can be read. For a tiered partition, this offset may be in the bucket.",
 )
 PARTITION_END = _topics.add(
     Gauge, "kbroker_partition_log_end_offset", "topic", "partition",
-    help="Offset that the next record gets.",
+    help="Offset that will be assigned to the next record.",
 )
 PARTITION_WATERMARK = _topics.add(
     Gauge, "kbroker_partition_high_watermark", "topic", "partition",
@@ -91,39 +91,42 @@ BROKERS = _cluster.add(
 )
 FENCED = _cluster.add(
     Gauge, "kbroker_fenced_brokers",
-    help="Registered brokers that serve no clients: stopped, silent, or still starting.",
+    help="Registered brokers that are not serving clients because they are stopped, unresponsive or still starting.",
 )
 DEMOTED = _cluster.add(
     Gauge, "kbroker_demoted", "reason",
-    help="1 while this broker is too slow to lead partitions; otherwise absent. The reason says what was slow.",
+    help="1 while this broker is too slow to lead partitions, otherwise absent. The reason label shows "
+    "what was slow.",
 )
 CONTROLLER = _cluster.add(
     Gauge, "kbroker_controller_id",
-    help="Node id of the controller; -1 while this broker knows none.",
+    help="Node id of the controller, or -1 if this broker does not know the controller.",
 )
 CLUSTER_TERM = _cluster.add(
     Gauge, "kbroker_cluster_log_term",
-    help="Raft term of the cluster's log. It rises with each election of a controller.",
+    help="Raft term of the cluster log. It increases with each controller election.",
 )
 ELECTIONS = _cluster.add(
     Counter, "kbroker_controller_elections_total",
-    help="Controllers that this broker has seen elected, including the one that it found at its start.",
+    help="Controller elections that this broker has observed. The controller found at startup counts as "
+    "one election.",
 )
 LEASES_LOST = _cluster.add(
     Counter, "kbroker_leases_lost_total",
-    help="Times that this broker's lease ran out, so that it refused group requests and was not ready.",
+    help="Number of times that this broker's lease expired, causing it to reject group requests and report "
+    "not ready.",
 )
 ISOLATIONS = _cluster.add(
     Counter, "kbroker_isolations_total",
-    help="Times that this broker was cut off from the controller, and disconnected all its clients.",
+    help="Number of times that this broker was cut off from the controller and disconnected all its clients.",
 )
 CLUSTER_INDEX = _cluster.add(
     Gauge, "kbroker_cluster_log_index",
-    help="Last entry of the cluster's log that this broker has applied.",
+    help="Index of the last cluster log entry that this broker has applied.",
 )
 CLUSTER_REPAIRS = _cluster.add(
     Counter, "kbroker_cluster_log_repairs_total",
-    help="Times that this broker found its Raft journal damaged, and wrote or copied it anew.",
+    help="Number of times that this broker found its Raft journal damaged and rewrote it or copied it again.",
 )
 OTHER_HISTORY = _cluster.add(
     Gauge, "kbroker_other_history_brokers", "history",
@@ -132,15 +135,16 @@ OTHER_HISTORY = _cluster.add(
 )
 LEADERLESS = _cluster.add(
     Gauge, "kbroker_leaderless_partitions",
-    help="Partitions of the whole cluster that have no leader.",
+    help="Partitions in the cluster that have no leader.",
 )
 RACK_AT_RISK = _cluster.add(
     Gauge, "kbroker_rack_at_risk", "rack", "cause",
-    help="1 if the loss of this rack would stop the controller or a partition, for this cause. Needs two racks.",
+    help="1 if losing this rack would make the controller or a partition unavailable. The cause label "
+    "shows why. Reported only with at least two racks.",
 )
 TOPICS = _cluster.add(
     Gauge, "kbroker_topics",
-    help="Topics of the cluster, internal ones included.",
+    help="Number of topics in the cluster, including internal topics.",
 )
 REPLICAS = _cluster.add(
     Gauge, "kbroker_replicas",
@@ -148,7 +152,8 @@ REPLICAS = _cluster.add(
 )
 PRODUCER_IDS = _cluster.add(
     Gauge, "kbroker_producer_ids",
-    help="Idempotent producers in memory. Each counts once for each replica here that it has written to.",
+    help="Idempotent producers tracked in memory. A producer is counted once for each local replica that "
+    "it has written to.",
 )
 LEADERS = _cluster.add(
     Gauge, "kbroker_leaders",
@@ -164,15 +169,15 @@ UNDER_MIN_ISR = _cluster.add(
 )
 ISR_CHANGES = _cluster.add(
     Counter, "kbroker_isr_changes_total", "change",
-    help="Times that the in-sync set of a partition led by this broker has shrunk or expanded.",
+    help="Number of times that the in-sync set of a partition led by this broker has shrunk or expanded.",
 )
 UNREACHED = _cluster.add(
     Gauge, "kbroker_unreached_brokers",
-    help="Unfenced brokers that share partitions with this one, and that it cannot fetch from.",
+    help="Unfenced brokers that share partitions with this broker but that this broker cannot fetch from.",
 )
 FOLLOWER_LAG = _cluster.add(
     Gauge, "kbroker_follower_lag_max",
-    help="Largest number of committed records that a follower on this broker is known to lack.",
+    help="Largest number of committed records that a follower on this broker is known to be missing.",
 )
 REPLICATED_BYTES = _cluster.add(
     Counter, "kbroker_replicated_bytes_total", "direction",
@@ -180,7 +185,7 @@ REPLICATED_BYTES = _cluster.add(
 )
 TRUNCATIONS = _cluster.add(
     Counter, "kbroker_follower_truncations_total",
-    help="Times that a follower on this broker has cut its log to agree with its leader.",
+    help="Number of times that a follower on this broker truncated its log to match the leader.",
 )
 REPAIRS = _cluster.add(
     Counter, "kbroker_replica_repairs_total",
@@ -188,19 +193,22 @@ REPAIRS = _cluster.add(
 )
 SALVAGED = _cluster.add(
     Counter, "kbroker_committed_offsets_put_aside_total",
-    help="Committed offsets that a leader lacked, and that a follower on this broker has moved into a -stray folder.",
+    help="Committed offsets that were missing on the leader and that a follower on this broker moved to a "
+    "-stray directory.",
 )
 PUT_ASIDE = _cluster.add(
     Gauge, "kbroker_put_aside_offsets",
-    help="The counter above as a gauge, for alerts: some collectors subtract a counter's first value.",
+    help="The value of kbroker_committed_offsets_put_aside_total as a gauge. Use it for alerts, because "
+    "some collectors subtract a counter's first value.",
 )
 LOST = _cluster.add(
     Gauge, "kbroker_lost_partitions", "topic", "partitions", "restore_command",
-    help="Partitions whose only replica came back empty, until `kbroker cluster accept-loss`. At most 100 series.",
+    help="Partitions whose only replica came back empty. Reported until you run `kbroker cluster "
+    "accept-loss`. At most 100 series.",
 )
 OFFLINE = _cluster.add(
     Gauge, "kbroker_offline_partitions",
-    help="Partitions of this broker that have no leader, cannot be opened, or were stopped after an error.",
+    help="Partitions on this broker that have no leader, cannot be opened, or were stopped after an error.",
 )
 
 _storage = Section("Storage")
@@ -210,27 +218,29 @@ FSYNC_DURATION = _storage.add(
 )
 FSYNC_HANGING = _storage.add(
     Gauge, "kbroker_fsync_hanging",
-    help="1 while a sync of records has not returned for 30 s; otherwise 0.",
+    help="1 if an fsync of records has been blocked for at least 30 s, otherwise 0.",
 )
 UNSYNCED = _storage.add(
     Gauge, "kbroker_unsynced_bytes",
-    help="Bytes of records that are appended and wait for their fsync.",
+    help="Bytes of appended records that are waiting for an fsync.",
 )
 UNSYNCED_LIMIT = _storage.add(
     Gauge, "kbroker_unsynced_limit_bytes",
-    help="Unsynced bytes at which the broker stops reading records: what the disk syncs in half a second, 2 to 64 MiB.",
+    help="Number of unsynced bytes at which the broker stops reading new records. The limit is the amount "
+    "that the disk can sync in half a second, between 2 and 64 MiB.",
 )
 DISK_WAIT = _storage.add(
     Counter, "kbroker_disk_backpressure_seconds_total",
-    help="Time in which producers or leaders waited at that limit. A rate near 1 means that the disk is saturated.",
+    help="Time that producers or leaders spent waiting because kbroker_unsynced_limit_bytes was reached. A "
+    "rate near 1 means that the disk is saturated.",
 )
 JOURNAL_SYNCS = _storage.add(
     Counter, "kbroker_journal_syncs_total",
-    help="Syncs of the journal (the write-ahead log), each for the small writes of all partitions that waited.",
+    help="Number of journal (write-ahead log) syncs. Each sync covers the pending small writes of all partitions.",
 )
 JOURNAL_ASYNC_SYNCS = _storage.add(
     Counter, "kbroker_journal_async_syncs_total",
-    help="Syncs of the journal by asynchronous I/O (kbroker.journal.async.io). A thread has done the others.",
+    help="Number of journal syncs that used asynchronous I/O (kbroker.journal.async.io) instead of a thread.",
 )
 PARTITION_SYNCS = _storage.add(
     Counter, "kbroker_partition_syncs_total",
@@ -239,11 +249,13 @@ PARTITION_SYNCS = _storage.add(
 )
 JOURNAL_LIVE = _storage.add(
     Gauge, "kbroker_journal_live_bytes",
-    help="Bytes in the journal that a start after a crash would replay. Near kbroker.journal.bytes the journal is full.",
+    help="Bytes in the journal that would be replayed after a crash. The journal is full when this value "
+    "approaches kbroker.journal.bytes.",
 )
 TAIL_BYTES = _storage.add(
     Gauge, "kbroker_tail_bytes",
-    help="Memory of the newest batches that are not written to their segments yet; the journal syncs them. At most 16 MiB.",
+    help="Memory used by recent batches that have not been written to their segments yet, up to 16 MiB. "
+    "The journal makes these batches durable.",
 )
 DISK_FREE = _storage.add(
     Gauge, "kbroker_log_dir_free_bytes",
@@ -255,11 +267,11 @@ DISK_SIZE = _storage.add(
 )
 INODES_FREE = _storage.add(
     Gauge, "kbroker_log_dir_free_inodes",
-    help="Files that can still be made in the file system of the log directory.",
+    help="Free inodes in the file system of the log directory.",
 )
 INODES = _storage.add(
     Gauge, "kbroker_log_dir_capacity_inodes",
-    help="Inodes of that file system; 0 if it has no limit.",
+    help="Total inodes in the file system of the log directory, or 0 if there is no limit.",
 )
 DELETED_FOR_SPACE = _storage.add(
     Counter, "kbroker_disk_retention_deleted_records_total",
@@ -267,23 +279,23 @@ DELETED_FOR_SPACE = _storage.add(
 )
 WRITABLE = _storage.add(
     Gauge, "kbroker_log_dir_writable",
-    help="0 while writes are refused for lack of disk space, file descriptors or memory; else 1.",
+    help="0 while writes are refused for lack of disk space, file descriptors or memory, otherwise 1.",
 )
 DAMAGED = _storage.add(
     Gauge, "kbroker_damaged_partitions",
-    help="Partitions with damage or an I/O error that was found since the start, and whose new copy has not begun.",
+    help="Partitions in which damage or an I/O error has been found since startup, and whose repair has not started.",
 )
 UNCLEANABLE = _storage.add(
     Gauge, "kbroker_uncleanable_partitions",
-    help="Partitions whose compaction was given up until the next start.",
+    help="Partitions for which compaction has stopped until the next restart.",
 )
 TOMBSTONES_HELD = _storage.add(
     Gauge, "kbroker_tombstone_holding_partitions",
-    help="Led partitions whose compaction keeps tombstones for a replica that is behind.",
+    help="Partitions led by this broker in which compaction is retaining tombstones for a lagging replica.",
 )
 SCRUBBED = _storage.add(
     Counter, "kbroker_scrubbed_bytes_total",
-    help="Bytes of segments that the scrubber has found whole.",
+    help="Segment bytes that the scrubber has verified as intact.",
 )
 SCRUB_PASSES = _storage.add(
     Counter, "kbroker_scrub_passes_total",
@@ -293,42 +305,50 @@ SCRUB_PASSES = _storage.add(
 _backup = Section("Backup")
 BACKUP_UNSAVED = _backup.add(
     Gauge, "kbroker_backup_unsaved_seconds",
-    help="Age of the oldest change that the newest consistent backup may lack. Use the controller's value, the "
-    "highest: other brokers report the time since it last polled them for changes. Only with a bucket.",
+    help="Age of the oldest change that may be missing from the latest consistent backup. Use the "
+    "controller's value, which is the highest. Other brokers report the time since the controller "
+    "last polled them for changes. Reported only if a bucket is configured.",
 )
 BACKUP_INTERVAL = _backup.add(
     Gauge, "kbroker_backup_interval_seconds",
-    help="Time between two restore points, as configured. Only with a bucket.",
+    help="The configured interval between restore points. Reported only if a bucket is configured.",
 )
 BACKUP_SWEEP_FAILED = _backup.add(
     Gauge, "kbroker_backup_sweep_failed",
-    help="1 at the controller if its last attempt to delete expired backups failed. Only with a bucket.",
+    help="1 on the controller if its last attempt to delete expired backups failed. Reported only if a "
+    "bucket is configured.",
 )
 
 TIERING = Section("Tiered storage")
 TIERED_ARCHIVED = TIERING.add(
     Gauge, "kbroker_tiered_archived_bytes", "topic",
-    help="Remote bytes of the partitions that this broker leads. Like all of this section, only with a tiered topic.",
+    help="Bytes in remote storage for the partitions that this broker leads. Tiered storage metrics are "
+    "reported only if a tiered topic exists.",
 )
 TIERED_UNSEALED = TIERING.add(
     Gauge, "kbroker_tiered_unsealed_bytes", "topic",
-    help="Bytes of their closed segments that are not tiered yet, and so cannot leave the disk.",
+    help="Bytes in closed segments that are not tiered yet and so cannot be deleted locally, for the "
+    "partitions that this broker leads.",
 )
 TIERED_UNSEALED_AGE = TIERING.add(
     Gauge, "kbroker_tiered_unsealed_seconds", "topic",
-    help="Time since the oldest of those segments was closed; 0 if there is none. Normally up to a backup interval.",
+    help="Time since the oldest untiered segment was closed, or 0 if all closed segments are tiered. "
+    "Normally at most one backup interval.",
 )
 TIERED_EVICTABLE = TIERING.add(
     Gauge, "kbroker_tiered_evictable_bytes",
-    help="Bytes of this broker's segments that are tiered too. They leave the disk when it needs room.",
+    help="Bytes in local segments that are also in the bucket. These segments are deleted locally when "
+    "disk space is needed.",
 )
 TIERED_BORROWED = TIERING.add(
     Gauge, "kbroker_tiered_borrowed_bytes",
-    help="At the controller, the tiered bytes that are left to copy from a former prefix, as after a restore.",
+    help="Tiered bytes that remain to be copied from a previous bucket prefix, for example after a "
+    "restore. Reported by the controller.",
 )
 TIERED_LOST = TIERING.add(
     Gauge, "kbroker_tiered_lost_objects",
-    help="At the controller, the objects of tiered records that its last sweep, or that copy, found missing.",
+    help="Tiered storage objects found missing during the last sweep or while copying from a previous "
+    "bucket prefix. Reported by the controller.",
 )
 TIERED_READ_BYTES = TIERING.add(
     Counter, "kbroker_tiered_read_bytes_total",
@@ -336,7 +356,8 @@ TIERED_READ_BYTES = TIERING.add(
 )
 TIERED_READ_ERRORS = TIERING.add(
     Counter, "kbroker_tiered_read_errors_total",
-    help="Such loads that failed: the bucket refused or did not respond, or an object is missing or damaged.",
+    help="Reads from the bucket for consumers that failed because the bucket rejected the request or did "
+    "not respond, or because an object is missing or damaged.",
 )
 
 _groups = Section("Consumer groups")
@@ -350,28 +371,29 @@ GROUP_MEMBERS = _groups.add(
 )
 GROUP_REBALANCING = _groups.add(
     Gauge, "kbroker_group_rebalancing", "group",
-    help="1 while the group is in a rebalance; else 0.",
+    help="1 while the group is in a rebalance, otherwise 0.",
 )
 GROUP_OFFSET = _groups.add(
     Gauge, "kbroker_group_committed_offset", "group", "topic", "partition",
-    help="Offset that the group has committed last; of a share group, its start offset.",
+    help="The group's last committed offset. For a share group, this is the start offset.",
 )
 GROUP_LAG = _groups.add(
     Gauge, "kbroker_group_lag", "group", "topic", "partition",
-    help="High watermark minus committed offset, at least 0. Of a share group, without its processed records. "
-    "Only for partitions with a replica on the coordinator.",
+    help="High watermark minus committed offset, at least 0. For a share group, processed records are "
+    "excluded. Reported only for partitions with a replica on the coordinator.",
 )
 EXPIRED_LOCKS = _groups.add(
     Counter, "kbroker_expired_locks_total", "group",
-    help="Deliveries that a share group has not acknowledged in time. Begins anew after an hour without one.",
+    help="Deliveries that a share group did not acknowledge in time. Resets after an hour with no expired locks.",
 )
 RETRIES_WAITING = _groups.add(
     Gauge, "kbroker_retries_waiting", "group",
-    help="Records of led partitions that wait for the pause before their next delivery. Only while there are some.",
+    help="Records waiting for their retry backoff to expire, in partitions that this broker leads. "
+    "Reported only when nonzero.",
 )
 RETRIES_NEXT_DUE = _groups.add(
     Gauge, "kbroker_retries_next_due_seconds", "group",
-    help="Time until the first of those pauses ends, rounded up.",
+    help="Time until the group's next retry is due, rounded up.",
 )
 DEAD_LETTERS = _groups.add(
     Counter, "kbroker_dead_letters_total",
@@ -379,16 +401,17 @@ DEAD_LETTERS = _groups.add(
 )
 GROUP_DEAD_LETTERS = _groups.add(
     Counter, "kbroker_group_dead_letters_total", "group",
-    help="Those dead letters, by share group. Begins anew after an hour without one.",
+    help="Dead letters written by each share group for the partitions that this broker leads. Resets after "
+    "an hour with no dead letters.",
 )
 GROUP_DEAD_LETTER_AGE = _groups.add(
     Gauge, "kbroker_group_dead_letter_age_seconds", "group",
-    help="Time since this broker wrote the group's last dead letter. Only for an hour after it.",
+    help="Time since this broker wrote the group's last dead letter. Reported for one hour after the write.",
 )
 DEAD_LETTERS_WAITING = _groups.add(
     Gauge, "kbroker_dead_letters_waiting", "group", "reason",
-    help="Records of led partitions whose dead letters cannot be written. Only while there are some. "
-    "docs/dead-letters.md explains each reason.",
+    help="Records whose dead letters cannot be written, in partitions that this broker leads. Reported "
+    "only when nonzero. docs/dead-letters.md explains each reason.",
 )
 
 _transactions = Section("Transactions")
@@ -402,8 +425,9 @@ TRANSACTIONAL_IDS = _transactions.add(
 )
 OLDEST_TRANSACTION = _transactions.add(
     Gauge, "kbroker_oldest_open_transaction_seconds",
-    help="Time for which the oldest transaction has been open in a partition that this broker leads, to within 5 s. "
-    "read_committed consumers get nothing behind it. A new leader counts from 0.",
+    help="Age of the oldest open transaction in the partitions that this broker leads, accurate to 5 s. "
+    "read_committed consumers cannot read past an open transaction. The age resets when the leader "
+    "changes.",
 )
 
 _clients = Section("Connections, quotas and TLS")
@@ -417,16 +441,17 @@ CONNECTIONS_ACCEPTED = _clients.add(
 )
 CONNECTIONS_REFUSED = _clients.add(
     Counter, "kbroker_connections_refused_total", "reason",
-    help="Connections that were closed unserved: max_connections, max_connections_per_ip, file_descriptors, quota "
-    "or unauthenticated.",
+    help="Connections that were refused, by reason: max_connections, max_connections_per_ip, "
+    "file_descriptors, quota or unauthenticated.",
 )
 CONNECTIONS_FAILED = _clients.add(
     Counter, "kbroker_connections_failed_total", "reason",
-    help="Connections that were closed for an error: tls (also a refused certificate), protocol or slow_request.",
+    help="Connections that were closed because of an error: tls (including rejected certificates), "
+    "protocol or slow_request.",
 )
 LOGINS = _clients.add(
     Counter, "kbroker_authentications_total", "listener", "mechanism",
-    help="Successful logins. The mechanism of a client certificate is SSL.",
+    help="Successful authentications. Client certificate authentication is reported as mechanism SSL.",
 )
 REAUTHENTICATIONS = _clients.add(
     Counter, "kbroker_reauthentications_total", "listener", "mechanism",
@@ -434,8 +459,8 @@ REAUTHENTICATIONS = _clients.add(
 )
 LOGIN_FAILURES = _clients.add(
     Counter, "kbroker_authentication_failures_total", "listener", "reason",
-    help="Failed logins: credentials, token, mechanism, protocol, limit (too slow, or too many) or expired (a request "
-    "after the session's end).",
+    help="Failed authentications, by reason: credentials, token, mechanism, protocol, limit (too slow, or "
+    "too many) or expired (a request after the session expired).",
 )
 UNAUTHENTICATED = _clients.add(
     Gauge, "kbroker_unauthenticated_connections",
@@ -443,46 +468,48 @@ UNAUTHENTICATED = _clients.add(
 )
 DENIALS = _clients.add(
     Counter, "kbroker_authorization_denials_total", "resource_type",
-    help="Operations that ACLs denied: on a topic, a group, the cluster or a transactional_id.",
+    help="Operations denied by ACLs, by resource type: topic, group, cluster or transactional_id.",
 )
 ACLS = _clients.add(Gauge, "kbroker_acls", help="ACLs in the cluster.")
 THROTTLED = _clients.add(
     Gauge, "kbroker_throttled_connections",
-    help="Connections that are not read from because of a quota.",
+    help="Connections that are currently throttled by a quota.",
 )
 THROTTLE_TIME = _clients.add(
     Counter, "kbroker_throttle_seconds_total", "quota",
-    help="Time that clients were told to wait, by the name of the quota.",
+    help="Total throttle time imposed on clients, by quota name.",
 )
 CERTIFICATE_EXPIRY = _clients.add(
     Gauge, "kbroker_certificate_expiry_timestamp_seconds", "listener", "store",
-    help="End of validity, in seconds since 1970: of the broker's certificate (keystore), and the earliest of its "
-    "CAs (chain), of the trusted certificates (truststore) and of the revocation lists (crl).",
+    help="Expiry time in seconds since the Unix epoch. The store label selects the broker's certificate "
+    "(keystore), or the earliest expiry among its CA certificates (chain), the trusted certificates "
+    "(truststore) or the revocation lists (crl).",
 )
 
 _process = Section("Process")
 BUILD_INFO = _process.add(
     Gauge, "kbroker_build_info", "version", "compiled",
-    help="The version that runs, as a label; always 1.",
+    help="Always 1. The version label shows the running version.",
 )
 READY = _process.add(
     Gauge, "kbroker_ready",
-    help="1 while /readyz answers 200; else 0.",
+    help="1 if /readyz returns 200, otherwise 0.",
 )
 DROPPED_LINES = _process.add(
     Counter, "kbroker_stderr_dropped_lines_total",
-    help="Log lines and audit lines of refusals that were dropped while the reader of stderr stalled.",
+    help="Log lines, and audit lines for denied requests, that were dropped because the process reading "
+    "stderr stalled.",
 )
 LOOP_DELAY = _process.add(
     Histogram, "kbroker_event_loop_delay_seconds",
-    help="Time by which a timer is late, sampled ten times a second from the first scrape on. Requests wait about as "
-    "long before they are read.",
+    help="Event loop timer delay, sampled ten times per second after the first scrape. Requests wait about "
+    "this long before they are read.",
 )
 LOOP_SECONDS = _process.add(
     Counter, "kbroker_scheduler_seconds_total", "queue",
-    help="Time that the event loop has spent on long work, by queue: requests, replication, shards (coordinators' "
-    "loading and large writes), groups, transactions or background. Short requests and replicated records are "
-    "not in it.",
+    help="Time that the event loop has spent on long-running tasks, by queue: requests, replication, "
+    "shards (coordinators' loading and large writes), groups, transactions or background. Short "
+    "requests and replicated records are not included.",
 )
 OWN_MEMORY = _process.add(
     Gauge, "kbroker_memory_anonymous_bytes",
@@ -490,7 +517,8 @@ OWN_MEMORY = _process.add(
 )
 TRUNCATED = _process.add(
     Gauge, "kbroker_metrics_truncated", "kind",
-    help="1 if kbroker.metrics.series.max left out series of topics, partitions, groups or offsets; else 0.",
+    help="1 if topic, partition, group or offset series were omitted because of "
+    "kbroker.metrics.series.max, otherwise 0.",
 )
 # fmt: on
 

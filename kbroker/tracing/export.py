@@ -66,8 +66,9 @@ def traces_url(endpoint: str) -> str:
         is_valid = False
     if not is_valid:
         raise StartError(
-            "kbroker.tracing.endpoint must be the URL of a collector of OTLP over HTTP, such as http://localhost:4318; "
-            "it takes no user and no query: credentials go into OTEL_EXPORTER_OTLP_HEADERS"
+            "kbroker.tracing.endpoint must be the URL of an OTLP/HTTP collector, such as "
+            "http://localhost:4318, without a user name or query string. Set credentials in "
+            "OTEL_EXPORTER_OTLP_HEADERS"
         )
     return endpoint if url.path.strip("/") else url._replace(path="/v1/traces").geturl()
 
@@ -93,7 +94,8 @@ class _LoggingExporter(SpanExporter):
             logger.warning(
                 "spans are dropped: the collector cannot be reached or refuses them",
                 url=self._url,
-                cure="kbroker.tracing.endpoint must name a port for OTLP over HTTP (4318), not for gRPC (4317)",
+                cure="kbroker.tracing.endpoint must point to a port for OTLP over HTTP (4318), not for "
+                "gRPC (4317)",
             )
         return self._last
 

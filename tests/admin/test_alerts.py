@@ -156,7 +156,7 @@ def test_a_full_disk_raises_alerts_that_end_when_space_is_freed(watched_process,
         client.create("orders")
         produce(client, "orders")
         ballast.write_bytes(bytes(4 << 20))
-        assert "is full in" in prometheus.fired("KbrokerDiskFillingUp")
+        assert "will be full in" in prometheus.fired("KbrokerDiskFillingUp")
         assert prometheus.is_quiet("KbrokerDiskAlmostFull")
         assert prometheus.query("0 < kbroker_log_dir_free_inodes < kbroker_log_dir_capacity_inodes")
         ballast.unlink()
@@ -229,7 +229,7 @@ def test_a_sync_that_does_not_return_raises_an_alert_until_it_does(watched, monk
     try:
         client.send(produce_request("orders", LARGE), 9)
 
-        assert "has waited for one sync" in prometheus.fired("KbrokerDiskHangs")
+        assert "waiting more than 30 s for a disk sync" in prometheus.fired("KbrokerDiskHangs")
     finally:
         responds.set()
     assert prometheus.wait_for("kbroker_fsync_hanging == 0")
@@ -256,7 +256,7 @@ def test_a_broker_at_max_connections_raises_an_alert(watched):
     with connect(broker) as second:
         assert second.closed()
 
-    assert "at the limit max_connections" in prometheus.fired("KbrokerConnectionsRefused")
+    assert "reached the max_connections" in prometheus.fired("KbrokerConnectionsRefused")
 
 
 def test_a_certificate_that_ends_in_thirteen_days_raises_an_alert(watched, tmp_path):
@@ -285,7 +285,7 @@ def test_a_group_with_lag_is_stalled_until_it_commits_and_its_name_stays_text(wa
     joined = raw_groups.join(client, group)
     raw_groups.commit(client, group, {("orders", 0): 0}, joined)
 
-    assert r'Group "grün\"} 1\n{{ $value }}\\" stands still' in prometheus.fired("KbrokerConsumerStalled")
+    assert r'Group "grün\"} 1\n{{ $value }}\\" is stalled' in prometheus.fired("KbrokerConsumerStalled")
     raw_groups.commit(client, group, {("orders", 0): 1}, joined)
     assert group == prometheus.wait_for("kbroker_group_lag == 1")[0]["metric"]["group"]
     assert prometheus.is_quiet("KbrokerConsumerStalled")
@@ -316,13 +316,13 @@ def test_dead_letters_wait_until_their_topic_exists_and_then_name_their_group(wa
         worker.take()
         worker.acknowledge((0, 1, REJECT))
 
-        assert '2 records of group "jobs" wait' in prometheus.fired("KbrokerDeadLettersWait")
+        assert '2 records of group "jobs" are waiting' in prometheus.fired("KbrokerDeadLettersWait")
         assert prometheus.is_quiet("KbrokerDeadLettersWritten")
         broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
         prometheus.wait_for("kbroker_dead_letters_total == 2")
         assert prometheus.is_quiet("KbrokerDeadLettersWait")
         assert prometheus.query('kbroker_group_dead_letters_total{group="jobs"} == 2')
-        assert 'Group "jobs" got its last' in prometheus.fired("KbrokerDeadLettersWritten", of_cluster=True)
+        assert 'Group "jobs" wrote its last' in prometheus.fired("KbrokerDeadLettersWritten", of_cluster=True)
 
 
 def test_a_group_is_stalled_in_a_partition_of_another_broker_than_its_coordinator(watched_cluster):
@@ -347,7 +347,7 @@ def test_a_broker_that_stays_reports_the_loss_of_another_and_then_of_the_majorit
     prometheus.wait_for('kbroker_replicated_bytes_total{direction="out"} > 0')
 
     cluster.kill(2)
-    assert "lacks a follower" in prometheus.fired("KbrokerUnderReplicated")
+    assert "has an out-of-sync follower" in prometheus.fired("KbrokerUnderReplicated")
     assert "too few in-sync replicas" in prometheus.fired("KbrokerUnderMinIsr")
     prometheus.wait_for('kbroker_isr_changes_total{change="shrink"} > 0')
     assert "1 of the brokers" in prometheus.fired("KbrokerBrokersFenced")
@@ -367,7 +367,7 @@ def test_two_recovered_directories_report_each_other(watched_cluster):
     cluster.start(0, 1, wait=False)
 
     for id in 0, 1:
-        assert "meets 1 of the brokers of another history" in targets[id].fired("KbrokerOtherHistory")
+        assert "seen 1 of the brokers in a diverged copy" in targets[id].fired("KbrokerOtherHistory")
         status = ["cluster", "status", "-b", f"127.0.0.1:{cluster[id].port()}"]
         rows = [line.split("\t") for line in CliRunner().invoke(main, status).stdout.splitlines()]
         assert ["recovery"] == [row[1] for row in rows if row[0] == "lineage"]
@@ -390,7 +390,7 @@ def test_records_that_an_unclean_leader_lacks_are_put_aside(watched_cluster):
 
     cluster.start(leader)
 
-    assert "committed offsets aside" in targets[leader].fired("KbrokerRecordsPutAside")
+    assert "committed offsets that are missing" in targets[leader].fired("KbrokerRecordsPutAside")
 
 
 def test_an_only_replica_that_comes_back_empty_is_named(watched_cluster):
@@ -403,9 +403,7 @@ def test_an_only_replica_that_comes_back_empty_is_named(watched_cluster):
 
     cluster.start(leader)
 
-    assert "ledger has lost the records of its partitions 0." in targets[leader].fired(
-        "KbrokerPartitionsLost"
-    )
+    assert "ledger has lost the records in partitions 0." in targets[leader].fired("KbrokerPartitionsLost")
 
 
 def test_a_cluster_in_two_racks_cannot_lose_the_larger_one(stack, unused_targets):
@@ -416,7 +414,7 @@ def test_a_cluster_in_two_racks_cannot_lose_the_larger_one(stack, unused_targets
         "orders", 1, replication_factor=3
     )
 
-    assert "cannot lose rack a" in prometheus.fired("KbrokerRackAtRisk")
+    assert "would not survive losing rack a" in prometheus.fired("KbrokerRackAtRisk")
     at_risk = prometheus.wait_for("kbroker_rack_at_risk > 0 and on() count(kbroker_rack_at_risk > 0) == 2")
     assert {("a", "voters"), ("a", "crowded")} == {
         (each["metric"]["rack"], each["metric"]["cause"]) for each in at_risk
@@ -468,8 +466,8 @@ def test_a_backup_that_can_neither_write_nor_sweep_raises_alerts(watched, tmp_pa
     block_points(folder)
     produce(client, "orders")
 
-    assert "would lose the changes of the last" in prometheus.fired("KbrokerBackupBehind")
-    assert "The bucket grows" in prometheus.fired("KbrokerBackupNotSwept")
+    assert "would lose the changes made in the last" in prometheus.fired("KbrokerBackupBehind")
+    assert "The bucket keeps growing" in prometheus.fired("KbrokerBackupNotSwept")
 
 
 def test_a_bucket_that_loses_tiered_records_and_then_takes_no_more_raises_alerts(watched, tmp_path):
@@ -484,11 +482,11 @@ def test_a_bucket_that_loses_tiered_records_and_then_takes_no_more_raises_alerts
 
     lose(tmp_path, b"only in the bucket")
     eventually(lambda: fetch(client, "events") == ErrorCode.KAFKA_STORAGE_ERROR, "a failed read")
-    assert "fails to load old records" in prometheus.fired("KbrokerTieredReadsFail")
-    assert "lacks 1 of the objects" in prometheus.fired("KbrokerTieredObjectsLost")
+    assert "cannot read tiered records" in prometheus.fired("KbrokerTieredReadsFail")
+    assert "is missing 1 of the objects" in prometheus.fired("KbrokerTieredObjectsLost")
     block_points(tmp_path)
     broker.produce("events", b"only on the disk")
-    assert "Segments of events cannot leave" in prometheus.fired("KbrokerTieringStalled")
+    assert "Segments of events cannot be offloaded" in prometheus.fired("KbrokerTieringStalled")
     assert prometheus.query('kbroker_partition_log_start_offset{topic="events"} == 0')
 
 
@@ -503,7 +501,7 @@ def test_half_a_million_producer_ids_raise_an_alert(watched):
 
     broker.call(multiply)
 
-    assert "remembers 501k producer ids" in prometheus.fired("KbrokerManyProducerIds")
+    assert "is tracking 501k producer ids" in prometheus.fired("KbrokerManyProducerIds")
 
 
 def test_a_demoted_broker_is_named_with_the_evidence_by_an_alert_and_by_the_status(watched):

@@ -75,7 +75,7 @@ def test_dead_letters_on_two_brokers_raise_one_alert_until_half_an_hour_after_th
         on(0, "group_dead_letter_age_seconds", GROUP): "_x5 0+60x59",
         on(1, "group_dead_letter_age_seconds", GROUP): "_x10 0+60x59",
     }
-    written = ['Group "billing" got its last dead letter N ago.']
+    written = ['Group "billing" wrote its last dead letter N ago.']
 
     rules = [without_value(rule) for rule in RULES]
     assert_firing(rules, series, WRITTEN, {4: [], 6: written, 39: written, 40: []}, tmp_path)

@@ -21,7 +21,7 @@ from tests.admin.conftest import LIMIT_S, exchange, get, port_of
 from tests.support.inside import Broker
 from tests.support.peers import free_ports
 
-HINT = "this port speaks HTTP/1.1, without TLS\n"
+HINT = "This port serves HTTP/1.1 without TLS\n"
 
 
 def test_a_broker_that_serves_is_alive_and_ready(ask):
@@ -77,17 +77,23 @@ def test_a_web_page_or_a_proxy_on_the_same_machine_cannot_drain(port, ask, heade
 @pytest.mark.parametrize(
     "request_line, status, answer",
     [
-        (b"GET / HTTP/1.0", 404, "the pages are /metrics, /livez, /readyz, /drain\n"),
-        (b"GET /drain HTTP/1.0", 405, "/drain takes POST\n"),
-        (b"DELETE /metrics HTTP/1.0", 405, "/metrics takes GET, HEAD\n"),
-        (b"GET /metrics", 400, f"illegal request line; {HINT}"),
-        (b"\x16\x03\x01\x02\x00", 400, f"illegal request line; {HINT}"),
-        (b"GET / HTTP/1.0\r\nno colon", 400, f"illegal header line; {HINT}"),
-        (b"GET /livez HTTP/1.1", 400, f"Missing mandatory Host: header; {HINT}"),
-        pytest.param(
-            b"GET /" + b"a" * 20_000, 431, "the request's headers have more than 8192 bytes\n", id="long"
+        (
+            b"GET / HTTP/1.0",
+            404,
+            "page not found. The available pages are /metrics, /livez, /readyz, /drain\n",
         ),
-        (b"CONNECT a:1 HTTP/1.0", 404, "the pages are /metrics, /livez, /readyz, /drain\n"),
+        (b"GET /drain HTTP/1.0", 405, "/drain accepts only POST\n"),
+        (b"DELETE /metrics HTTP/1.0", 405, "/metrics accepts only GET, HEAD\n"),
+        (b"GET /metrics", 400, f"illegal request line. {HINT}"),
+        (b"\x16\x03\x01\x02\x00", 400, f"illegal request line. {HINT}"),
+        (b"GET / HTTP/1.0\r\nno colon", 400, f"illegal header line. {HINT}"),
+        (b"GET /livez HTTP/1.1", 400, f"Missing mandatory Host: header. {HINT}"),
+        pytest.param(b"GET /" + b"a" * 20_000, 431, "the request headers exceed 8192 bytes\n", id="long"),
+        (
+            b"CONNECT a:1 HTTP/1.0",
+            404,
+            "page not found. The available pages are /metrics, /livez, /readyz, /drain\n",
+        ),
         (b"HEAD /metrics?a=b HTTP/1.0", 200, ""),
     ],
 )
@@ -112,13 +118,13 @@ def test_idle_connections_do_not_keep_a_health_check_out(port):
 
 
 def test_a_port_that_is_taken_stops_the_start(port):
-    with pytest.raises(StartError, match=f"^port {port} of kbroker.admin.port is taken: "):
+    with pytest.raises(StartError, match=rf"^port {port} \(kbroker.admin.port\) is already in use\. "):
         Broker({"kbroker.admin.port": port}).start()
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", "0.0..0"])
 def test_a_host_that_is_not_here_stops_the_start(host):
-    with pytest.raises(StartError, match=f"^kbroker.admin.host={host} is no address of this machine "):
+    with pytest.raises(StartError, match=f"^kbroker.admin.host={host} is not an address of this machine "):
         Broker({"kbroker.admin.port": 0, "kbroker.admin.host": host}).start()
 
 
@@ -144,7 +150,7 @@ def test_scrapes_in_progress_are_limited_and_keep_neither_clients_nor_health_che
             scraper.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
             assert b"HTTP/1.1 200" == scraper.recv(12)
 
-        assert (503, "4 scrapes are in progress: try again\n") == ask("/metrics")
+        assert (503, "4 scrapes are already in progress. Try again later\n") == ask("/metrics")
         assert (200, "ready\n") == ask("/readyz")
         assert client.create("orders")
 

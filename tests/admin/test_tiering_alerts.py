@@ -6,7 +6,9 @@ from tests.support.prometheus import RULES, assert_firing, broker_series
 
 pytestmark = pytest.mark.slow
 
-STALLED = "Segments of events cannot leave the disk of kbroker-0, which refuses writes once it is full."
+STALLED = (
+    "Segments of events cannot be offloaded from kbroker-0, which will reject writes once its disk is full."
+)
 
 
 def waits(id, seconds):
@@ -30,14 +32,17 @@ def test_a_broker_without_a_bucket_stalls_too(tmp_path):
 def test_lasting_read_errors_fire_and_a_single_one_does_not(tmp_path):
     series = broker_series(0, kbroker_tiered_read_errors_total="0+60x20")
     series |= broker_series(1, kbroker_tiered_read_errors_total="0 1x19")
-    failing = "kbroker-0 fails to load old records, and their consumers wait."
+    failing = "kbroker-0 cannot read tiered records, so consumers of those records are blocked."
 
     assert_firing(RULES, series, "KbrokerTieredReadsFail", {4: [], 11: [failing]}, tmp_path)
 
 
 def test_lost_objects_fire_until_a_sweep_finds_them(tmp_path):
     series = broker_series(0, kbroker_tiered_lost_objects="0 2x4 0")
-    lost = "The bucket lacks 2 of the objects of tiered records, which may have no other copy."
+    lost = (
+        "The bucket is missing 2 of the objects that contain tiered records. "
+        "There may be no other copy of these records."
+    )
 
     assert_firing(RULES, series, "KbrokerTieredObjectsLost", {0: [], 2: [lost], 6: []}, tmp_path)
 

@@ -16,14 +16,15 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A broker does not answer scrapes
+          summary: A broker is not responding to scrapes
           description: >-
             {{ with $labels.instance }}Prometheus cannot scrape {{ . }}.{{ else }}A broker of
             {{ or $labels.service $labels.job }}{{ with $labels.namespace }} in {{ . }}{{ end }} is missing from
             Prometheus's targets.{{ end }}
           runbook: >-
-            Read the last line of the broker's log, which names cause and cure. For a missing target, look for a pod that
-            is Pending. If the broker runs, check that Prometheus can reach `kbroker.admin.host`. See docs/broker-down.md.
+            Read the last line of the broker's log, which states the cause and the fix. For a missing target, look for a
+            pod that is Pending. If the broker is running, check that Prometheus can reach `kbroker.admin.host`. See
+            docs/broker-down.md.
 
       - alert: KbrokerNotReady
         # The second part bridges the gaps of a broker that ends again and again before it is ready.
@@ -36,8 +37,8 @@ groups:
           description: >-
             {{ $labels.instance }} has started but is not ready.
           runbook: >-
-            `/readyz` gives the reason. Recovery after a crash logs its progress. A drain ends only with a restart. See
-            docs/broker-down.md.
+            `/readyz` shows the reason. During crash recovery, the broker logs its progress. A drained broker must be
+            restarted to become ready again. See docs/broker-down.md.
 
       - alert: KbrokerDemoted
         expr: kbroker_demoted == 1
@@ -45,11 +46,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A slow broker has handed over its leaderships
+          summary: A slow broker has given up leadership of its partitions
           description: >-
             {{ $labels.instance }} is demoted, because {{ $labels.reason }}.
           runbook: >-
-            Repair or replace the broker's machine. It leads again by itself once it is healthy. See docs/broker-down.md.
+            Repair or replace the broker's machine. Leadership moves back automatically once the broker is healthy. See
+            docs/broker-down.md.
 
       - alert: KbrokerRestarting
         expr: changes(process_start_time_seconds{job="kbroker"}[30m]) >= 3
@@ -61,8 +63,8 @@ groups:
           description: >-
             {{ $labels.instance }} has restarted {{ $value }} times.
           runbook: >-
-            Read the log of the previous run. If it ends without a message, the system has probably killed the broker for
-            memory, so raise the limit. See docs/broker-down.md.
+            Read the log of the previous run. If it ends without a message, the system has probably killed the broker
+            because it ran out of memory, so raise the memory limit. See docs/broker-down.md.
 
       - alert: KbrokerDiskAlmostFull
         expr: kbroker_log_dir_free_bytes / kbroker_log_dir_capacity_bytes < 0.15
@@ -74,8 +76,8 @@ groups:
           description: >-
             {{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk free.
           runbook: >-
-            Enlarge the volume, or lower `retention.ms` or `retention.bytes` of the largest topics. Tiered topics keep a disk
-            near 80 %, unless `kbroker cluster status` shows a stall. See docs/bad-disk.md.
+            Enlarge the volume, or lower `retention.ms` or `retention.bytes` of the largest topics. Tiered topics keep
+            disk usage near 80 %, unless `kbroker cluster status` shows a stall. See docs/bad-disk.md.
 
       - alert: KbrokerDiskFillingUp
         # Segments that are tiered count as free, since they leave the disk before it is full.
@@ -92,7 +94,8 @@ groups:
         annotations:
           summary: The disk will be full within six hours
           description: >-
-            At its present growth, the disk of {{ $labels.instance }} is full in {{ $value | humanizeDuration }}.
+            At the current growth rate, the disk of {{ $labels.instance }} will be full in
+            {{ $value | humanizeDuration }}.
           runbook: >-
             Enlarge the volume, lower the retention of the growing topics, or set `kbroker.retention.disk.percent`. See docs/bad-disk.md.
 
@@ -102,12 +105,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A broker refuses writes
+          summary: A broker is refusing writes
           description: >-
             {{ $labels.instance }} is out of disk space, file descriptors or memory.
           runbook: >-
-            The log says what ran out. Enlarge the volume or raise the limit, and the broker goes on by itself. Never
-            remove segments by hand. See docs/bad-disk.md.
+            The log shows which resource ran out. Enlarge the volume or raise the limit, and the broker resumes
+            automatically. Never remove segments by hand. See docs/bad-disk.md.
 
       # KbrokerFsyncSlow sees only the syncs that end.
       - alert: KbrokerDiskHangs
@@ -116,11 +119,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A sync does not return
+          summary: A disk sync is hanging
           description: >-
-            {{ $labels.instance }} has waited for one sync of its disk for more than 30 s.
+            {{ $labels.instance }} has been waiting more than 30 s for a disk sync.
           runbook: >-
-            Check the volume's attachment and the kernel's log. The broker goes on by itself when the disk responds.
+            Check the volume attachment and the kernel log. The broker resumes automatically when the disk responds.
 
       - alert: KbrokerPartitionsOffline
         expr: kbroker_offline_partitions > 0
@@ -128,11 +131,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Partitions are not served
+          summary: Partitions are offline
           description: >-
-            {{ $labels.instance }} does not serve {{ $value }} of its partitions.
+            {{ $labels.instance }} is not serving {{ $value }} of its partitions.
           runbook: >-
-            Look for `partition cannot be opened` or `partition stopped` in the log, remove the cause, and restart the
+            Look for `partition cannot be opened` or `partition stopped` in the log, fix the cause, and restart the
             broker.
 
       - alert: KbrokerNoController
@@ -141,12 +144,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A broker knows no controller
+          summary: A broker cannot find the controller
           description: >-
-            {{ $labels.instance }} does not reach a majority of the voters.
+            {{ $labels.instance }} cannot reach a majority of the voters.
           runbook: >-
-            Start the voters that are missing, or repair the network between them. Until then no topic can be changed and
-            no leader moves. See docs/lost-majority.md.
+            Start the voters that are missing, or repair the network between them. Until then, topics cannot be changed
+            and leaders cannot be elected. See docs/lost-majority.md.
 
       - alert: KbrokerOtherHistory
         expr: sum without (history) (kbroker_other_history_brokers) > 0
@@ -154,12 +157,13 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A second history of the cluster is running
+          summary: A diverged copy of the cluster is running
           description: >-
-            {{ $labels.instance }} meets {{ $value }} of the brokers of another history, which may take writes too.
+            {{ $labels.instance }} has seen {{ $value }} of the brokers in a diverged copy of the cluster, which may
+            also be accepting writes.
           runbook: >-
-            `kbroker cluster status` names its brokers. Choose one history, and stop the brokers of the other. See
-            docs/recovery.md#two-histories-run.
+            `kbroker cluster status` lists the brokers that have a different history. Choose which history to keep, and
+            stop the other brokers. See docs/recovery.md#two-histories-run.
 
       - alert: KbrokerBrokersFenced
         expr: kbroker_fenced_brokers > 0
@@ -167,12 +171,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A broker of the cluster serves no clients
+          summary: A broker is fenced and is not serving clients
           description: >-
-            {{ $labels.instance }} counts {{ $value }} of the brokers as fenced.
+            {{ $labels.instance }} reports {{ $value }} of the brokers as fenced.
           runbook: >-
-            The controller's log names the broker and the reason. Start it, or unregister one that is gone for good. See
-            docs/broker-down.md.
+            The controller's log shows which broker is fenced and why. Start the broker, or unregister it if it is
+            permanently gone. See docs/broker-down.md.
 
       - alert: KbrokerPartitionsLeaderless
         expr: kbroker_leaderless_partitions > 0
@@ -182,9 +186,10 @@ groups:
         annotations:
           summary: Partitions have no leader
           description: >-
-            {{ $labels.instance }} knows no leader for {{ $value }} of the cluster's partitions.
+            {{ $labels.instance }} reports no leader for {{ $value }} of the cluster's partitions.
           runbook: >-
-            `kbroker topic describe` names their replicas. Start these brokers with their data. See docs/broker-down.md.
+            `kbroker topic describe` lists the replicas of each partition. Start those brokers with their existing data.
+            See docs/broker-down.md.
 
       - alert: KbrokerPartitionsLost
         expr: kbroker_lost_partitions > 0
@@ -192,13 +197,13 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: An only replica came back empty
+          summary: A partition's only replica came back empty
           description: >-
-            Topic {{ $labels.topic }} has lost the records of its partitions {{ $labels.partitions }}.
+            Topic {{ $labels.topic }} has lost the records in partitions {{ $labels.partitions }}.
             {{ with $labels.restore_command }}Restore them with: {{ . }}{{ end }}
           runbook: >-
-            Check the broker's volume, or restore the records before their point is deleted. `kbroker cluster accept-loss`
-            ends the alert. See docs/broker-down.md.
+            Check the broker's volume, or restore the records before their restore point is deleted. To clear the alert,
+            run `kbroker cluster accept-loss`. See docs/broker-down.md.
 
       - alert: KbrokerUnderReplicated
         expr: kbroker_under_replicated_partitions > 0
@@ -208,10 +213,10 @@ groups:
         annotations:
           summary: Replicas are not in sync
           description: >-
-            {{ $labels.instance }} lacks a follower for {{ $value }} of its partitions.
+            {{ $labels.instance }} has an out-of-sync follower for {{ $value }} of its partitions.
           runbook: >-
-            `kbroker topic describe` shows which broker is missing. Start it, or check its disk and network. Stop no other
-            broker meanwhile. See docs/broker-down.md.
+            `kbroker topic describe` shows which broker is missing. Start it, or check its disk and network. Do not stop
+            any other broker in the meantime. See docs/broker-down.md.
 
       - alert: KbrokerUnderMinIsr
         expr: kbroker_under_min_isr_partitions > 0
@@ -219,11 +224,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Partitions refuse writes with acks=all
+          summary: Partitions are rejecting writes with acks=all
           description: >-
             {{ $labels.instance }} has too few in-sync replicas for {{ $value }} of its partitions.
           runbook: >-
-            Bring the missing replicas back, as for KbrokerUnderReplicated. Writes then resume by themselves. See
+            Bring the missing replicas back, as for KbrokerUnderReplicated. Writes then resume automatically. See
             docs/broker-down.md.
 
       - alert: KbrokerRackAtRisk
@@ -235,10 +240,11 @@ groups:
         annotations:
           summary: The cluster would not survive the loss of a rack
           description: >-
-            {{ $labels.instance }} finds that the cluster cannot lose rack {{ $labels.rack }} ({{ $labels.cause }}).
+            {{ $labels.instance }} reports that the cluster would not survive losing rack {{ $labels.rack }}
+            ({{ $labels.cause }}).
           runbook: >-
-            `kbroker cluster status` gives the reason and the fix. Replicas that had to share a rack spread by themselves
-            once the missing rack is back. See docs/resizing.md#racks.
+            `kbroker cluster status` shows the reason and the fix. Replicas that had to share a rack are redistributed
+            automatically once the missing rack is back. See docs/resizing.md#racks.
 
       - alert: KbrokerLogDamaged
         expr: kbroker_damaged_partitions > 0
@@ -250,9 +256,9 @@ groups:
           description: >-
             {{ $labels.instance }} cannot read parts of {{ $value }} of its partitions.
           runbook: >-
-            The log names the partition. Check the disk. A cluster repairs the replica, or logs `repair waits` with the
-            fix. With one replica, restore the file from a backup or move consumers past the segment, then restart. See
-            docs/bad-disk.md.
+            The broker log identifies the partition. Check the disk. A cluster repairs the replica, or logs
+            `repair waits` with the fix. With one replica, restore the file from a backup or move consumers past the
+            segment, then restart. See docs/bad-disk.md.
 
       - alert: KbrokerRecordsPutAside
         expr: kbroker_put_aside_offsets > 0
@@ -260,12 +266,13 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A leader lacks committed records
+          summary: A leader is missing committed records
           description: >-
-            {{ $labels.instance }} has put {{ $value }} committed offsets aside.
+            {{ $labels.instance }} has set aside {{ $value }} committed offsets that are missing on the leader.
           runbook: >-
-            The line `committed records put aside` names the folder. Read it with `kbroker dump-log`, and produce again
-            what is needed. The alert ends with a restart. See docs/damage.md#committed-records-that-are-put-aside.
+            The log line `committed records put aside` shows the directory. Read the records with `kbroker dump-log`,
+            and produce any that you need again. Restarting the broker clears the alert. See
+            docs/damage.md#committed-records-that-are-put-aside.
 
       - alert: KbrokerCompactionStopped
         expr: kbroker_uncleanable_partitions > 0
@@ -275,10 +282,10 @@ groups:
         annotations:
           summary: Partitions are no longer compacted
           description: >-
-            {{ $labels.instance }} has given up compacting {{ $value }} of its partitions, which now grow.
+            {{ $labels.instance }} has stopped compacting {{ $value }} of its partitions, which will keep growing.
           runbook: >-
             Look for `log cannot be compacted` or `compaction broke` in the log. Treat a damaged segment as for
-            KbrokerLogDamaged. A restart tries again.
+            KbrokerLogDamaged. Restart the broker to retry compaction.
 
       - alert: KbrokerServerErrors
         expr: rate(kbroker_request_errors_total{error=~"UNKNOWN_SERVER_ERROR|KAFKA_STORAGE_ERROR"}[5m]) > 0
@@ -286,11 +293,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Requests fail through a fault of the broker
+          summary: Requests are failing because of a broker error
           description: >-
-            {{ $labels.instance }} ends {{ $labels.api }} requests with {{ $labels.error }}.
+            {{ $labels.instance }} is failing {{ $labels.api }} requests with {{ $labels.error }}.
           runbook: >-
-            For KAFKA_STORAGE_ERROR see to the disk, or to the bucket of a tiered topic. UNKNOWN_SERVER_ERROR is a bug, so
+            For KAFKA_STORAGE_ERROR, check the disk, or the bucket of a tiered topic. UNKNOWN_SERVER_ERROR is a bug, so
             report it with the traceback from the log.
 
       - alert: KbrokerFsyncSlow
@@ -299,10 +306,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: One fsync in a hundred takes more than 0.5 s
-          description: Producers of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for the disk.
+          summary: The 99th percentile of fsync latency is above 0.5 s
+          description: Producers writing to {{ $labels.instance }} wait {{ $value | humanizeDuration }} for the disk.
           runbook: >-
-            Check the volume's limits of IOPS and throughput. A higher `linger.ms` of producers makes fewer fsyncs.
+            Check the volume's IOPS and throughput limits. Increasing `linger.ms` on producers reduces the number of
+            fsyncs.
 
       - alert: KbrokerEventLoopDelayed
         expr: rate(kbroker_event_loop_delay_seconds_sum[5m]) / rate(kbroker_event_loop_delay_seconds_count[5m]) > 0.05
@@ -310,10 +318,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The event loop is more than 50 ms late on average
+          summary: The average event loop delay is above 50 ms
           description: Requests to {{ $labels.instance }} wait {{ $value | humanizeDuration }} before they are read.
           runbook: >-
-            Allow the broker at least one CPU core. If it already saturates that core, let clients send larger
+            Allow the broker at least one CPU core. If it already saturates that core, configure clients to send larger
             batches, or set quotas.
 
       - alert: KbrokerConnectionsRefused
@@ -322,12 +330,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A broker refuses connections
+          summary: A broker is refusing connections
           description: >-
-            {{ $labels.instance }} is at the limit {{ $labels.reason }}.
+            {{ $labels.instance }} has reached the {{ $labels.reason }} limit.
           runbook: >-
-            The log names the clients. Stop one that leaks connections, or raise `max.connections`,
-            `max.connections.per.ip` or the limit of open files.
+            The broker log identifies the clients. Stop any client that leaks connections, or raise `max.connections`,
+            `max.connections.per.ip` or the open file limit.
 
       - alert: KbrokerCertificateExpires
         expr: kbroker_certificate_expiry_timestamp_seconds{store!="crl"} - time() < 14 * 86400
@@ -335,10 +343,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A certificate ends within 14 days
+          summary: A certificate expires within 14 days
           description: >-
-            A certificate in the {{ $labels.store }} of listener {{ $labels.listener }} on {{ $labels.instance }} has {{
-            $value | humanizeDuration }} left.
+            A certificate in the {{ $labels.store }} of listener {{ $labels.listener }} on {{ $labels.instance }}
+            expires in {{ $value | humanizeDuration }}.
           runbook: Replace the certificate file. The broker reads it without a restart.
 
       - alert: KbrokerRevocationListExpires
@@ -347,11 +355,13 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A revocation list ends within 6 hours
+          summary: A revocation list expires within 6 hours
           description: >-
-            A revocation list of listener {{ $labels.listener }} on {{ $labels.instance }} has {{
-            $value | humanizeDuration }} left.
-          runbook: Put a current list into the truststore. Once the old one expires, all clients of its CA are refused.
+            A revocation list of listener {{ $labels.listener }} on {{ $labels.instance }} expires in
+            {{ $value | humanizeDuration }}.
+          runbook: >-
+            Add an up-to-date revocation list to the truststore. Once the old list expires, all clients with
+            certificates from its CA are rejected.
 
       - alert: KbrokerConsumerStalled
         expr: |-
@@ -366,12 +376,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A group has members and lag, but commits no progress
+          summary: A group has members and lag, but its committed offsets are not advancing
           description: >-
-            Group {{ $labels.group | printf "%q" }} stands still in {{ $value }} partitions of {{ $labels.topic }}.
+            Group {{ $labels.group | printf "%q" }} is stalled on {{ $value }} partitions of {{ $labels.topic }}.
           runbook: >-
-            `kbroker group describe` names each partition's member, whose log says why. If the group no longer reads the
-            topic, delete these offsets. See docs/stuck-group.md.
+            `kbroker group describe` shows the member assigned to each partition. Check that member's log for the cause.
+            If the group no longer reads the topic, delete its offsets for the topic. See docs/stuck-group.md.
 
       # A group is silent while it commits without members, while its lag has not grown for an hour, and as an abandoned
       # one from 6 hours after its last member. The coordinator may move meanwhile, so no part matches by instance.
@@ -392,7 +402,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A group has lost all its members, and its lag grows
+          summary: A group has lost all its members, and its lag is growing
           description: >-
             Group {{ $labels.group | printf "%q" }} has no members, and a lag of {{ $value | humanize }} in {{ $labels.topic }}.
           runbook: >-
@@ -405,11 +415,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Jobs of a share group have failed within the last 30 minutes
+          summary: Jobs in a share group have failed within the last 30 minutes
           description: >-
-            Group {{ $labels.group | printf "%q" }} got its last dead letter {{ $value | humanizeDuration }} ago.
+            Group {{ $labels.group | printf "%q" }} wrote its last dead letter {{ $value | humanizeDuration }} ago.
           runbook: >-
-            The workers' logs say why. Fix the cause, and send the jobs again by `kbroker group resend`. See
+            Check the workers' logs and fix the cause. Then resend the jobs with `kbroker group resend`. See
             docs/dead-letters.md.
 
       - alert: KbrokerDeadLettersWait
@@ -420,10 +430,11 @@ groups:
         annotations:
           summary: A share group's dead letters cannot be written
           description: >-
-            {{ $value }} records of group {{ $labels.group | printf "%q" }} wait for their dead letters ({{ $labels.reason }}).
+            {{ $value }} records of group {{ $labels.group | printf "%q" }} are waiting to be written to the dead-letter
+            topic ({{ $labels.reason }}).
           runbook: >-
-            `kbroker group describe` gives the reason and the fix. The partition stops once its window of records is full.
-            See docs/stuck-group.md.
+            `kbroker group describe` shows the reason and the fix. Delivery from the partition stops once its window of
+            in-flight records is full. See docs/stuck-group.md.
 
       - alert: KbrokerGroupRebalancing
         expr: avg_over_time(kbroker_group_rebalancing[10m]) > 0.5
@@ -432,7 +443,7 @@ groups:
           severity: warning
         annotations:
           summary: A group rebalances more than half of the time
-          description: Group {{ $labels.group | printf "%q" }} does not become stable.
+          description: Group {{ $labels.group | printf "%q" }} keeps rebalancing.
           runbook: >-
             The log has a line for each rebalance. Look for a member that restarts or exceeds `max.poll.interval.ms`. See
             docs/stuck-group.md.
@@ -446,10 +457,10 @@ groups:
         annotations:
           summary: A transaction has been open for more than 16 minutes
           description: >-
-            A partition of {{ $labels.instance }} shows read_committed consumers nothing behind an open transaction.
+            read_committed consumers of a partition on {{ $labels.instance }} are blocked behind an open transaction.
           runbook: >-
-            Run `kbroker transaction list` and `kbroker transaction find-hanging`. Bring back the brokers that
-            `__transaction_state` lacks, or abort the transaction. See docs/stuck-group.md.
+            Run `kbroker transaction list` and `kbroker transaction find-hanging`. Bring back the missing brokers that
+            host `__transaction_state`, or abort the transaction. See docs/stuck-group.md.
 
       - alert: KbrokerBackupBehind
         expr: kbroker_backup_unsaved_seconds > 3 * kbroker_backup_interval_seconds
@@ -457,10 +468,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The backup has made no whole restore point for three intervals
-          description: A restore would lose the changes of the last {{ $value | humanizeDuration }}.
+          summary: No complete restore point has been created for three backup intervals
+          description: A restore would lose the changes made in the last {{ $value | humanizeDuration }}.
           runbook: >-
-            `kbroker cluster status` and the controller's log name the cause. A long first upload also fires this.
+            `kbroker cluster status` and the controller's log show the cause. A long initial upload can also trigger
+            this alert.
 
       - alert: KbrokerBackupNotSwept
         expr: kbroker_backup_sweep_failed > 0
@@ -468,11 +480,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Old objects of the backup are not deleted
-          description: The bucket grows, and keeps deleted records.
+          summary: Expired backup objects are not being deleted
+          description: The bucket keeps growing and still contains deleted records.
           runbook: >-
-            `kbroker cluster status` says why expired backups remain. Brokers need permission to list and delete objects, and
-            `kbroker.bucket.keep.ms` must exceed any period for which the bucket forbids deletion.
+            `kbroker cluster status` shows why expired backups remain. Brokers need permission to list and delete
+            objects, and `kbroker.bucket.keep.ms` must exceed any period for which the bucket forbids deletion.
 
       - alert: KbrokerTieringStalled
         # The second part is for a broker that has lost its bucket's URL, and so has no interval.
@@ -485,10 +497,12 @@ groups:
         annotations:
           summary: Closed segments have not been tiered for three backup intervals
           description: >-
-            Segments of {{ $labels.topic }} cannot leave the disk of {{ $labels.instance }}, which refuses writes once it is full.
+            Segments of {{ $labels.topic }} cannot be offloaded from {{ $labels.instance }}, which will reject writes
+            once its disk is full.
           runbook: >-
-            `kbroker cluster status` names the cause, such as the bucket or an open transaction. Enlarge the volume if the
-            fix takes long. The backlog of a large topic that has just become tiered also fires this. See docs/tiering.md.
+            `kbroker cluster status` shows the cause, such as a bucket error or an open transaction. Enlarge the volume
+            if the fix will take a long time. The backlog of a large topic that has just become tiered can also trigger
+            this alert. See docs/tiering.md.
 
       - alert: KbrokerTieredReadsFail
         expr: rate(kbroker_tiered_read_errors_total[5m]) > 0
@@ -498,10 +512,10 @@ groups:
         annotations:
           summary: Tiered records cannot be read from the bucket
           description: >-
-            {{ $labels.instance }} fails to load old records, and their consumers wait.
+            {{ $labels.instance }} cannot read tiered records, so consumers of those records are blocked.
           runbook: >-
-            The broker's log has the bucket's error. Repair the credentials or the network, and consumers go on by
-            themselves. For a missing or damaged object, run `kbroker backup verify`. See docs/tiering.md.
+            The broker's log shows the bucket error. Fix the credentials or the network, and consumers resume
+            automatically. For a missing or damaged object, run `kbroker backup verify`. See docs/tiering.md.
 
       - alert: KbrokerTieredObjectsLost
         expr: kbroker_tiered_lost_objects > 0
@@ -511,12 +525,13 @@ groups:
         annotations:
           summary: The bucket has lost tiered records
           description: >-
-            The bucket lacks {{ $value }} of the objects of tiered records, which may have no other copy.
+            The bucket is missing {{ $value }} of the objects that contain tiered records. There may be no other copy of
+            these records.
           runbook: >-
-            Remove any lifecycle rule that deletes live objects. Run `kbroker backup now`, which mends what the disks have,
-            and ends the alert if it succeeds. Put back the objects that `kbroker backup verify` lists, before their soft delete
-            expires. If they are gone for good, delete records only below the offset that `kbroker backup now` names.
-            See docs/tiering.md.
+            Remove any lifecycle rule that deletes live objects. Run `kbroker backup now`, which re-uploads the data
+            that is still on local disks, and clears the alert if it succeeds. Restore the objects that
+            `kbroker backup verify` lists, before their soft-delete period expires. If they are gone for good, delete
+            records only below the offset that `kbroker backup now` reports. See docs/tiering.md.
 
       - alert: KbrokerManyProducerIds
         expr: kbroker_producer_ids > 500000
@@ -524,10 +539,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Producer ids take much memory
+          summary: Producer ids are using a lot of memory
           description: >-
-            {{ $labels.instance }} remembers {{ $value | humanize }} producer ids, at about 300 bytes each.
-          runbook: Let applications reuse their producers, lower `producer.id.expiration.ms`, or add memory.
+            {{ $labels.instance }} is tracking {{ $value | humanize }} producer ids, at about 300 bytes each.
+          runbook: Change applications to reuse their producers, lower `producer.id.expiration.ms`, or add memory.
 
       - alert: KbrokerMetricsTruncated
         expr: kbroker_metrics_truncated > 0
@@ -535,7 +550,8 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: Series are left out of the metrics
+          summary: Some metric series are being omitted
           description: >-
-            {{ $labels.instance }} shows only some of its {{ $labels.kind }}, and alerts miss the others.
+            {{ $labels.instance }} reports metrics for only some of its {{ $labels.kind }}, so alerts do not cover the
+            rest.
           runbook: Delete unused topics and groups, or raise `kbroker.metrics.series.max`.
