@@ -40,10 +40,12 @@ def parse_servers(text: str) -> Servers:
         if protocol in PROTOCOLS:
             protocols[protocol] = word
     if not found:
-        raise ValueError("the bootstrap servers are empty: give HOST:PORT")
+        raise ValueError("the list of bootstrap servers is empty. Specify HOST:PORT")
     if len(protocols) > 1:
         one, other = list(protocols.values())[:2]
-        raise ValueError(f"{one} and {other} name two protocols: a client speaks one with all brokers")
+        raise ValueError(
+            f"{one} and {other} specify different protocols. Use the same protocol for all brokers"
+        )
     return Servers(tuple(found), *protocols)
 
 
@@ -59,12 +61,12 @@ def _address(text: str, given: str) -> tuple[str, int]:
         host, colon, given_port = text.partition(":")
         right, port = bool(_HOST.fullmatch(host)), given_port if colon else port
     if not right or not (port.isascii() and port.isdigit() and len(port) < 6 and 0 < int(port) < 65_536):
-        several = "; several go with commas" if re.search(r"[\s;]", text) else ""
-        raise ValueError(f"{given!r} is not HOST:PORT{several}")
+        several = ". Separate multiple addresses with commas" if re.search(r"[\s;]", text) else ""
+        raise ValueError(f"{given!r} is not in the format HOST:PORT{several}")
     if not _is_name(host):
-        raise ValueError(f"{given!r}: {host!r} cannot be the name of a host")
+        raise ValueError(f"{given!r}: {host!r} is not a valid host name")
     if text == host and host.isdigit():
-        raise ValueError(f"{given!r} is a port without its host: write localhost:{host}, or the host's name")
+        raise ValueError(f"{given!r} is a port without a host. Use HOST:PORT, for example localhost:{host}")
     return host, int(port)
 
 

@@ -228,7 +228,7 @@ class NotLoaded(Exception):
     def error(self) -> KafkaError:
         """Return the error for a reader that waits no longer."""
         code = ErrorCode.KAFKA_STORAGE_ERROR if self.is_lost else ErrorCode.REQUEST_TIMED_OUT
-        return KafkaError(code, self.failure or "the bucket has not answered in time")
+        return KafkaError(code, self.failure or "the bucket did not respond in time")
 
 
 class ProtocolError(Exception):

@@ -100,7 +100,7 @@ def uuid_of(text: str) -> UUID:
     try:
         raw = base64url.decode(text)
     except ValueError as error:
-        raise ValueError(f"{text!r} is no base64 uuid") from error
+        raise ValueError(f"{text!r} is not a valid base64 UUID") from error
     if len(text) != 22 or len(raw) != 16:
-        raise ValueError(f"{text!r} is no base64 uuid")
+        raise ValueError(f"{text!r} is not a valid base64 UUID")
     return UUID(bytes=raw)

@@ -88,10 +88,16 @@ def _of_voters(
         return None
     if len(others) >= majority:
         ids = ", ".join(map(str, absent))
-        reason = f"without rack {rack} the voters have no majority, since broker {ids} is down"
+        reason = f"without rack {rack} the voters would have no majority, because broker {ids} is down"
         return Risk(rack, Cause.ABSENT, 0, reason, f"start broker {ids}")
-    reason = f"without rack {rack} there is no controller: it has {len(voters) - len(others)} of {len(voters)} voters"
-    fix = "run brokers in three racks; the controller then moves a vote, unless kbroker.cluster.voter.auto.enable=false"
+    reason = (
+        f"without rack {rack} there would be no controller, because that rack has "
+        f"{len(voters) - len(others)} of {len(voters)} voters"
+    )
+    fix = (
+        "run brokers in three racks. The controller then reassigns a voter, unless "
+        "kbroker.cluster.voter.auto.enable=false"
+    )
     return Risk(rack, Cause.VOTERS, 0, reason, fix)
 
 
@@ -119,12 +125,13 @@ def _risk(rack: str, cause: Cause, names: list[str], count: int, rack_count: int
 
 _WORDS = {
     Cause.CROWDED: (
-        "too many of their replicas are there",
-        "start the brokers of all racks; run `kbroker cluster balance` if the replicas do not spread by themselves",
+        "too many of their replicas are in that rack",
+        "start the brokers in all racks. If the replicas are not redistributed automatically, run "
+        "`kbroker cluster balance`",
     ),
     Cause.FEW_REPLICAS: (
         "they need all their replicas",
-        "kbroker topic alter NAME --replication-factor 3, with min.insync.replicas unset",
+        "leave min.insync.replicas unset, and run `kbroker topic alter NAME --replication-factor 3`",
     ),
     Cause.ABSENT: (
         "replicas in other racks are not in sync",

@@ -39,7 +39,7 @@ def did_you_mean(word: str, names: Iterable[str], *, otherwise: str | None = Non
     )
     if near and may_propose(word, near[0]):
         return f": did you mean {by_lower[near[0]]}?"
-    return f": choose among {otherwise}" if otherwise else ""
+    return f". Choose from {otherwise}" if otherwise else ""
 
 
 def may_propose(typed: str, name: str) -> bool:

@@ -39,7 +39,10 @@ def parse_time(text: str, now_ms: int) -> int:
         for read in readers:
             if (time_ms := read(word, now_ms)) is not None:
                 return min(max(time_ms, 0), _TIME_MS_MAX)
-    raise ValueError(f"{text!r} is no time: write 2026-11-24T10:00:00Z, @SECONDS, or 15m (ago; s m h d w)")
+    raise ValueError(
+        f"{text!r} is not a valid time. Expected a timestamp such as 2026-11-24T10:00:00Z, @SECONDS, or "
+        "an age such as 15m (units: s, m, h, d, w)"
+    )
 
 
 def _since_1970(word: str, now_ms: int) -> int | None:

@@ -55,7 +55,7 @@ def per_ip(text: str) -> Mapping[str, int]:
     for part in filter(None, (part.strip() for part in text.split(","))):
         host, separator, number = part.rpartition(":")
         if not (separator and number.isascii() and number.isdigit() and len(number) < 10):
-            raise ValueError(f"{part} is not address:number")
+            raise ValueError(f"{part} is not in the format address:number")
         for address in LOOPBACKS if host.lower() == "localhost" else (_address(host),):
             found[address] = int(number)
     return found
@@ -65,4 +65,4 @@ def _address(host: str) -> str:
     try:
         return plain(host.removeprefix("[").removesuffix("]"))
     except ValueError:
-        raise ValueError(f"{host} is not an address: names of hosts are not looked up") from None
+        raise ValueError(f"{host} is not an IP address, and host names are not resolved") from None

@@ -41,35 +41,39 @@ def parse_bucket_url(text: str) -> BucketUrl:
     scheme = scheme.lower()
     if not separator:
         is_path = text.strip().startswith("/")
-        raise ValueError("write a folder as file:///FOLDER" if is_path else f"write {FORMS}")
+        raise ValueError("specify a directory as file:///FOLDER" if is_path else f"expected {FORMS}")
     if scheme in ("http", "https"):
         raise ValueError(
-            f"write {FORMS}; the address of an S3 server goes into the variable AWS_ENDPOINT_URL"
+            f"expected {FORMS}. Set the address of an S3 server in the environment variable AWS_ENDPOINT_URL"
         )
     if scheme in _OTHER_SPELLINGS:
-        raise ValueError(f"write {_OTHER_SPELLINGS[scheme]}:// in place of {scheme}://")
+        raise ValueError(f"use {_OTHER_SPELLINGS[scheme]}:// instead of {scheme}://")
     if scheme not in _SCHEMES:
-        raise ValueError(f"write {FORMS}")
+        raise ValueError(f"expected {FORMS}")
     bucket, _, path = rest.partition("/")
     parts = [each for each in path.split("/") if each]
     if "." in parts or ".." in parts:
-        raise ValueError("write the path without . and ..")
+        raise ValueError("the path must not contain '.' or '..' components")
     if scheme == "file":
         if bucket not in ("", "localhost") or not parts or "\0" in path:
-            raise ValueError("write a folder by its absolute path, with three slashes: file:///FOLDER")
+            raise ValueError("specify a directory as an absolute path, with three slashes: file:///FOLDER")
         return BucketUrl(scheme, "", "/".join(parts))
     if "@" in rest or "?" in rest:
         raise ValueError(
-            "the URL takes no keys and no options: they come from the environment (docs/backup.md)"
+            "the URL must not contain credentials or options. Set them in environment variables (docs/backup.md)"
         )
     if ":" in bucket:
         raise ValueError(
-            "name the bucket only; the address of an S3 server goes into the variable AWS_ENDPOINT_URL"
+            "specify only the bucket name. Set the address of an S3 server in the environment variable "
+            "AWS_ENDPOINT_URL"
         )
     if not _BUCKET.fullmatch(bucket):
-        raise ValueError("a bucket's name has at least three letters, digits, dots, dashes or underscores")
+        raise ValueError(
+            "a bucket name must consist of at least three letters, digits, dots, dashes or underscores"
+        )
     if not all(map(_PART_OF_PREFIX.fullmatch, parts)) or len(path) > PREFIX_LENGTH_MAX:
         raise ValueError(
-            f"a prefix has up to {PREFIX_LENGTH_MAX} ASCII letters, digits and signs of . _ = + - /"
+            f"a prefix must consist of at most {PREFIX_LENGTH_MAX} ASCII letters, digits and the characters "
+            ". _ = + - /"
         )
     return BucketUrl(scheme, bucket, "/".join(parts))

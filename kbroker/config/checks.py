@@ -195,7 +195,7 @@ def _check_alter_broker(
             any(f"${{{provider}:" in after[name] for provider in settings.value("config.providers"))
             and not row.inert
         ):
-            raise _wrong(f"{name}: config.providers are used at the start only: set the value itself")
+            raise _wrong(f"{name}: config.providers are resolved only at startup. Set the value directly")
     _check_brokers_together(settings, after)
     if broker and any(endpoint.has_sasl for endpoint in settings.listeners):
         from kbroker.config.sasl import refusal_of_dynamic
@@ -217,13 +217,14 @@ def _check_brokers_together(settings: Settings, after: Mapping[str, str]) -> Non
     if value("max.connections") < 1:
         raise _wrong("Invalid max.connections 0")
     if "log.cleaner.threads" in after and value("log.cleaner.threads") < 1:
-        raise _wrong("log.cleaner.threads must be at least 1 while the broker runs")
+        raise _wrong("log.cleaner.threads must be at least 1 while the broker is running")
     buffer, threads = "log.cleaner.dedupe.buffer.size", "log.cleaner.threads"
     if buffer in after or threads in after:
         share = value(buffer) // max(value(threads), 1)
         if share <= CLEANER_BUFFER_BYTES:
             raise _wrong(
-                f"{buffer} must be more than {CLEANER_BUFFER_BYTES} bytes for each of {threads}: {share}"
+                f"{buffer} must be more than {CLEANER_BUFFER_BYTES} bytes for each of {threads}, but is "
+                f"{share} bytes per thread"
             )
     if value("max.connections.per.ip") == 0 and not value("max.connections.per.ip.overrides"):
         raise _wrong(
@@ -298,7 +299,7 @@ def _check_backoff(config: GroupConfig) -> None:
     first, longest = config.retry_backoff_ms, config.retry_backoff_max_ms
     if first > longest:
         raise _invalid(
-            f"{RETRY_BACKOFF} ({first}) must not be above {RETRY_BACKOFF_MAX} ({longest}): set both"
+            f"{RETRY_BACKOFF} ({first}) must not be greater than {RETRY_BACKOFF_MAX} ({longest}). Set both options"
         )
 
 
@@ -328,7 +329,7 @@ def _broker_option(settings: Settings, name: str) -> Option:
 
         raise _invalid(f"Unknown config name: {name}{nearest(name)}")
     if row.of_plugin:
-        raise _invalid(f"Unknown config name: {name}: there are no plug-ins here")
+        raise _invalid(f"Unknown config name: {name}. Plug-ins are not supported")
     return row
 
 
@@ -347,8 +348,8 @@ def _check_listener(settings: Settings, name: str) -> None:
     from difflib import get_close_matches
 
     near = get_close_matches(given.lower(), names, 1, 0.6)
-    hint = f"did you mean {PREFIX}{near[0]}.{rest}?" if near else f"name one of {', '.join(names)}"
-    raise _invalid(f"Unknown config name: {name}: there is no listener {given}: {hint}")
+    hint = f"did you mean {PREFIX}{near[0]}.{rest}?" if near else f"use one of {', '.join(names)}"
+    raise _invalid(f"Unknown config name: {name}. There is no listener {given}: {hint}")
 
 
 def _check_broker_name(settings: Settings, broker: str) -> None:

@@ -31,15 +31,18 @@ class ClientMetricsOptions:
 
     interval_ms: int = option(
         "interval.ms", INT, 300_000,
-        doc="How often clients push their metrics. Has no effect yet: this broker asks for none.",
+        doc="How often clients push their metrics. Has no effect yet, because kbroker does not request "
+        "client metrics.",
     )  # fmt: skip
     match: tuple[str, ...] = option(
         "match", LIST, (),
-        doc="Which clients, each as name=pattern; none: all. Has no effect yet: this broker asks none for metrics.",
+        doc="The clients to match, as a list of name=pattern entries. If empty, all clients match. Has no "
+        "effect yet, because kbroker does not request client metrics.",
     )  # fmt: skip
     metrics: tuple[str, ...] = option(
         "metrics", LIST, (),
-        doc="Beginnings of the metrics' names; *: all. Has no effect yet: this broker asks for none.",
+        doc="Metric name prefixes, or * for all metrics. Has no effect yet, because kbroker does not "
+        "request client metrics.",
     )  # fmt: skip
 
 

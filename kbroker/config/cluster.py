@@ -31,17 +31,20 @@ def cluster_options(options: BrokerOptions) -> ClusterOptions | None:
     voters: Mapping[int, Address | None]
     if options.kbroker_cluster_voters:
         if options.kbroker_cluster_seed:
-            raise StartError(f"{VOTERS} and {SEED} (--seed) both say where the voters are: leave one out")
+            raise StartError(f"{VOTERS} and {SEED} (--seed) cannot be used together. Remove one of them")
         voters = _voters(options.kbroker_cluster_voters)
         if count not in (None, len(voters)):
-            raise StartError(f"{COUNT}={count} (--voters), but {VOTERS} names {len(voters)}: leave it out")
+            raise StartError(
+                f"{COUNT}={count} (--voters) does not match {VOTERS}, which lists {len(voters)}. Remove "
+                "the voter count"
+            )
     elif options.kbroker_cluster_open and not options.kbroker_cluster_seed:
         voters = {options.node_id: None}
     elif count is None:
         voters = {}
     elif count > 1 and not options.kbroker_cluster_seed:
         raise StartError(
-            f"{COUNT}={count} (--voters) needs the address of a voter: set {SEED} (--seed HOST:PORT)"
+            f"{COUNT}={count} (--voters) requires the address of a voter. Set {SEED} (--seed HOST:PORT)"
         )
     else:
         voters = {BrokerId(voter): None for voter in range(count)}
@@ -50,8 +53,9 @@ def cluster_options(options: BrokerOptions) -> ClusterOptions | None:
         return ClusterOptions(voters, tuple(_address(SEED, text) for text in options.kbroker_cluster_seed))
     if options.node_id not in voters:
         raise StartError(
-            f"node.id={options.node_id} cannot join broker {min(voters)}, which runs alone as the only voter: "
-            f"start that one with {OPEN}=true, and this one with --seed HOST:PORT and without --voters"
+            f"node.id={options.node_id} cannot join broker {min(voters)}, which runs standalone as the only "
+            f"voter. Start that broker with {OPEN}=true, and start this broker with --seed HOST:PORT and "
+            "without --voters"
         )
     return None
 
@@ -62,31 +66,36 @@ def _check_session(options: BrokerOptions) -> None:
         ("broker.session.timeout.ms", options.broker_session_timeout_ms, 100),
     ):
         if value < least:
-            raise StartError(f"{name}={value} is too short: give it {least} milliseconds or more")
+            raise StartError(f"{name}={value} is too short. Set it to {least} milliseconds or more")
 
 
 def _voters(texts: Sequence[str]) -> dict[int, Address]:
     if len(texts) > VOTERS_MAX:
         raise StartError(
-            f"{VOTERS} names {len(texts)} voters, and {VOTERS_MAX} is the most: name 3 or 5, the others join without a vote"
+            f"{VOTERS} lists {len(texts)} voters, but the maximum is {VOTERS_MAX}. List 3 or 5 voters. The "
+            "other brokers join as non-voters"
         )
     voters: dict[int, Address] = {}
     for text in texts:
         number, at, rest = (part.strip() for part in text.strip("\"'").partition("@"))
         if not (at and number.isascii() and number.isdigit() and len(number) <= 10):
-            raise StartError(f"{VOTERS}: {text!r} is not ID@HOST:PORT, for example 0@kafka-0:9092")
+            raise StartError(
+                f"{VOTERS}: {text!r} is not in the format ID@HOST:PORT, for example 0@kafka-0:9092"
+            )
         voter, address = BrokerId(int(number)), _address(VOTERS, rest)
         if voter in voters:
-            raise StartError(f"{VOTERS} names the id {voter} twice: give each voter its own")
+            raise StartError(f"{VOTERS} lists the id {voter} twice. Use a unique id for each voter")
         if address in voters.values():
-            raise StartError(f"{VOTERS} names {host_port(*address)} twice: give each voter its own address")
+            raise StartError(
+                f"{VOTERS} lists {host_port(*address)} twice. Use a unique address for each voter"
+            )
         voters[voter] = address
     return dict(sorted(voters.items()))
 
 
 def _address(option: str, text: str) -> Address:
     if not text:
-        raise StartError(f"{option}: an address is missing: write ID@HOST:PORT")
+        raise StartError(f"{option}: an address is missing. Expected ID@HOST:PORT")
     try:
         return parse_servers(text).addresses[0]
     except ValueError as error:

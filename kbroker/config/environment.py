@@ -62,7 +62,7 @@ def from_environment(environment: Mapping[str, str], read: Callable[[str], str])
             found.foreign.append(variable)
             continue
         if name in by:
-            raise StartError(f"{by[name]} and {variable} both give {name}: leave one out")
+            raise StartError(f"{by[name]} and {variable} both set {name}. Remove one of them")
         by[name] = variable
         found.options[name] = value
     return found

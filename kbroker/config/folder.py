@@ -25,21 +25,23 @@ def path_of(folders: Sequence[str] | None, environment: Mapping[str, str]) -> st
         return _absolute(f"{home}/kbroker")
     if len(folders) > 1:
         raise StartError(
-            f"log.dirs names {len(folders)} folders, kbroker uses one log directory: name one, or start one broker "
-            "for each"
+            f"log.dirs lists {len(folders)} directories, but kbroker supports only one log directory. "
+            "Specify one, or start a separate broker for each directory"
         )
     name = folders[0]
     path = _absolute(name)
     if _QUOTED.fullmatch(name) and not os.path.exists(path):
         raise StartError(
-            f"log.dirs={name} would be a folder with quotes in its name: write log.dirs={name[1:-1]}"
+            f"log.dirs={name} would create a directory with quotes in its name. Use log.dirs={name[1:-1]}"
         )
     if _VARIABLE.search(name) and not os.path.exists(path):
-        raise StartError(f"log.dirs={name} has a variable, which nobody puts in here: write the path itself")
+        raise StartError(
+            f"log.dirs={name} contains a variable, but variables are not expanded. Specify the actual path"
+        )
     address = _ADDRESS.fullmatch(name)
     if address and not os.path.exists(path):
-        cure = f"write log.dirs={address[2]}" if address[1] == "file" else "name a folder of this machine"
-        raise StartError(f"log.dirs={name} is an address, not a path: {cure}")
+        cure = f"Use log.dirs={address[2]}" if address[1] == "file" else "Specify a local directory"
+        raise StartError(f"log.dirs={name} is a URL, not a path. {cure}")
     return path
 
 
@@ -48,8 +50,8 @@ def check_uncommented(name: str, text: str) -> None:
     comment = _COMMENT.search(text)
     if comment and not os.path.exists(_absolute(text)):
         raise StartError(
-            f"{name}={text} would be a folder of this name: a comment has a line of its own, "
-            f"write {name}={text[: comment.start()]}"
+            f"{name}={text} would make the comment part of the directory name. Move the comment to its own "
+            f"line, and use {name}={text[: comment.start()]}"
         )
 
 
@@ -57,10 +59,10 @@ def _absolute(name: str) -> str:
     path = os.path.abspath(os.path.expanduser(name))
     try:
         if b"\0" in os.fsencode(path):
-            raise StartError(f"log.dirs={name!r} has a NUL in it: no folder can")
+            raise StartError(f"log.dirs={name!r} contains a NUL character, which is not allowed in a path")
     except UnicodeEncodeError as error:
         raise StartError(
-            f"log.dirs={name!a} has letters that this process cannot write ({error.encoding}): start it with "
-            "LC_ALL=C.UTF-8"
+            f"log.dirs={name!a} contains characters that the file system encoding ({error.encoding}) cannot "
+            "represent. Start the broker with LC_ALL=C.UTF-8"
         ) from None
     return path

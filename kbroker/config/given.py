@@ -67,12 +67,15 @@ def without_secret(sentence: str, name: str, value: str) -> str:
     """Return the sentence about a wrong option, or one that repeats nothing if the option may hold a secret."""
     if name.startswith(STRAY):
         return (
-            "this line is no option of Kafka or kbroker: write name=value, or end the line before it with a backslash "
-            "if its value continues here"
+            "this line is not a Kafka or kbroker option. Use name=value, or end the previous line with a "
+            "backslash if its value continues here"
         )
     joined = re.search(r"(\.password|\.secret|\.key|jaas\.config|sasl\.users)\s*[=:]", value)
     if joined and not name.endswith("jaas.config"):
-        return f"{name} has another option in its value: give each a line of its own, without a backslash at the end"
+        return (
+            f"{name} has another option in its value. Put each option on its own line, without a trailing "
+            "backslash"
+        )
     return sentence
 
 
@@ -83,13 +86,13 @@ def shown(row: Option, text: str) -> str:
 
 def _refusal(name: str, text: str, row: Option | None) -> str:
     if not name.strip():
-        return f"{name} has no name before its value: write name=value"
+        return f"{name} has no name before its value. Expected name=value"
     if row is None:
         from kbroker.config.names import nearest
 
-        return f"{name} is no option of Kafka or kbroker{nearest(name)}"
+        return f"{name} is not a Kafka or kbroker option{nearest(name)}"
     if row.cure and text.strip():
-        return f"{name}={text} cannot be had: {row.cure}"
+        return f"{name}={text} is not supported. {row.cure}"
     if row.inert and "${" in text:  # a config provider's placeholder, which nothing here needs resolved
         return ""
     try:
@@ -98,9 +101,9 @@ def _refusal(name: str, text: str, row: Option | None) -> str:
         from kbroker.config.written import suggestion
 
         better = "" if row.sensitive else suggestion(row, text)
-        cure = f"write {name}={better}" if better else f"give it {row.allowed}"
-        cure += "" if text.strip() else ", or leave it out"
-        return f"{name}={shown(row, text)} cannot be used ({error}): {cure}"
+        cure = f"Use {name}={better}" if better else f"Set it to {row.allowed}"
+        cure += "" if text.strip() else ", or remove it"
+        return f"{name}={shown(row, text)} cannot be used ({error}). {cure}"
     return ""
 
 
@@ -110,4 +113,8 @@ def _ignored(name: str) -> str:
     if topics is None or not topics.falls_back_to:
         return name
     brokers = topics.falls_back_to[0][0]
-    return name if BROKER_OPTIONS[brokers].inert else f"{name} (a topic's; the broker's is {brokers})"
+    return (
+        name
+        if BROKER_OPTIONS[brokers].inert
+        else f"{name} (a topic config, whose broker equivalent is {brokers})"
+    )

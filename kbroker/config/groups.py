@@ -77,103 +77,118 @@ class GroupOptions:
     """The options of a group, one field each, ordered by the kind of group that they apply to."""
 
     consumer_session_timeout_ms = _row(
-        "consumer.session.timeout.ms", at_least=1, doc="A member that is silent for longer is taken for dead."
+        "consumer.session.timeout.ms",
+        at_least=1,
+        doc="A member that sends no heartbeat for this long is removed from the group.",
     )
     consumer_heartbeat_interval_ms = _row(
-        "consumer.heartbeat.interval.ms", at_least=1, doc="How often members are told to be heard of."
+        "consumer.heartbeat.interval.ms", at_least=1, doc="Interval at which members send heartbeats."
     )
     consumer_assignment_interval_ms = _row(
-        "consumer.assignment.interval.ms", at_least=0, doc="Least time between two assignments of partitions."
+        "consumer.assignment.interval.ms",
+        at_least=0,
+        doc="Minimum interval between partition assignment updates.",
     )
     share_session_timeout_ms = _row(
-        "share.session.timeout.ms", at_least=1, doc="A member that is silent for longer is taken for dead."
+        "share.session.timeout.ms",
+        at_least=1,
+        doc="A member that sends no heartbeat for this long is removed from the group.",
     )
     share_heartbeat_interval_ms = _row(
-        "share.heartbeat.interval.ms", at_least=1, doc="How often members are told to be heard of."
+        "share.heartbeat.interval.ms", at_least=1, doc="Interval at which members send heartbeats."
     )
     share_assignment_interval_ms = _row(
-        "share.assignment.interval.ms", at_least=0, doc="Least time between two assignments of partitions."
+        "share.assignment.interval.ms",
+        at_least=0,
+        doc="Minimum interval between partition assignment updates.",
     )
     share_record_lock_duration_ms = _row(
         "share.record.lock.duration.ms",
         at_least=1000,
-        doc="How long a record is kept for the one who fetched it.",
+        doc="How long a record remains locked for the member that fetched it.",
     )
     share_delivery_count_limit = _row(
-        "share.delivery.count.limit", at_least=2, doc="How often a record is handed out at most."
+        "share.delivery.count.limit", at_least=2, doc="Maximum number of delivery attempts for a record."
     )
     share_partition_max_record_locks = _row(
         "share.partition.max.record.locks",
         at_least=100,
-        doc="Records of a partition that may be out at once.",
+        doc="Maximum number of in-flight records per partition.",
     )
     share_auto_offset_reset = option(
         "share.auto.offset.reset", STRING, "latest", check=check_offset_reset,
-        doc="Where a share group begins in a partition: `latest`, `earliest` or `by_duration:PT1H`.",
+        doc="Where a share group starts reading a partition: `latest`, `earliest` or `by_duration:PT1H`.",
     )  # fmt: skip
     share_isolation_level = option(
         "share.isolation.level", STRING, "read_uncommitted", choices=("read_committed", "read_uncommitted"),
-        doc="Whether records of open and aborted transactions are handed out.",
+        doc="Whether records from open and aborted transactions are delivered.",
     )  # fmt: skip
     share_renew_acknowledge_enable = option(
         "share.renew.acknowledge.enable", BOOLEAN, True,
-        doc="Whether a member may keep a record for longer.",
+        doc="Whether a member can renew the lock on a record.",
     )  # fmt: skip
     record_limit_enable: bool = option(
         RECORD_LIMIT_ENABLE, BOOLEAN, False,
-        doc="Whether a fetch acquires at most the consumer's max.poll.records, even within a producer's batch.",
+        doc="Whether a fetch acquires no more than the consumer's max.poll.records, even if that splits a "
+        "producer batch.",
     )  # fmt: skip
     retry_backoff_ms: int = option(
         RETRY_BACKOFF, INT, 0, at_least=0, at_most=RETRY_BACKOFF_MS_MAX,
-        doc="Pause before the second delivery of a record that was released or whose lock has ended. It doubles with "
-        "each further delivery; 0: no pauses.",
+        doc="Delay before redelivering a record that was released or whose lock expired. The delay doubles "
+        "with each further delivery. Set to 0 to redeliver immediately.",
     )  # fmt: skip
     retry_backoff_max_ms: int = option(
         RETRY_BACKOFF_MAX, INT, 60_000, at_least=1, at_most=RETRY_BACKOFF_MS_MAX,
-        doc="Longest pause before a record is delivered again.",
+        doc="Maximum delay before a record is redelivered.",
     )  # fmt: skip
     dead_letter_topic: str = option(
         DEAD_LETTER_TOPIC, STRING, "", check=check_dead_letter_topic,
-        doc="Topic that gets a letter for each record that a share group rejects or gives up; empty: none.",
+        doc="Topic that receives a dead letter for each record that a share group rejects or that reaches "
+        "the delivery limit. If empty, no dead letters are written.",
     )  # fmt: skip
     dead_letters_copy_record: bool = option(
         "errors.deadletterqueue.copy.record.enable", BOOLEAN, False,
-        doc="Whether a dead letter has the key and value of its record, beside the headers that name it.",
+        doc="Whether a dead letter includes the key and value of the original record, in addition to the "
+        "headers that identify the record.",
     )  # fmt: skip
     streams_session_timeout_ms = _row(
-        "streams.session.timeout.ms", at_least=1, doc="A member that is silent for longer is taken for dead."
+        "streams.session.timeout.ms",
+        at_least=1,
+        doc="A member that sends no heartbeat for this long is removed from the group.",
     )
     streams_heartbeat_interval_ms = _row(
-        "streams.heartbeat.interval.ms", at_least=1, doc="How often members are told to be heard of."
+        "streams.heartbeat.interval.ms", at_least=1, doc="Interval at which members send heartbeats."
     )
     streams_num_standby_replicas = _row(
-        "streams.num.standby.replicas", at_least=0, doc="Copies of a task's state kept warm."
+        "streams.num.standby.replicas", at_least=0, doc="Number of standby replicas for each task's state."
     )
     streams_initial_rebalance_delay_ms = _row(
-        "streams.initial.rebalance.delay.ms", at_least=0, doc="How long a new group waits for more members."
+        "streams.initial.rebalance.delay.ms",
+        at_least=0,
+        doc="How long a new group waits for more members to join before the first rebalance.",
     )
     streams_assignment_interval_ms = _row(
-        "streams.assignment.interval.ms", at_least=0, doc="Least time between two assignments of tasks."
+        "streams.assignment.interval.ms", at_least=0, doc="Minimum interval between task assignment updates."
     )
     streams_assignor_name = option(
         "streams.assignor.name", STRING, "sticky", choices=("sticky",),
-        doc="The assignor of tasks.",
+        doc="The task assignor to use.",
     )  # fmt: skip
     streams_rack_aware_assignment_tags = option(
         "streams.rack.aware.assignment.tags", LIST, (),
         falls_back_to=[("group.streams.rack.aware.assignment.tags", 1)],
-        doc="Client tags that members are told to have. The assignor does not look at them.",
+        doc="Client tags that members of a streams group are expected to set. The assignor does not use these tags.",
     )  # fmt: skip
     streams_task_offset_interval_ms = option(
         "streams.task.offset.interval.ms", INT, None, at_least=1, internal=True,
         falls_back_to=[("group.streams.task.offset.interval.ms", 1)],
-        doc="Time between two reports of the offsets of a member's tasks.",
+        doc="Interval at which members report their task offsets.",
     )  # fmt: skip
     streams_num_warmup_replicas = _internal("streams.num.warmup.replicas", INT, at_least=0)
     streams_acceptable_recovery_lag = option(
         "streams.acceptable.recovery.lag", LONG, None, at_least=0, internal=True,
         falls_back_to=[("group.streams.acceptable.recovery.lag", 1)],
-        doc="The lag up to which members are told to take the state of a task for current.",
+        doc="Maximum lag at which members consider a task's state to be caught up.",
     )  # fmt: skip
     consumer_assignor_offload_enable = _internal("consumer.assignor.offload.enable", BOOLEAN)
     share_assignor_offload_enable = _internal("share.assignor.offload.enable", BOOLEAN)

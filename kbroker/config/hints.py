@@ -13,10 +13,11 @@ from kbroker.config.units import number_of, unit_of
 from kbroker.errors import KafkaError
 
 AT_START_ALONE = (
-    "a broker takes that at its start alone: from its server.properties, or as kbroker start --set NAME=VALUE"
+    "changing this option requires a restart. "
+    "Set it in server.properties, or run `kbroker start --set NAME=VALUE`"
 )
-OF_A_LISTENER = "put the listener's name before it, as in listener.name.ssl.ssl.keystore.location"
-LISTED = "kbroker config get topic NAME --all has them all, NAME being any topic"
+OF_A_LISTENER = "prefix the option with the listener name, as in listener.name.ssl.ssl.keystore.location"
+LISTED = "to list all topic configs, run `kbroker config get topic NAME --all` for any topic"
 
 
 def with_cure(
@@ -35,7 +36,7 @@ def with_cure(
     elif "Unknown" in words and "config name" in words and "did you mean" not in words:
         capitals = next((name for name in configs if name != name.lower() and name in words), None)
         listed = LISTED if "topic" in words else ""
-        cure = listed if capitals is None else f"names are written in small letters: {capitals.lower()}"
+        cure = listed if capitals is None else f"config names are lowercase. Use {capitals.lower()}"
     else:
         fits = INT_MAX if "type INT" in words else None
         cures = (
@@ -56,7 +57,7 @@ def _cure_of_value(name: str, text: str, clearing: str, *, fits: int | None, tak
     is_plain = re.fullmatch("-?[0-9]{1,40}", text)
     number = int(text) if is_plain else number_of(name, text)
     if number is None:
-        return f"it is a number of {unit.words}" + f", or {unit.example}" * takes_units
+        return f"expected a number of {unit.words}" + f", or {unit.example}" * takes_units
     if fits is not None and number > fits:
-        return f"it is a number of {unit.words}, {fits} at most"
-    return "" if is_plain else f"it is in {unit.words}: write {text} as {number}"
+        return f"expected a number of {unit.words}, at most {fits}"
+    return "" if is_plain else f"the value is in {unit.words}, so write {text} as {number}"

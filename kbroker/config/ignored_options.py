@@ -13,7 +13,7 @@ from kbroker.config.options import (
     Option,
 )
 
-INERT_DOC = "Known to Kafka; has no effect here."
+INERT_DOC = "A Kafka option that has no effect in kbroker."
 
 # Options of plug-ins: any name behind these is theirs to know.
 PLUGIN_PREFIXES = (
@@ -60,10 +60,12 @@ REMOVED = frozenset(
 # word would listen where nobody looks for it. Without a value they ask
 # for nothing. Those that are no row of the table are removed ones.
 CURES = {
-    "port": "it is no option since Kafka 3.0: say it in listeners, as in listeners=PLAINTEXT://localhost:9092",
-    "host.name": "it is no option since Kafka 3.0: say it in listeners, as in listeners=PLAINTEXT://localhost:9092",
-    "advertised.port": "it is no option since Kafka 3.0: say it in advertised.listeners",
-    "advertised.host.name": "it is no option since Kafka 3.0: say it in advertised.listeners",
+    "port": "This option was removed in Kafka 3.0. Set the value in listeners, as in "
+    "listeners=PLAINTEXT://localhost:9092",
+    "host.name": "This option was removed in Kafka 3.0. Set the value in listeners, as in "
+    "listeners=PLAINTEXT://localhost:9092",
+    "advertised.port": "This option was removed in Kafka 3.0. Set the value in advertised.listeners",
+    "advertised.host.name": "This option was removed in Kafka 3.0. Set the value in advertised.listeners",
 }
 
 # Options of producers and consumers, often given to a broker by mistake.

@@ -26,7 +26,7 @@ _NAME = r"[\w.-]+"
 _PROPERTY = re.compile(r"\$\{(?!\{)([^}]{0,255})\}")
 # Variables with options of the JVM. A later one overrides an earlier one.
 _JVM_VARIABLES = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "KAFKA_OPTS")
-_FORM = 'write LoginModule required name="value" name="value";'
+_FORM = 'Use the format LoginModule required name="value" name="value";'
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ def parse_line(text: str) -> LoginModule:
     parser = _Parser(text)
     module = parser.module()
     if parser.tokens:
-        raise parser.expected("the end, after one login module,")
+        raise parser.expected("the end of the value (only one login module is allowed)")
     return module
 
 
@@ -91,8 +91,8 @@ def expanded(module: LoginModule, properties: Mapping[str, str]) -> dict[str, st
     for name, text in module.options.items():
         if not all(values.get(each) for each in _PROPERTY.findall(text)):
             raise ValueError(
-                f"line {module.lines[name]} has a placeholder ${{NAME}} without a value: "
-                "add -DNAME=VALUE to KAFKA_OPTS, or write the value itself"
+                f"line {module.lines[name]} has a placeholder ${{NAME}} without a value. Add -DNAME=VALUE "
+                "to KAFKA_OPTS, or set the value directly"
             )
     return {
         name: _PROPERTY.sub(lambda found: values[found[1]], text) for name, text in module.options.items()
@@ -110,7 +110,7 @@ class _Parser:
         while at < len(text):
             found = _TOKEN.match(text, at)
             if found is None:
-                raise ValueError(f"a value needs straight quotes on both sides {self._place(at)}: {_FORM}")
+                raise ValueError(f"a value must be enclosed in straight quotes {self._place(at)}. {_FORM}")
             if found.lastgroup == "quoted":
                 self.tokens.append(_Token("quoted", _ESCAPE.sub(_unescape, found[0][1:-1]), at))
             elif found.lastgroup != "skip":
@@ -120,14 +120,14 @@ class _Parser:
     def module(self) -> LoginModule:
         name = self.take("the name of a login module", "word")
         if not self.tokens or self.tokens[0].text.lower() not in _FLAGS:
-            raise self.expected("the word required")
+            raise self.expected("the keyword 'required'")
         self.tokens.popleft()
         options, lines = {}, {}
         while self.tokens and not self.skip(";"):
             line = bisect(self._line_starts, self.tokens[0].position)
             if self.tokens[0].kind == ",":
-                raise self.expected("a space in place of the comma")
-            option = self.take("an option or ;", "word", "quoted")
+                raise self.expected("a space instead of the comma")
+            option = self.take("an option or ';'", "word", "quoted")
             self.take("=", "=")
             options[option], lines[option] = self.take("a value", "word", "quoted"), line
         return LoginModule(name.rpartition(".")[2], options, lines)
@@ -145,7 +145,7 @@ class _Parser:
 
     def expected(self, what: str) -> ValueError:
         place = self._place(self.tokens[0].position) if self.tokens else "at the end"
-        return ValueError(f"{what} is expected {place}: {_FORM}")
+        return ValueError(f"{what} is expected {place}. {_FORM}")
 
     def _place(self, position: int) -> str:
         lines = self._text[:position].split("\n")

@@ -32,17 +32,17 @@ def other_nodes(options: Mapping[str, str]) -> OtherNodes | None:
         return None
     voters, bootstrap = items(options, VOTERS), items(options, BOOTSTRAP)
     if len(voters) > 1:
-        return OtherNodes(VOTERS, f"{VOTERS} names {len(voters)} nodes", is_certain=True, names_several=True)
+        return OtherNodes(VOTERS, f"{VOTERS} lists {len(voters)} nodes", is_certain=True, names_several=True)
     if len(bootstrap) > 1:
-        why = f"{BOOTSTRAP} names {len(bootstrap)} nodes without their ids"
+        why = f"{BOOTSTRAP} lists {len(bootstrap)} nodes without their ids"
         return OtherNodes(BOOTSTRAP, why, is_certain=True, names_several=True)
     voter, own = voters[0].partition("@")[0].strip() if voters else "", node_id(options)
     if (voter and own and voter != own) or (bootstrap and not voters and not _is_controller(options)):
         option = VOTERS if voters else BOOTSTRAP
-        why = f"{option} names another node as the controller, and this broker would know nothing of it"
+        why = f"{option} specifies another node as the controller, but this broker would not connect to it"
         return OtherNodes(option, why, is_certain=True)
     if bootstrap and not voters and _host(bootstrap[0]) not in _own_hosts(options):
-        why = f"{BOOTSTRAP} may name another node, and kbroker does not connect to it"
+        why = f"{BOOTSTRAP} may refer to another node, and kbroker does not connect to it"
         return OtherNodes(BOOTSTRAP, why, is_certain=False)
     if items(options, ZOOKEEPER):
         return OtherNodes(ZOOKEEPER, f"brokers do not find each other through {ZOOKEEPER}", is_certain=False)

@@ -41,7 +41,8 @@ def parse_protocol_map(text: str) -> dict[str, str]:
         name, separator, protocol = (piece.strip() for piece in part.partition(":"))
         if not separator or protocol.upper() not in PROTOCOLS:
             raise StartError(
-                f"listener.security.protocol.map: '{part}' is not NAME:PROTOCOL with a protocol of {', '.join(PROTOCOLS)}"
+                f"listener.security.protocol.map: '{part}' is not in the format NAME:PROTOCOL, where "
+                f"PROTOCOL is one of {', '.join(PROTOCOLS)}"
             )
         protocols[name.upper()] = protocol.upper()
     return protocols
@@ -62,7 +63,7 @@ def parse_listeners(
         endpoints.append(endpoint)
     if not endpoints:
         raise StartError(
-            "listeners names no listener for clients: add one, for example listeners=PLAINTEXT://localhost:9092"
+            "listeners contains no listener for clients. Add one, for example listeners=PLAINTEXT://localhost:9092"
         )
     return tuple(endpoints)
 
@@ -121,12 +122,16 @@ def _parse_advertised(
         if name in without:
             continue
         if name not in bound:
-            raise StartError(f"advertised.listeners names {name}, which listeners does not: add it there")
+            raise StartError(
+                f"advertised.listeners contains {name}, which is not defined in listeners. Add it to "
+                "listeners"
+            )
         if name in told:
-            raise StartError(f"advertised.listeners names {name} twice: leave one")
+            raise StartError(f"advertised.listeners contains {name} twice. Remove one of the entries")
         if host and host in EVERY_ADDRESS:  # no host at all stands for this machine's name, as in Kafka
             raise StartError(
-                f"advertised.listeners: '{text}' is an address to listen on, not one to connect to: name a host"
+                f"advertised.listeners: '{text}' is a wildcard address, which clients cannot connect to. "
+                "Specify a host"
             )
         told[name] = Endpoint(name, host, port, bound[name].protocol)
     return told
@@ -136,11 +141,11 @@ def _address(option: str, text: str) -> tuple[str, str, int]:
     found = _ADDRESS.fullmatch(text.strip())
     if found is None:
         raise StartError(
-            f"{option}: '{text}' is not NAME://host:port, for example PLAINTEXT://localhost:9092"
+            f"{option}: '{text}' is not in the format NAME://host:port, for example PLAINTEXT://localhost:9092"
         )
     name, v6, host, port = found.groups()
     if not 0 <= int(port) <= 65535:
-        raise StartError(f"{option}: the port of '{text}' is not 0 to 65535")
+        raise StartError(f"{option}: the port of '{text}' must be between 0 and 65535")
     return name.upper(), plain_host(v6) if v6 is not None else host, int(port)
 
 
@@ -148,8 +153,8 @@ def _protocol(name: str, protocols: Mapping[str, str]) -> str:
     protocol = protocols.get(name)
     if protocol is None:
         raise StartError(
-            f"listener {name} has no security protocol: add it to listener.security.protocol.map, "
-            f"for example {name}:PLAINTEXT"
+            f"listener {name} has no security protocol. Add it to listener.security.protocol.map, for "
+            f"example {name}:PLAINTEXT"
         )
     return protocol
 
@@ -159,8 +164,11 @@ def _check_apart(endpoint: Endpoint, before: Sequence[Endpoint]) -> None:
     for other in before:
         both_families = (":" in other.host) != (":" in endpoint.host)
         if other.listener == endpoint.listener and not both_families:
-            raise StartError(f"listeners names {endpoint.listener} twice: give each its own name")
+            raise StartError(
+                f"listeners contains {endpoint.listener} twice. Use a unique name for each listener"
+            )
         if endpoint.port and other.port == endpoint.port and not both_families:
             raise StartError(
-                f"listeners: {other.listener} and {endpoint.listener} both have port {endpoint.port}: give each its own"
+                f"listeners: {other.listener} and {endpoint.listener} both use port {endpoint.port}. Use a "
+                "different port for each listener"
             )

@@ -52,7 +52,7 @@ class LoginModules:
         self._listener = listener
         self._mechanism = mechanism
         self._wanted = LOGIN_MODULES[mechanism]
-        self._where = f"of {mechanism} on listener {listener}"
+        self._where = f"for {mechanism} on listener {listener}"
         self._warn = warn
         self._properties = jaas.system_properties(settings.environment)
         self._of_line = self._read_line()
@@ -73,7 +73,9 @@ class LoginModules:
         for user, password in passwords.items():
             refuse_placeholder(f"the JAAS option user_{user} {self._where}", password)
         if not passwords and any(re.match(r"users?[_.-]", name, re.IGNORECASE) for name in self.options):
-            raise StartError(f'the JAAS options {self._where} list no user: write user_NAME="password"')
+            raise StartError(
+                f'the JAAS options {self._where} do not define any users. Use user_NAME="password"'
+            )
         return passwords if passwords or _listed(self._of_line or {}) else None
 
     def _choose(self) -> dict[str, str]:
@@ -90,15 +92,16 @@ class LoginModules:
             if options is not None:
                 if line is not None:
                     self._warn(
-                        f"{path} overrides sasl.jaas.config, as in Kafka: to use the line, call it {own}"
+                        f"{path} overrides sasl.jaas.config, as in Kafka. To use the option instead of the "
+                        f"file, rename it to {own}"
                     )
                 return options
         if line is None and not path and "java.security.auth.login.config" in self._properties:
-            self._warn(f"-Djava.security.auth.login.config has no effect: name that file in {JAAS_FILE}")
+            self._warn(f"-Djava.security.auth.login.config has no effect. Specify that file in {JAAS_FILE}")
         if not all((user + password).isascii() for user, password in _listed(line or {}).items()):
             self._warn(
-                f"sasl.jaas.config {self._where} has a user or a password outside ASCII, and Java reads properties "
-                "files as Latin-1: write such characters as \\uXXXX in the files of Java clients"
+                f"sasl.jaas.config {self._where} has a non-ASCII user name or password, but Java reads "
+                "properties files as Latin-1. Write such characters as \\uXXXX in the files of Java clients"
             )
         return line or {}
 
@@ -116,7 +119,10 @@ class LoginModules:
         if module.name not in LOGIN_MODULES.values():
             raise self._unknown_module(where)
         if self._mechanism == PLAIN and _listed(module.options) and not self._settings.kbroker_sasl_jaas_file:
-            raise StartError(f"{where} lists users for {module.name}, which takes none: name {self._wanted}")
+            raise StartError(
+                f"{where} lists users for {module.name}, which does not support a user list. Use "
+                f"{self._wanted}"
+            )
         return None
 
     def _read_file(self, path: str) -> dict[str, str] | None:
@@ -127,13 +133,14 @@ class LoginModules:
         for name in sections:
             if name.lower().endswith(_SECTION.lower()) and name not in known and own not in sections:
                 raise StartError(
-                    f"{path} has the section {name}, which is for no listener: call it {own}, or remove it"
+                    f"{path} has the section {name}, which does not match any listener. Rename it to {own}, "
+                    "or remove it"
                 )
         modules = sections.get(own) or sections.get(_SECTION, [])
         if not modules and self._of_line is None:
             raise StartError(
-                f"{path} has no login module for listener {self._listener}: "
-                f"put {self._wanted} into a section {_SECTION} or {own}"
+                f"{path} has no login module for listener {self._listener}. Add {self._wanted} to a section "
+                f"named {_SECTION} or {own}"
             )
         entries = [jaas.expanded(each, self._properties) for each in modules if each.name == self._wanted]
         if others := {each.name for each in modules} - set(LOGIN_MODULES.values()):
@@ -155,20 +162,20 @@ class LoginModules:
             )
             if not asked or asked.lower() == "false":
                 continue
-            fix = "leave it out to accept tokens without that check"
+            fix = "Remove it to accept tokens without that check"
             if counterpart:
                 option, is_switch = f"sasl.oauthbearer.{counterpart}", name.startswith("oauth.check.")
                 value = settings.of_listener(self._listener, option, OAUTHBEARER)
                 if value == asked or (value and is_switch):
                     continue
-                fix = f"set {option}" if is_switch else f"set {option} to the same value"
+                fix = f"Set {option}" if is_switch else f"Set {option} to the same value"
             raise StartError(
-                f"{name} {self._where} belongs to a Java handler, which kbroker cannot run: {fix}"
+                f"{name} {self._where} belongs to a Java handler, which kbroker cannot run. {fix}"
             )
 
     def _unknown_module(self, where: str) -> StartError:
         return StartError(
-            f"{where} names a login module that kbroker does not have: name Kafka's {self._wanted}"
+            f"{where} specifies a login module that kbroker does not support. Use Kafka's {self._wanted}"
         )
 
 

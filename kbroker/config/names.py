@@ -73,12 +73,12 @@ def of_plugin(name: str) -> bool:
 def nearest(name: str) -> str:
     """A hint at the option that a wrong name may have meant, or at where such options are."""
     if name in CLIENT_OPTIONS:
-        return ": it is an option of producers or consumers, set it there"
+        return ". It is a producer or consumer option, so set it in the client"
     near = _mistyped(name) or next(iter(get_close_matches(name, _known(), 1, RELATED)), "")
     if near and may_propose(name, near):
         return f": did you mean {near}?"
     own = ", ".join(each for each in BROKER_OPTIONS if each.startswith("kbroker."))
-    return f": give those of Kafka's server.properties (its broker configs), or kbroker's own ({own})"
+    return f". Use the broker configs from Kafka's server.properties, or kbroker's own options ({own})"
 
 
 def nearest_of_topic(name: str) -> str:
@@ -89,8 +89,8 @@ def nearest_of_topic(name: str) -> str:
             if factor == 1 or unit is None:  # the typed value keeps its meaning
                 return f": did you mean {row.name}?"
             if not may_propose(name, row.name):  # 168 hours must not become 168 ms
-                return f": it is a config of brokers, and the one of topics is in {unit.words}"
-            return f": did you mean {row.name}? It is in {unit.words}"
+                return f". This is a broker config, and the equivalent topic config is in {unit.words}"
+            return f": did you mean {row.name}? Its value is in {unit.words}"
     near = _OF_OTHER_PRODUCTS.get(name)
     if near is None:
         similar = get_close_matches(name, TOPIC_OPTIONS, 1, RELATED)

@@ -70,7 +70,7 @@ RECORD_LIMIT_ENABLE = "kbroker.share.record.limit.enable"
 RETRY_BACKOFF = "kbroker.share.retry.backoff.ms"
 RETRY_BACKOFF_MAX = "kbroker.share.retry.backoff.max.ms"
 
-PLUGIN_DOC = "An option of a plug-in of Kafka's; has no effect here."
+PLUGIN_DOC = "A Kafka plug-in option that has no effect in kbroker."
 
 LONG_MAX = (1 << 63) - 1
 INT_MAX = (1 << 31) - 1
@@ -177,7 +177,7 @@ class Option:
             words = ", ".join(filter(None, (self._unit, self._bounds, self._unlimited)))
             number = "a number" if self.type is DOUBLE else "a whole number"
             return f"{number} ({words})" if words else number
-        return "true or false" if self.type is BOOLEAN else "a text"
+        return "true or false" if self.type is BOOLEAN else "a string"
 
     @property
     def _unit(self) -> str:
@@ -244,7 +244,7 @@ class Option:
 
     def _refusal(self, value: Any) -> str | None:
         if self.type is LIST and "" in value:
-            return "members of the list must not be empty"
+            return "list items must not be empty"
         if self.choices is not None:
             return self._wrong_choice(value)
         if value == self.also:

@@ -40,19 +40,19 @@ def parse_lines(data: bytes, path: str) -> dict[str, tuple[str, int]]:
     for number, line in _logical_lines(text):
         kept = _KEPT_BYTE.search(line)
         if kept:
-            raise StartError(f"{path} line {number} is not in UTF-8 {_of_latin(ord(kept[0]) - 0xDC00)}")
+            raise StartError(f"{path} line {number} is not valid UTF-8 {_of_latin(ord(kept[0]) - 56320)}")
         if line.count("-----BEGIN ") > line.count("-----END "):
             raise StartError(
-                f"{path} line {number} begins a PEM block that its value does not end: put a backslash at the end of "
-                "each line of the block but the last, or keep the block in a file of its own"
+                f"{path} line {number} starts a PEM block that is not terminated. End every line of the "
+                "block except the last with a backslash, or move the block to a separate file"
             )
         key, value = _split(line)
         try:
             values[_unescaped(key)] = _unescaped(value).strip(_TRIMMED), number
         except ValueError:
             raise StartError(
-                f"{path} line {number}: \\u is not followed by four hexadecimal digits; write the character itself, "
-                "or \\\\u for a backslash"
+                f"{path} line {number}: \\u is not followed by four hexadecimal digits. Write the character "
+                "itself, or \\\\u for a backslash"
             ) from None
     return values
 
@@ -74,7 +74,7 @@ def _of_latin(byte: int) -> str:
     """The end of a sentence about a byte that is probably a letter of Windows-1252, which holds those of Latin-1."""
     char = bytes([byte]).decode("cp1252", "replace")
     escape = f", or write \\u{ord(char):04x} for {char}" if char.isprintable() and char != "\ufffd" else ""
-    return f"(byte 0x{byte:02x}; Latin-1 or Windows-1252?): save the file as UTF-8{escape}"
+    return f"(byte 0x{byte:02x}, possibly Latin-1 or Windows-1252). Save the file as UTF-8{escape}"
 
 
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:

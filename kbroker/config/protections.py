@@ -70,22 +70,22 @@ class Protections:
             each for each, at in self._listeners.items() if (at.has_tls if kind == "TLS" else at.has_sasl)
         ]
         if not users:
-            return f"no listener has {kind}"
+            return f"no listener uses {kind}"
         if listener and listener not in self._listeners:
             if restricts(name, value):
                 prefixes = " or ".join(PREFIX + each for each in users)
                 raise StartError(
-                    f"{name} would restrict no listener: begin it with {prefixes}, or leave it out"
+                    f"{name} would not apply to any listener. Use the prefix {prefixes}, or remove the option"
                 )
-            return "no listener has that name, in lower case"
+            return "the name does not match the lowercase name of any listener"
         if listener and listener not in users:
-            return f"that listener has no {kind}"
+            return f"that listener does not use {kind}"
         if mechanism and (
             kind == "TLS" or option in ("sasl.enabled.mechanisms", "sasl.server.max.receive.size")
         ):
             if restricts(name, value):
-                raise StartError(f"{name} is no option of a mechanism: write {PREFIX}{listener}.{option}")
-            return "it is no option of a mechanism"
+                raise StartError(f"{name} cannot be set per mechanism. Use {PREFIX}{listener}.{option}")
+            return "it cannot be set per mechanism"
         if mechanism and mechanism not in self._of(listener, "sasl.enabled.mechanisms").lower():
             return "that mechanism is not enabled"
         return self._why_unused_by_tls(name, option, [listener] if listener else users)
@@ -94,21 +94,22 @@ class Protections:
         protocols = {at.protocol for at in self._listeners.values()}
         if name == "security.protocol" and value.upper() != "PLAINTEXT" and protocols == {"PLAINTEXT"}:
             raise StartError(
-                f"{name} is an option of clients, and all listeners are PLAINTEXT: "
-                "name the protocol in listeners or listener.security.protocol.map"
+                f"{name} is a client option, and all listeners are PLAINTEXT. Set the protocol in listeners "
+                "or listener.security.protocol.map"
             )
         if (
             not name.startswith(PREFIX)
             and re.match(r"l\w+\.names?\.", name, re.IGNORECASE)
             and restricts(name, value)
         ):
-            raise StartError(f"{name} would restrict no listener: begin it with {PREFIX}")
+            raise StartError(f"{name} would not apply to any listener. Use the prefix {PREFIX}")
         decides = (name in _POLICIES and self._given.get("authorizer.class.name")) or (
             split_option(name)[2] == "ssl.engine.factory.class" and protocols & {"SSL", "SASL_SSL"}
         )
         if decides and not value.startswith("org.apache.kafka."):
             raise StartError(
-                f"{name} names a Java plug-in, whose checks kbroker cannot run: leave it out to serve without them"
+                f"{name} specifies a Java plug-in, which kbroker cannot run. Remove the option to run "
+                "without the plug-in's checks"
             )
 
     def _why_unused_by_tls(self, name: str, option: str, listeners: list[str]) -> str:
@@ -121,7 +122,7 @@ class Protections:
         if option == "ssl.enabled.protocols" and any(
             each.strip() in OLD_PROTOCOLS for each in value.split(",")
         ):
-            return "versions below TLSv1.2 stay off"
+            return "versions below TLSv1.2 remain disabled"
         location = ".".join([*option.split(".")[:2], "location"])
         is_inline = option in (
             "ssl.truststore.certificates",
@@ -130,7 +131,7 @@ class Protections:
         )
         if is_inline and all(self._of(each, location) for each in listeners):
             if restricts(name, value):
-                raise StartError(f"{name} is overridden by {location}: leave one of them out")
+                raise StartError(f"{name} is overridden by {location}. Remove one of them")
             return f"{location} overrides it"
         return ""
 

@@ -45,22 +45,22 @@ def _look_up(
     kind = given.get(f"{prefix}.class", "")
     if kind == _VARIABLE:
         if not re.fullmatch(given.get(f"{prefix}.param.allowlist.pattern", ".*"), key):
-            raise StartError(f"the variable {key} is not allowed: add it to {prefix}.param.allowlist.pattern")
+            raise StartError(f"the variable {key} is not allowed. Add it to {prefix}.param.allowlist.pattern")
         if key not in environment:
-            raise StartError(f"the variable {key} is not set: set it, or write the value itself")
+            raise StartError(f"the variable {key} is not set. Set it, or specify the value directly")
         return environment[key]
     if kind not in (_FILE, _DIRECTORY):
         raise StartError(
-            f"{prefix}.class={kind} is a Java class that kbroker does not have: name {_FILE}, "
-            "or DirectoryConfigProvider or EnvVarConfigProvider of the same package"
+            f"{prefix}.class={kind} is a Java class that kbroker does not support. Use {_FILE}, or "
+            "DirectoryConfigProvider or EnvVarConfigProvider from the same package"
         )
     file = Path(os.path.abspath(path if kind == _FILE else os.path.join(path, key)))
     allowed = given.get(f"{prefix}.param.allowed.paths") or "/"
     if not any(file.is_relative_to(each.strip()) for each in allowed.split(",")):
-        raise StartError(f"the file {file} is not allowed: add it to {prefix}.param.allowed.paths")
+        raise StartError(f"the file {file} is not allowed. Add it to {prefix}.param.allowed.paths")
     if kind == _DIRECTORY:
         return read_text(str(file))
     values = parse_properties(read_small(path), path)
     if key not in values:
-        raise StartError(f"{path} has no key {key}: add it, or write the value itself")
+        raise StartError(f"{path} has no key {key}. Add it, or specify the value directly")
     return values[key]

@@ -65,8 +65,8 @@ def sasl_options(settings: Settings, listener: str, warn: Warn = no_warning) -> 
     if not mechanisms or not set(mechanisms) <= set(MECHANISMS):
         kerberos = " (GSSAPI, Kafka's default, is not supported)" if "GSSAPI" in mechanisms else ""
         raise StartError(
-            f"sasl.enabled.mechanisms={','.join(mechanisms)} cannot be used for listener {listener}{kerberos}: "
-            f"name one or more of {', '.join(MECHANISMS)}"
+            f"sasl.enabled.mechanisms={','.join(mechanisms)} cannot be used for listener "
+            f"{listener}{kerberos}. Specify one or more of {', '.join(MECHANISMS)}"
         )
     for mechanism in mechanisms:
         _check_no_plugin(settings, listener, mechanism)
@@ -104,7 +104,7 @@ def _check_no_plugin(settings: Settings, listener: str, mechanism: str) -> None:
         if plugin and not plugin.startswith("org.apache.kafka."):
             raise StartError(
                 f"{option}={plugin} is a Java plug-in, which kbroker cannot run for {mechanism} on listener "
-                f"{listener}: leave it out, and see docs/security.md for users and tokens"
+                f"{listener}. Remove the option, and see docs/security.md to configure users and tokens"
             )
 
 
@@ -123,21 +123,22 @@ def _oauth_options(settings: Settings, listener: str, warn: Warn) -> OAuthOption
     url = value("jwks.endpoint.url") or ""
     if not re.match(r"https?://[^/@\s]+(/\S*)?$|file:.", url):
         raise StartError(
-            f"sasl.oauthbearer.jwks.endpoint.url must say where the identity provider's keys are, for OAUTHBEARER on "
-            f"listener {listener}: write https://HOST/PATH or file:/PATH (unsigned tokens are never accepted)"
+            "sasl.oauthbearer.jwks.endpoint.url must point to the identity provider's keys for OAUTHBEARER "
+            f"on listener {listener}. Use https://HOST/PATH or file:/PATH (unsigned tokens are never "
+            "accepted)"
         )
     jaas = LoginModules(settings, listener, OAUTHBEARER, warn).options
     if jaas.get(BEARER_TOKEN) and url.startswith("http:"):
         raise StartError(
-            f"{BEARER_TOKEN} would be sent without TLS: use https in sasl.oauthbearer.jwks.endpoint.url"
+            f"{BEARER_TOKEN} would be sent without TLS. Use https in sasl.oauthbearer.jwks.endpoint.url"
         )
     audiences, issuer = value("expected.audience"), value("expected.issuer") or None
     if not audiences and value("allow.unverified.audience"):
         audiences = None
     elif not audiences:
-        warn(_unverified(listener, "audience", "takes tokens that name no audience, and refuses all others"))
+        warn(_unverified(listener, "audience", "accepts only tokens that have no audience"))
     if issuer is None and not value("allow.unverified.issuer"):
-        warn(_unverified(listener, "issuer", "takes tokens of any issuer"))
+        warn(_unverified(listener, "issuer", "accepts tokens from any issuer"))
     return OAuthOptions(
         keys=KeySource(
             url,
@@ -157,6 +158,6 @@ def _oauth_options(settings: Settings, listener: str, warn: Warn) -> OAuthOption
 def _unverified(listener: str, claim: str, effect: str) -> str:
     """Return the warning about a claim that is not expected. Kafka does not start then; kbroker's releases have."""
     return (
-        f"listener {listener} {effect}: set sasl.oauthbearer.expected.{claim}, or "
-        f"sasl.oauthbearer.allow.unverified.{claim}=true to take any {claim}"
+        f"listener {listener} {effect}. Set sasl.oauthbearer.expected.{claim}, or "
+        f"sasl.oauthbearer.allow.unverified.{claim}=true to accept any {claim}"
     )

@@ -31,7 +31,7 @@ def no_warning(sentence: str) -> None:
 def refuse_placeholder(where: str, password: str) -> None:
     """Refuse a password that a template or a shell was meant to replace: everybody who has seen the file knows it."""
     if re.fullmatch(r"\$\{.+\}|\{\{.+\}\}|\$\(.+\)", password):
-        raise StartError(f"{where} has a placeholder that nothing has replaced: write the password itself")
+        raise StartError(f"{where} contains an unresolved placeholder. Replace it with the actual password")
 
 
 def configured_passwords(inline: str | None, path: str | None, warn: Warn = no_warning) -> dict[str, str]:
@@ -44,21 +44,21 @@ def configured_passwords(inline: str | None, path: str | None, warn: Warn = no_w
         entries += _users(_entries(f"{USERS_FILE}: {path} line", lines))
     if len(entries) > CONFIGURED_USERS_MAX:
         raise StartError(
-            f"{USERS} and {USERS_FILE} name {len(entries)} users, and {CONFIGURED_USERS_MAX} is the limit: "
-            "create the others with `kbroker user create`"
+            f"{USERS} and {USERS_FILE} define {len(entries)} users, but the limit is "
+            f"{CONFIGURED_USERS_MAX}. Create the other users with `kbroker user create`"
         )
     passwords: dict[str, str] = {}
     for where, name, password in entries:
         if not (name and password.strip("=")):  # ann:c2VjcmV0cw== would be a user with the password "="
-            raise StartError(f"{where} lacks a name or a password: write name=password")
+            raise StartError(f"{where} is missing a name or a password. Expected name=password")
         if not (name + password).isprintable():
-            raise StartError(f"{where} holds a line break or an invisible character: remove it")
+            raise StartError(f"{where} contains a line break or an invisible character. Remove it")
         if name in passwords:
-            raise StartError(f"{where} names the user {name} a second time: leave one out")
+            raise StartError(f"{where} defines the user {name} a second time. Remove one of the entries")
         refuse_placeholder(where, password)
         if re.search(r"\s(#|//)", password):
             warn(
-                f"{where}: what looks like a comment is part of the password: give a comment a line of its own"
+                f"{where}: what looks like a comment is part of the password. Put comments on their own lines"
             )
         passwords[name] = password
     return passwords
@@ -73,8 +73,8 @@ def _users(found: Iterable[_Entry]) -> list[_Entry]:
         return entries
     if len(entries) > 2:
         raise StartError(
-            f"{names[0][0]} would be a user called {names[0][1]}: keep only {names[0][1]} and {passwords[0][1]} "
-            "for one user, or name each entry after its user"
+            f"{names[0][0]} would create a user called {names[0][1]}. Keep only {names[0][1]} and "
+            f"{passwords[0][1]} to define a single user, or name each entry after its user"
         )
     return [(passwords[0][0], names[0][2].strip(), passwords[0][2])]
 
@@ -85,12 +85,10 @@ def _entries(where: str, lines: Iterable[str]) -> Iterable[_Entry]:
             name, _, password = (part.strip() for part in line.partition("="))
             if name.startswith("#"):
                 raise StartError(
-                    f"{where} {number} begins with #: a password with a comma needs {USERS_FILE}"
+                    f"{where} {number} begins with #. If a password contains a comma, use {USERS_FILE}"
                 )
             if re.fullmatch(r"""(["']).*\1""", password):
-                raise StartError(
-                    f"{where} {number}: the quotes would be part of the password: leave them out"
-                )
+                raise StartError(f"{where} {number}: the quotes would be part of the password. Remove them")
             yield f"{where} {number}", name, password
 
 

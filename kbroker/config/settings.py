@@ -94,7 +94,7 @@ class Settings(BrokerOptions):
             name, separator, value = text.partition("=")
             if not separator or not name.strip():
                 begin = re.sub(r"(?s)[\s:=].*", "...", text)  # the rest may be a password
-                raise StartError(f"'{begin}' is not name=value: write for example num.partitions=3")
+                raise StartError(f"'{begin}' is not in the format name=value, for example num.partitions=3")
             static[name.strip()] = value.strip()
             lines.pop(name.strip(), None)
         try:
@@ -239,17 +239,18 @@ class Settings(BrokerOptions):
                 _must_resolve(endpoint.host)
             if endpoint.has_sasl:
                 raise StartError(
-                    f"{where} lets other machines send passwords and records without TLS: give it protocol SASL_SSL, "
-                    "bind it to localhost, or start with --insecure"
+                    f"{where} lets other machines send passwords and records without TLS. Change its "
+                    "protocol to SASL_SSL, bind it to localhost, or start with --insecure"
                 )
             if secured:
                 raise StartError(
-                    f"{where} lets other machines in without a certificate of theirs: set ssl.client.auth=required, "
-                    "bind it to localhost, or start with --insecure"
+                    f"{where} lets other machines connect without a client certificate. Set "
+                    "ssl.client.auth=required, bind it to localhost, or start with --insecure"
                 )
             raise StartError(
-                f"{where} lets other machines in without TLS and authentication: bind it to localhost, give it "
-                "protocol SASL_SSL, or SSL with ssl.client.auth=required, or start with --insecure"
+                f"{where} lets other machines connect without TLS or authentication. Bind it to localhost, "
+                "change its protocol to SASL_SSL (or SSL with ssl.client.auth=required), or start with "
+                "--insecure"
             )
 
     def topic_config(self, overrides: Mapping[str, str]) -> TopicConfig:
@@ -355,7 +356,8 @@ class Settings(BrokerOptions):
         given = {name: self.static[name] for name in ("node.id", "broker.id") if name in self.static}
         if len({text.strip() for text in given.values()}) > 1:
             raise StartError(
-                f"broker.id={given['broker.id']} and node.id={given['node.id']} are the same option: give node.id alone"
+                f"broker.id={given['broker.id']} and node.id={given['node.id']} set the same option to "
+                "different values. Set only node.id"
             )
         for text in given.values():
             self.static |= {"node.id": text, "broker.id": text}
@@ -371,8 +373,8 @@ class Settings(BrokerOptions):
         self._check_roles()
         if self.max_connections_per_ip == 0 and not self.max_connections_per_ip_overrides:
             raise StartError(
-                "max.connections.per.ip=0 lets nobody in: name those who may come in "
-                "max.connections.per.ip.overrides, or give it 1 or more"
+                "max.connections.per.ip=0 rejects all connections. Set it to 1 or more, or list the "
+                "allowed addresses in max.connections.per.ip.overrides"
             )
 
     def _cluster(self) -> ClusterOptions | None:
@@ -393,13 +395,13 @@ class Settings(BrokerOptions):
                     return endpoint.listener
             if protocol and self.cluster and self.listeners[0].protocol == "PLAINTEXT":
                 raise StartError(
-                    f"security.inter.broker.protocol={protocol} is the protocol of no listener: add such a "
-                    f"listener, or name one of {', '.join(names)} in inter.broker.listener.name"
+                    f"security.inter.broker.protocol={protocol} does not match any listener. Add a listener "
+                    f"with that protocol, or set inter.broker.listener.name to one of {', '.join(names)}"
                 )
             return names[0]
         if name.upper() not in names:
             raise StartError(
-                f"inter.broker.listener.name={name} is none of the listeners: name one of {', '.join(names)}"
+                f"inter.broker.listener.name={name} does not match any listener. Use one of {', '.join(names)}"
             )
         return name.upper()
 
@@ -425,7 +427,8 @@ class Settings(BrokerOptions):
         roles = self.static.get("process.roles", "broker")
         if "broker" not in (role.strip() for role in roles.split(",")):
             raise StartError(
-                f"process.roles={roles} has no broker in it: every kbroker is one, write process.roles=broker"
+                f"process.roles={roles} does not include broker, but every kbroker node is a broker. Set "
+                "process.roles=broker"
             )
 
 
@@ -443,7 +446,9 @@ def _read(path: str | os.PathLike[str]) -> dict[str, tuple[str, int]]:
         with open(path, "rb") as file:
             data = file.read()
     except OSError as error:
-        raise StartError(f"{path} cannot be read ({error.strerror}): name a server.properties file") from None
+        raise StartError(
+            f"{path} cannot be read ({error.strerror}). Specify a server.properties file"
+        ) from None
     return parse_lines(data, str(path))
 
 
@@ -465,7 +470,8 @@ def _must_resolve(host: str) -> None:
         socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except socket.gaierror as error:
         raise StartError(
-            f"listeners: the host {host} has no address here ({error.strerror}): name one that has"
+            f"listeners: the host {host} cannot be resolved ({error.strerror}). Specify a host that "
+            "resolves on this machine"
         ) from None
 
 

@@ -34,13 +34,13 @@ def read_small(path: str) -> bytes:
     except OSError as error:
         raise StartError(unreadable(path, error)) from None
     if len(data) > FILE_BYTES_MAX:
-        raise FileTooLarge(f"{path} is larger than {FILE_BYTES_MAX >> 20} MiB: is it the right file?")
+        raise FileTooLarge(f"{path} is larger than {FILE_BYTES_MAX >> 20} MiB. Is it the right file?")
     return data
 
 
 def unreadable(path: str, error: OSError) -> str:
     """Return the message for a file or a folder that cannot be read."""
-    return f"{path} cannot be read ({error.strerror}): check the path and its permissions"
+    return f"{path} cannot be read ({error.strerror}). Check the path and its permissions"
 
 
 def decode_text(data: bytes, *, errors: str = "strict", may_quote: bool = True) -> str:
@@ -52,20 +52,20 @@ def decode_text(data: bytes, *, errors: str = "strict", may_quote: bool = True) 
     """
     for mark, name in _REFUSED.items():
         if data.startswith(mark):
-            raise ValueError(f"in {name}: save it as UTF-8")
+            raise ValueError(f"encoded in {name}: save it as UTF-8")
     for mark, codec in _TAKEN.items():
         if data.startswith(mark):
             try:
                 return data[len(mark) :].decode(codec, errors if codec == "utf-8" else "strict")
             except UnicodeDecodeError as error:
-                raise ValueError(f"damaged {codec.upper()} at byte {len(mark) + error.start}") from None
+                raise ValueError(f"invalid {codec.upper()} at byte {len(mark) + error.start}") from None
     if b"\0" in data[:1024]:  # no text has it: every other byte of UTF-16 for Latin letters
-        raise ValueError("in UTF-16 without a byte-order mark, or no text: save it as UTF-8")
+        raise ValueError("either UTF-16 without a byte-order mark or not a text file: save it as UTF-8")
     try:
         return data.decode("utf-8", errors)
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         byte = f"byte 0x{data[error.start]:02x}" if may_quote else "a byte"
         raise ValueError(
-            f"not in UTF-8 ({byte} in line {line}; Latin-1 or Windows-1252?): save it as UTF-8"
+            f"not valid UTF-8 ({byte} in line {line}, possibly Latin-1 or Windows-1252): save it as UTF-8"
         ) from None

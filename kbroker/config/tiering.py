@@ -53,14 +53,14 @@ def is_left_out(configs: Mapping[str, str | None], *, keeps_switched_off: bool) 
 
 def refusal_without_bucket(broker: int) -> str:
     """Return Kafka's refusal of a tiered topic, and the fix."""
-    return f"{_DISABLED} {SET_BUCKET}: broker {broker} has none."
+    return f"{_DISABLED} {SET_BUCKET}. It is not set on broker {broker}."
 
 
 def refusal_by_operator(broker: int) -> str:
     """Return Kafka's refusal of a tiered topic, and the broker that forbids it."""
     return (
-        f"{_DISABLED} The operator forbids it: broker {broker} has {SYSTEM_ENABLE}=false. "
-        f"Leave out {REMOTE_STORAGE_ENABLE}, or have every broker restarted without that setting."
+        f"{_DISABLED} The operator has disabled it: broker {broker} has {SYSTEM_ENABLE}=false. Remove "
+        f"{REMOTE_STORAGE_ENABLE}, or restart every broker without that setting."
     )
 
 

@@ -139,7 +139,7 @@ def refusal_of_change(before: Mapping[str, str], after: Mapping[str, str]) -> st
         return (
             None
             if new is None or is_adopted
-            else "only `kbroker mirror` lets a topic follow, and only an empty one"
+            else "only `kbroker mirror` can make a topic follow a source, and the topic must be empty"
         )
     if (
         new is not None
@@ -150,10 +150,8 @@ def refusal_of_change(before: Mapping[str, str], after: Mapping[str, str]) -> st
     ):
         return None
     if old.state is TopicState.PROMOTED:
-        return "it is promoted, and stays so until it is deleted"
-    return (
-        f"it is a mirror's copy ({old.state.value}), so open it with `kbroker mirror promote`, or delete it"
-    )
+        return "it has been promoted, and a promotion cannot be undone without deleting the topic"
+    return f"it is a mirror topic ({old.state.value}). Delete it, or make it writable with `kbroker mirror promote`"
 
 
 def after_cluster_restore(configs: Mapping[str, str]) -> dict[str, str]:

@@ -49,7 +49,10 @@ def check_skipped(value: tuple[str, ...]) -> str | None:
         if not all(each.isascii() and each.isdigit() and len(each) < 20 for each in numbers) or int(
             numbers[1]
         ) > int(numbers[2]):
-            return "Must be a list of PARTITION:FIRST-LAST, such as 0:1500-1519: `kbroker backup now` names the offsets"
+            return (
+                "Must be a list of PARTITION:FIRST-LAST, such as 0:1500-1519. To find the offsets, run "
+                "`kbroker backup now`"
+            )
     return None
 
 
@@ -87,7 +90,7 @@ class TopicConfig:
 
     segment_bytes: int = option(
         "segment.bytes", INT, 1 << 30, at_least=1 << 20, falls_back_to=[("log.segment.bytes", 1)],
-        doc="Size at which a new segment begins. Where not set, less on a small volume.",
+        doc="Size at which a new segment is started. If not set, a smaller size is used on small volumes.",
     )  # fmt: skip
     segment_ms: int = option(
         "segment.ms", LONG, 7 * 24 * HOUR_MS, at_least=1,
@@ -97,7 +100,7 @@ class TopicConfig:
     segment_jitter_ms: int = option(
         "segment.jitter.ms", LONG, 0, at_least=0,
         falls_back_to=[("log.roll.jitter.ms", 1), ("log.roll.jitter.hours", HOUR_MS)],
-        doc="At most this much is taken off segment.ms at random, so that partitions do not roll all at once.",
+        doc="Maximum random jitter subtracted from segment.ms, so that partitions do not all roll at the same time.",
     )  # fmt: skip
     segment_index_bytes: int = option(
         "segment.index.bytes", INT, 10 << 20, at_least=4, falls_back_to=[("log.index.size.max.bytes", 1)],
@@ -105,37 +108,37 @@ class TopicConfig:
     )  # fmt: skip
     flush_messages: int = option(
         "flush.messages", LONG, LONG_MAX, at_least=1, falls_back_to=[("log.flush.interval.messages", 1)],
-        doc="Records after which the log is synced to disk. Here every write is synced at once, unless "
-        "kbroker.fsync.before.ack is false.",
+        doc="Number of records after which the log is synced to disk. kbroker syncs every write "
+        "immediately, unless kbroker.fsync.before.ack is false.",
     )  # fmt: skip
     flush_ms: int = option(
         "flush.ms", LONG, LONG_MAX, at_least=0,
         falls_back_to=[("log.flush.interval.ms", 1), ("log.flush.scheduler.interval.ms", 1)],
-        doc="Time after which the log is synced to disk. Here every write is synced at once, unless "
+        doc="Time after which the log is synced to disk. kbroker syncs every write immediately, unless "
         "kbroker.fsync.before.ack is false.",
     )  # fmt: skip
     retention_bytes: int = option(
         "retention.bytes", LONG, -1, falls_back_to=[("log.retention.bytes", 1)],
-        doc="Size to which a partition may grow before its oldest segments are deleted; -1: any.",
+        doc="Size to which a partition may grow before its oldest segments are deleted. Set to -1 for no size limit.",
     )  # fmt: skip
     retention_ms: int = option(
         "retention.ms", LONG, 7 * 24 * HOUR_MS, at_least=-1,
         falls_back_to=[("log.retention.ms", 1), ("log.retention.minutes", MINUTE_MS),
                        ("log.retention.hours", HOUR_MS)],
-        doc="Age at which records are deleted, a segment at a time; -1: never.",
+        doc="Age at which records are deleted, a segment at a time. Set to -1 for no time limit.",
     )  # fmt: skip
     max_message_bytes: int = option(
         "max.message.bytes", INT, (1 << 20) + 12, at_least=0, falls_back_to=[("message.max.bytes", 1)],
-        doc="Largest record batch that is taken, after compression.",
+        doc="Maximum size of a record batch, after compression.",
     )  # fmt: skip
     max_decompressed_message_bytes: int = option(
         "max.decompressed.message.bytes", INT, RECORD_BYTES_MAX, at_least=1, at_most=RECORD_BYTES_MAX,
         falls_back_to=[("max.decompressed.message.bytes", 1)],
-        doc="Largest record that is taken in a compressed batch, after decompression.",
+        doc="Maximum size of a record in a compressed batch, after decompression.",
     )  # fmt: skip
     index_interval_bytes: int = option(
         "index.interval.bytes", INT, 4096, at_least=0, falls_back_to=[("log.index.interval.bytes", 1)],
-        doc="Bytes of log between two entries of an index.",
+        doc="Number of log bytes between index entries.",
     )  # fmt: skip
     delete_retention_ms: int = option(
         "delete.retention.ms", LONG, 24 * HOUR_MS, at_least=0,
@@ -145,73 +148,79 @@ class TopicConfig:
     min_compaction_lag_ms: int = option(
         "min.compaction.lag.ms", LONG, 0, at_least=0,
         falls_back_to=[("log.cleaner.min.compaction.lag.ms", 1)],
-        doc="How long a record stays uncompacted at least.",
+        doc="Minimum time that a record remains uncompacted.",
     )  # fmt: skip
     max_compaction_lag_ms: int = option(
         "max.compaction.lag.ms", LONG, LONG_MAX, at_least=1,
         falls_back_to=[("log.cleaner.max.compaction.lag.ms", 1)],
-        doc="How long a record may stay uncompacted at most.",
+        doc="Maximum time that a record can remain uncompacted.",
     )  # fmt: skip
     file_delete_delay_ms: int = option(
         "file.delete.delay.ms", LONG, MINUTE_MS, at_least=0,
         falls_back_to=[("log.segment.delete.delay.ms", 1)],
-        doc="Time between renaming a deleted file and removing it.",
+        doc="How long to wait before removing a file that has been renamed for deletion.",
     )  # fmt: skip
     min_cleanable_dirty_ratio: float = option(
         "min.cleanable.dirty.ratio", DOUBLE, 0.5, at_least=0, at_most=1,
         falls_back_to=[("log.cleaner.min.cleanable.ratio", 1)],
-        doc="Share of a log that must be uncompacted before it is compacted again.",
+        doc="Fraction of a log that must be uncompacted before it is compacted again.",
     )  # fmt: skip
     cleanup_policy: frozenset[str] = option(
         "cleanup.policy", LIST, ("delete",), choices=("compact", "delete"),
         falls_back_to=[("log.cleanup.policy", 1)],
-        doc="Delete old records by age and size, compact them to the last of each key, or both.",
+        doc="Whether old records are deleted by age and size, compacted to keep the latest record for each "
+        "key, or both.",
     )  # fmt: skip
     unclean_leader_election_enable: bool = option(
         "unclean.leader.election.enable", BOOLEAN, False,
         falls_back_to=[("unclean.leader.election.enable", 1)],
-        doc="Whether a replica outside the in-sync set leads when no member can. That may lose acknowledged records.",
+        doc="Whether an out-of-sync replica can become leader when no in-sync replica is available. "
+        "Acknowledged records may be lost as a result.",
     )  # fmt: skip
     min_insync_replicas: int = option(
         "min.insync.replicas", INT, 1, at_least=1, falls_back_to=[("min.insync.replicas", 1)],
-        doc="In-sync replicas that a produce with acks=all needs. Where not set, a majority of the replicas.",
+        doc="Minimum number of in-sync replicas required for a write with acks=all. Defaults to a majority "
+        "of the replicas.",
     )  # fmt: skip
     compression_type: str = option(
         "compression.type", STRING, "producer", choices=CODECS, falls_back_to=[("compression.type", 1)],
-        doc="Codec in which batches are stored; producer: as they come.",
+        doc="Compression codec for stored batches. `producer` keeps the codec that the producer used.",
     )  # fmt: skip
     compression_gzip_level: int = option(
         "compression.gzip.level", INT, -1, at_least=1, at_most=9, also=-1,
         falls_back_to=[("compression.gzip.level", 1)],
-        doc="Level of compression where the broker compresses, because compression.type is gzip and the batch is not.",
+        doc="Compression level that the broker uses when compression.type is gzip and a batch arrives "
+        "uncompressed or with another codec.",
     )  # fmt: skip
     compression_lz4_level: int = option(
         "compression.lz4.level", INT, 9, at_least=1, at_most=17, falls_back_to=[("compression.lz4.level", 1)],
-        doc="Level of compression where the broker compresses, because compression.type is lz4 and the batch is not.",
+        doc="Compression level that the broker uses when compression.type is lz4 and a batch arrives "
+        "uncompressed or with another codec.",
     )  # fmt: skip
     compression_zstd_level: int = option(
         "compression.zstd.level", INT, 3, at_least=-131072, at_most=22,
         falls_back_to=[("compression.zstd.level", 1)],
-        doc="Level of compression where the broker compresses, because compression.type is zstd and the batch is not.",
+        doc="Compression level that the broker uses when compression.type is zstd and a batch arrives "
+        "uncompressed or with another codec.",
     )  # fmt: skip
     preallocate: bool = option(
         "preallocate", BOOLEAN, False, falls_back_to=[("log.preallocate", 1)],
-        doc="Whether a new segment's space is taken from the disk at once. Has no effect here.",
+        doc="Whether to preallocate disk space for a new segment. Has no effect here.",
     )  # fmt: skip
     message_timestamp_type: str = option(
         "message.timestamp.type", STRING, "CreateTime", choices=TIMESTAMP_TYPES,
         falls_back_to=[("log.message.timestamp.type", 1)],
-        doc="Whether records carry the producer's time or the time of their arrival.",
+        doc="Whether a record's timestamp is the producer's create time or the broker's log append time.",
     )  # fmt: skip
     message_timestamp_before_max_ms: int = option(
         "message.timestamp.before.max.ms", LONG, LONG_MAX, at_least=0,
         falls_back_to=[("log.message.timestamp.before.max.ms", 1)],
-        doc="How far a record's timestamp may lie before the broker's time.",
+        doc="How much earlier than the broker's time a record's timestamp can be.",
     )  # fmt: skip
     message_timestamp_after_max_ms: int = option(
         "message.timestamp.after.max.ms", LONG, HOUR_MS, at_least=0,
         falls_back_to=[("log.message.timestamp.after.max.ms", 1)],
-        doc="How far a record's timestamp may lie after the broker's time.",
+        doc="How much later than the broker's time a record's timestamp can be.",
     )  # fmt: skip
     leader_replication_throttled_replicas: tuple[str, ...] = option(
         "leader.replication.throttled.replicas", LIST, (), check=check_throttled,
@@ -227,18 +236,18 @@ class TopicConfig:
     )  # fmt: skip
     remote_storage_enable: bool = option(
         "remote.storage.enable", BOOLEAN, False,
-        doc="Tiered storage (a preview): old segments stay only in kbroker.bucket.url. "
-        "Not for compacted or internal topics.",
+        doc="Whether to enable tiered storage (preview), which keeps old segments only in "
+        "kbroker.bucket.url. Not supported for compacted or internal topics.",
     )  # fmt: skip
     local_retention_ms: int = option(
         "local.retention.ms", LONG, -2, at_least=-2, falls_back_to=[("log.local.retention.ms", 1)],
-        doc="Age at which a tiered topic's segments leave the disk, once the bucket has them. "
-        "-2: retention.ms; -1: no limit.",
+        doc="Age at which a tiered topic's segments are deleted from the local disk, provided that they "
+        "are in the bucket. Set to -2 to use retention.ms, or to -1 for no limit.",
     )  # fmt: skip
     local_retention_bytes: int = option(
         "local.retention.bytes", LONG, -2, at_least=-2, falls_back_to=[("log.local.retention.bytes", 1)],
-        doc="Size of a tiered partition beyond which segments leave the disk, once the bucket has them. "
-        "-2: retention.bytes; -1: no limit.",
+        doc="Size of a tiered partition above which segments are deleted from the local disk, provided "
+        "that they are in the bucket. Set to -2 to use retention.bytes, or to -1 for no limit.",
     )  # fmt: skip
     remote_copy_lag_ms: int = option(
         "remote.copy.lag.ms", LONG, 0, at_least=-1, falls_back_to=[("log.remote.copy.lag.ms", 1)],
@@ -250,9 +259,9 @@ class TopicConfig:
     )  # fmt: skip
     remote_log_copy_disable: bool = option(
         "remote.log.copy.disable", BOOLEAN, False,
-        doc="Leaves the topic's records out of the backup to kbroker.bucket.url. "
-        "A tiered topic stays in the backup, and tiers no more records. "
-        "Has no effect on internal topics, or on untiered ones with remote.log.delete.on.disable.",
+        doc="Excludes the topic's records from the backup to kbroker.bucket.url. A tiered topic stays in "
+        "the backup, but no further records are tiered. Has no effect on internal topics, or on "
+        "untiered ones with remote.log.delete.on.disable.",
     )  # fmt: skip
     remote_log_delete_on_disable: bool = option(
         "remote.log.delete.on.disable", BOOLEAN, False,
@@ -260,27 +269,31 @@ class TopicConfig:
     )  # fmt: skip
     kbroker_restore_source: str = option(
         RESTORE_SOURCE, STRING, "", internal=True,
-        doc="Set while `kbroker backup restore` fills the topic. Clients, retention and compaction wait meanwhile.",
+        doc="Set while `kbroker backup restore` is restoring the topic. Clients, retention and compaction "
+        "are blocked until the restore completes.",
     )  # fmt: skip
     kbroker_mirror_source: str = option(
         MIRROR_SOURCE, STRING, "", internal=True, check=check_mirror_mark,
-        doc="Set by `kbroker mirror`: the topic's state and its source. Producers and retention wait for the promotion.",
+        doc="Set by `kbroker mirror` to record the topic's state and source. Producers and retention are "
+        "blocked until the topic is promoted.",
     )  # fmt: skip
     kbroker_mirror_groups: str = option(
         MIRROR_GROUPS, STRING, "", internal=True,
-        doc="Set by `kbroker mirror`: digests of the groups' offsets at the source when the topic was promoted.",
+        doc="Set by `kbroker mirror` to record digests of the source cluster's group offsets when the "
+        "topic was promoted.",
     )  # fmt: skip
     kbroker_retention_suspended: bool = option(
         RETENTION_SUSPENDED, BOOLEAN, False, internal=True, falls_back_to=[(RETENTION_SUSPENDED, 1)],
-        doc="Whether retention.ms and retention.bytes delete nothing, as after a restore with --suspend-retention.",
+        doc="Whether deletion based on retention.ms and retention.bytes is suspended, for example after a "
+        "restore with --suspend-retention.",
     )  # fmt: skip
     kbroker_backup_skip_damaged: tuple[str, ...] = option(
         SKIP_DAMAGED, LIST, (), internal=True, check=check_skipped,
-        doc="Offsets, as PARTITION:FIRST-LAST, that the backup and tiering leave out if no intact copy of them exists.",
+        doc="Offsets, as PARTITION:FIRST-LAST, that the backup and tiering skip if no intact copy of them exists.",
     )  # fmt: skip
     internal_segment_bytes: int | None = option(
         "internal.segment.bytes", INT, None, internal=True,
-        doc="For tests: takes the place of segment.bytes, without its lower bound.",
+        doc="For testing only. Overrides segment.bytes and has no minimum value.",
     )  # fmt: skip
 
     is_segment_size_set: bool  # by the topic or the broker; else segments are fitted to the volume
@@ -303,7 +316,7 @@ class TopicConfig:
         self.__dict__.update(fields)
 
     def __setattr__(self, name: str, value: object) -> None:
-        raise AttributeError(f"a TopicConfig does not change: {name}")
+        raise AttributeError(f"cannot set {name}, because TopicConfig is immutable")
 
     @property
     def compacted(self) -> bool:

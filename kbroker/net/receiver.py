@@ -292,8 +292,8 @@ class Receiver:
         elif self._admit is not None or not FRAME_SIZE_MIN <= size <= self._frame_size_max:
             raise ProtocolError(
                 _foreign_protocol(size)
-                or f"a frame of {size} bytes: allowed are {FRAME_SIZE_MIN} to {self._frame_size_max} "
-                "(socket.request.max.bytes)"
+                or f"a frame of {size} bytes is outside the allowed range of {FRAME_SIZE_MIN} to "
+                f"{self._frame_size_max} (socket.request.max.bytes)"
             )
 
     def _store_rest(self, rest: memoryview) -> None:
@@ -385,7 +385,7 @@ def _foreign_protocol(size: int) -> str | None:
     """Name the protocol of a peer that does not speak Kafka's, by its first four bytes, read as a frame's size."""
     head = (size & 0xFFFFFFFF).to_bytes(4, "big")
     if head[0] in (0x15, 0x16) and head[1] == 3:  # an alert, or a handshake
-        return "TLS on a plaintext port: use the SSL listener, or security.protocol=PLAINTEXT"
+        return "received TLS on a plaintext port. Use the SSL listener, or set security.protocol=PLAINTEXT"
     if head in (b"GET ", b"POST", b"HEAD", b"PUT ", b"OPTI"):
-        return "an HTTP request: this port speaks the Kafka protocol"
+        return "received an HTTP request, but this port uses the Kafka protocol"
     return None

@@ -35,7 +35,7 @@ def piece_in_memory(region: Region) -> Buffer | None:
     if region.archived is not None:
         return region.archived.piece(region.at, min(region.size, SHARE_BYTES))
     if region.stale:
-        raise OSError("the answer's file was truncated before it was sent")
+        raise OSError("the file was truncated before the response was sent")
     # One share: the bytes may be a copy, which is made again if the socket takes only a part.
     return region.file.from_memory(region.at, min(region.size, SHARE_BYTES))
 

@@ -98,9 +98,11 @@ class _Reader:
             _COUNTS[sign] if sign else (int(low), int(high) if high else None if comma else int(low))
         )
         if not least <= (least if most is None else most) <= COUNT_MAX:
-            raise InvalidPattern(f"the counts of {repetition[0]} must not fall, and be at most {COUNT_MAX}")
+            raise InvalidPattern(
+                f"the repeat counts in {repetition[0]} must be in ascending order and at most {COUNT_MAX}"
+            )
         if not self._group.items:
-            raise InvalidPattern(f"{repetition[0]} has nothing to repeat; any text is .*")
+            raise InvalidPattern(f"{repetition[0]} has nothing to repeat. To match any text, use .*")
         if second := self._take(_REPETITION):
             raise InvalidPattern(f"invalid nested repetition {repetition[0]}{second[0]}")
         self._group.items[-1] = repeated(self._group.items[-1], least, most)
@@ -114,7 +116,8 @@ class _Reader:
                 return
         elif not self._take(_GROUP_NAME) and self._skip("?"):
             raise InvalidPattern(
-                f"invalid group (?{self._ahead(2)}; RE2 has names and the flags imsU, but no look-arounds"
+                f"invalid group (?{self._ahead(2)}. RE2 supports named groups and the flags imsU, but not "
+                "look-arounds"
             )
         self._outer.append(self._group)
         self._group = _Group(fold)

@@ -25,9 +25,11 @@ def listen(host: str, port: int, server: str) -> socket.socket:
         )
     except OSError as error:
         if error.errno == errno.EADDRINUSE:
-            raise PortTaken(f"port {port} of {host} is taken: choose another one for {server}") from None
+            raise PortTaken(
+                f"port {port} on {host} is already in use. Choose another port for {server}"
+            ) from None
         raise ClientError(
-            f"{server} cannot listen on {host}: {error.strerror}; choose another address or port"
+            f"{server} cannot listen on {host}: {error.strerror}. Choose another address or port"
         ) from None
     # Connections inherit it, and asyncio does not set it on those of this socket. Without it a response's body waits
     # 40 ms for the acknowledgement of its head.

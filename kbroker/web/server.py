@@ -57,8 +57,8 @@ class WebServer(uvicorn.Server):
             config.load()
         except OSError as error:
             raise ClientError(
-                f"--https-cert {certificate} cannot be used ({error.strerror}): it needs a certificate chain in PEM, "
-                "and its unencrypted key in the same file or in --https-key"
+                f"--https-cert {certificate} cannot be used ({error.strerror}). Provide a PEM certificate "
+                "chain, with its unencrypted key in the same file or in --https-key"
             ) from None
         super().__init__(config)
 

@@ -187,9 +187,9 @@ def test_a_faulty_object_is_named_and_the_restore_goes_on_once_it_is_back(backup
 
 
 def test_wrong_options_are_named_before_a_directory_is_made(backup, restored, tmp_path):
-    assert "write gs://" in refusal(restored(kbroker_restore_url="gcs://backups"))
+    assert "use gs://" in refusal(restored(kbroker_restore_url="gcs://backups"))
     assert "SECRET" not in refusal(restored(kbroker_restore_url="s3://id:SECRET@backups"))
-    assert "'42' is no time" in refusal(restored(kbroker_restore_at="42"))
+    assert "'42' is not a valid time" in refusal(restored(kbroker_restore_at="42"))
     assert "Specify the backup with --restore" in refusal(
         restored(kbroker_restore_url="", kbroker_restore_at="1h")
     )

@@ -32,7 +32,9 @@ def test_a_broker_without_a_bucket_imports_nothing_of_the_backup_or_of_tiering()
 
 
 def test_a_url_with_a_key_ends_the_start_and_is_not_repeated():
-    with pytest.raises(StartError, match=r"kbroker\.bucket\.url: the URL takes no keys") as refusal:
+    with pytest.raises(
+        StartError, match=r"kbroker\.bucket\.url: the URL must not contain credentials"
+    ) as refusal:
         Broker({"kbroker.bucket.url": "s3://id:hunter2@backups/prod"}).start()
 
     assert "hunter2" not in str(refusal.value)

@@ -96,7 +96,7 @@ def test_verify_names_every_faulty_object_with_its_partition_and_offsets(cli, ba
 @pytest.mark.parametrize("verb", ["list", "verify"])
 def test_a_wrong_url_is_named(cli, backup, verb):
     assert "has no restore point" in cli("backup", verb, backup.url, code=1).err
-    assert "write a folder as file:///FOLDER" in cli("backup", verb, backup.folder, code=2).err
+    assert "specify a directory as file:///FOLDER" in cli("backup", verb, backup.folder, code=2).err
 
 
 @pytest.mark.parametrize("flag", ["--restore", "--at"])

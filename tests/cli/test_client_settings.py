@@ -98,7 +98,7 @@ def test_a_file_names_the_cluster(of_file, text, encoding):
             "bootstrap.servers=",
             "bootstrap.servers is empty: write bootstrap.servers=HOST:PORT into it, or give -b",
         ),
-        ("bootstrap.servers=,", "bootstrap.servers: the bootstrap servers are empty"),
+        ("bootstrap.servers=,", "bootstrap.servers: the list of bootstrap servers is empty"),
         (
             "",
             "holds no option, so it names no cluster: write bootstrap.servers=HOST:PORT into it, or give -b",
@@ -106,8 +106,8 @@ def test_a_file_names_the_cluster(of_file, text, encoding):
         ("# bootstrap.servers=there:1\n", "holds no option, so it names no cluster"),
         ("hunter2", "and line 1 is no option"),
         ("x" * 200 + "=1", f"and '{'x' * 60}...' is no option"),
-        ("bootstrap.servers=there:1".encode("utf-16-le"), "in UTF-16 without a byte-order mark"),
-        ("bootstrap.servers=there:1".encode("utf-32"), "in UTF-32: save it as UTF-8"),
+        ("bootstrap.servers=there:1".encode("utf-16-le"), "either UTF-16 without a byte-order mark"),
+        ("bootstrap.servers=there:1".encode("utf-32"), "encoded in UTF-32: save it as UTF-8"),
         ("#" * (5 << 20), "is larger than 4 MiB: is it the right file?"),
     ],
 )
@@ -326,7 +326,7 @@ def test_pem_is_read_in_the_encodings_that_editors_save(files):
         assert 1 == len(made(ca=files / "saved.pem").context().get_ca_certs()), encoding
 
     (files / "saved.pem").write_text(text, encoding="utf-16-le")
-    assert "saved.pem is in UTF-16 without a byte-order mark" in said(ca=files / "saved.pem")
+    assert "saved.pem is either UTF-16 without a byte-order mark" in said(ca=files / "saved.pem")
 
 
 @pytest.mark.parametrize("form", ["location", "pem"])

@@ -144,10 +144,10 @@ def test_the_variables_of_a_kubernetes_service_called_kafka_do_not_stop_the_star
     "environment, words",
     [
         ({"CLUSTER_ID": "a\nnode.id=2"}, "kafka-storage random-uuid"),
-        ({"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093,3@c:9093"}, "names 3 nodes"),
+        ({"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093,3@c:9093"}, "lists 3 nodes"),
         ({"KAFKA_ADVERTISED_LISTENERS": "localhost:9092"}, "^advertised.listeners: 'localhost:9092'"),
-        ({"KAFKA_ADVERTISED_HOST_NAME": "kafka"}, "say it in advertised.listeners"),
-        ({"KAFKA_PORT": "9094"}, "say it in listeners"),
+        ({"KAFKA_ADVERTISED_HOST_NAME": "kafka"}, "Set the value in advertised.listeners"),
+        ({"KAFKA_PORT": "9094"}, "Set the value in listeners"),
     ],
 )
 def test_a_variable_that_cannot_be_followed_is_refused(environment, words):
@@ -269,11 +269,11 @@ def test_another_kraft_cluster_is_refused_with_the_variable_that_makes_it_start(
 def test_a_broker_of_another_nodes_cluster_is_refused_unless_it_has_run_alone_before(quorum):
     variables = {"KAFKA_NODE_ID": "2", **quorum}
 
-    with pytest.raises(StartError, match=r"names another node .*KAFKA_KBROKER_CLUSTER_VOTERS="):
+    with pytest.raises(StartError, match=r"specifies another node .*KAFKA_KBROKER_CLUSTER_VOTERS="):
         settings_of(**variables)
 
     assert (
-        "names another node"
+        "specifies another node"
         in options_of(variables, {}, FakeFiles({f"{DATA}/meta.properties": ""})).why_alone
     )
 

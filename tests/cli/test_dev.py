@@ -93,7 +93,7 @@ def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatc
     monkeypatch.setitem(sys.modules, "jsonschema", None)
 
     assert console.startswith("console at ")
-    assert registry.startswith(f"no schema registry: port {port} of 127.0.0.1 is taken")
+    assert registry.startswith(f"no schema registry: port {port} on 127.0.0.1 is already in use")
     assert lines(0)[1].endswith(f"in kbroker's clone, run {installing('registry')}")
 
 

@@ -142,7 +142,7 @@ def test_a_file_that_others_can_read_is_reported(cli, folder, servers):
     [
         (["../up", "-b", "a:1"], "cannot be the name of a profile"),
         (["new"], "a profile needs its brokers"),
-        (["new", "-b", "a:b"], "is not HOST:PORT"),
+        (["new", "-b", "a:b"], "is not in the format HOST:PORT"),
         (["new", "-b", "a:1", "--ca", "none.pem"], "none.pem"),
         (["new", "-b", "a:1", "--schema-registry", "ftp://a"], "is not of the form"),
         (["old", "-b", "a:1"], "add --replace"),

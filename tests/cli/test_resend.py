@@ -488,7 +488,7 @@ def test_groups_without_dead_letters_and_wrong_options_get_a_sentence(broker, cl
 
     assert "only share groups have" in cli("group", "resend", f"{topic}-classic", code=1).err
     assert "there is no group" in cli("group", "resend", "mistyped", "--execute", code=1).err
-    assert "is no time" in cli("group", "resend", "any", "--from", "17", code=2).err
+    assert "is not a valid time" in cli("group", "resend", "any", "--from", "17", code=2).err
     assert "such as jobs:0:17" in cli("group", "resend", "any", "--record", "jobs-0", code=2).err
 
 

@@ -115,9 +115,9 @@ def test_conflicting_changes_of_one_config_are_refused(cli, topic, args, said):
     [
         ("alter", "retention.ms=", "to have its default say --unset retention.ms"),
         ("alter", "compression.type= ", "to have its default say --unset compression.type"),
-        ("alter", "retention.ms=6M", "it is a number of milliseconds, or a duration such as 7d or 1h30m"),
+        ("alter", "retention.ms=6M", "expected a number of milliseconds, or a duration such as 7d or 1h30m"),
         ("create", "retention.ms=", "leave retention.ms out, and it has the broker's default"),
-        ("create", "segment.bytes=10GiB", "it is a number of bytes, 2147483647 at most"),
+        ("create", "segment.bytes=10GiB", "expected a number of bytes, at most 2147483647"),
     ],
 )
 def test_a_refused_config_comes_with_the_cure(cli, topic, verb, given, cure):

@@ -39,12 +39,12 @@ def test_the_overrides_of_a_new_topic_are_those_given(settings):
         ({"retention.msec": "1"}, "Unknown topic config name: retention.msec: did you mean retention.ms?"),
         (
             {"log.retention.hours": "1"},
-            "Unknown topic config name: log.retention.hours: "
-            "it is a config of brokers, and the one of topics is in milliseconds",
+            "Unknown topic config name: log.retention.hours. "
+            "This is a broker config, and the equivalent topic config is in milliseconds",
         ),
         (
             {"log.roll.hours": "1"},
-            "Unknown topic config name: log.roll.hours: did you mean segment.ms? It is in milliseconds",
+            "Unknown topic config name: log.roll.hours: did you mean segment.ms? Its value is in milliseconds",
         ),
         (
             {"log.retention.ms": "1"},
@@ -70,7 +70,7 @@ def test_the_overrides_of_a_new_topic_are_those_given(settings):
             {"remote.storage.enable": "true"},
             "Tiered Storage functionality is disabled in the broker. "
             "Topic cannot be configured with remote log storage. "
-            "Set kbroker.bucket.url on every broker: broker 1 has none.",
+            "Set kbroker.bucket.url on every broker. It is not set on broker 1.",
         ),
     ],
 )
@@ -178,7 +178,7 @@ def test_a_listeners_tls_option_may_be_set_for_one_broker():
     [
         ("INNER", "did you mean listener.name.inner.ssl.keystore.location?"),
         ("iner", "did you mean listener.name.inner.ssl.keystore.location?"),
-        ("nosuch", "name one of inner, plaintext, controller"),
+        ("nosuch", "use one of inner, plaintext, controller"),
     ],
 )
 def test_an_option_of_a_listener_that_is_not_there_is_a_mistake(given, hint):
@@ -194,7 +194,7 @@ def test_an_option_of_a_listener_that_is_not_there_is_a_mistake(given, hint):
     )
     option = f"listener.name.{given}.ssl.keystore.location"
 
-    expected = f"Unknown config name: {option}: there is no listener {given}: {hint}"
+    expected = f"Unknown config name: {option}. There is no listener {given}: {hint}"
     assert (CONFIG, expected) == refusal(alter, settings, BROKER, "1", (option, SET, "/x.pem"))
     assert alter(settings, BROKER, "1", (option, DELETE))  # one that was set before goes
     assert alter(settings, BROKER, "1", ("listener.name.controller.ssl.key.password", SET, "x"))

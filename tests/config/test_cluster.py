@@ -42,14 +42,14 @@ def test_with_a_seed_the_lowest_ids_vote():
 @pytest.mark.parametrize(
     "given, said",
     [
-        ({VOTERS: "a:1,b:2"}, "is not ID@HOST:PORT"),
+        ({VOTERS: "a:1,b:2"}, "is not in the format ID@HOST:PORT"),
         ({VOTERS: "0@,1@b:2"}, "an address is missing"),
-        ({VOTERS: "0@a:1 1@b:2"}, "several go with commas"),
+        ({VOTERS: "0@a:1 1@b:2"}, "Separate multiple addresses with commas"),
         ({VOTERS: "0@a:1,0@b:2"}, "the id 0 twice"),
         ({VOTERS: "0@a:1,1@a:1"}, "a:1 twice"),
-        ({VOTERS: ",".join(f"{id}@a:{id + 1}" for id in range(10))}, "9 is the most"),
+        ({VOTERS: ",".join(f"{id}@a:{id + 1}" for id in range(10))}, "the maximum is 9"),
         ({VOTERS: "1@a:1"}, "cannot join broker 1"),
-        ({VOTERS: "0@a:1,1@b:2", SEED: "a:1"}, "leave one out"),
+        ({VOTERS: "0@a:1,1@b:2", SEED: "a:1"}, "Remove one of them"),
         ({VOTERS: "0@a:1,1@b:2", COUNT: "3"}, "names 2"),
         ({VOTERS: "0@a:1,1@b:2", "broker.session.timeout.ms": "9"}, "too short"),
         ({COUNT: "3"}, "--seed HOST:PORT"),
@@ -64,5 +64,5 @@ def test_brokers_that_are_told_to_use_tls_do_not_fall_back_to_plain_text():
     given = {"listeners": "PLAINTEXT://:1,SASL_SSL://:2", "security.inter.broker.protocol": "SSL"}
 
     assert Settings(given).cluster is None
-    with pytest.raises(StartError, match="SSL is the protocol of no listener"):
+    with pytest.raises(StartError, match="SSL does not match any listener"):
         Settings(given | {VOTERS: "0@a:1,1@b:1"})

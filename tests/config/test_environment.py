@@ -75,7 +75,7 @@ def test_an_option_whose_own_name_ends_in_file_is_no_secret():
 
 
 def test_two_variables_for_one_option_are_refused():
-    with pytest.raises(StartError, match="KEY_PASSWORD and KAFKA_SSL_KEY_PASSWORD_FILE both give"):
+    with pytest.raises(StartError, match="KEY_PASSWORD and KAFKA_SSL_KEY_PASSWORD_FILE both set"):
         options(lambda path: "b", KAFKA_SSL_KEY_PASSWORD="a", KAFKA_SSL_KEY_PASSWORD_FILE="/b")
 
 

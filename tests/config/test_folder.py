@@ -25,11 +25,11 @@ def from_file(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     "name, cure",
     [
-        ('"data"', "write log.dirs=data"),
-        ("'data'", "write log.dirs=data"),
-        ("data # of this broker", "write log.dirs=data"),
-        ("$HOME/data", "write the path itself"),
-        ("${HOME}/data", "write the path itself"),
+        ('"data"', "Use log.dirs=data"),
+        ("'data'", "Use log.dirs=data"),
+        ("data # of this broker", "use log.dirs=data"),
+        ("$HOME/data", "Specify the actual path"),
+        ("${HOME}/data", "Specify the actual path"),
     ],
 )
 def test_a_log_directory_that_looks_like_a_mistake_is_refused_unless_it_exists(
@@ -47,12 +47,12 @@ def test_a_log_directory_that_looks_like_a_mistake_is_refused_unless_it_exists(
 @pytest.mark.parametrize(
     "name, cure",
     [
-        ("file:///srv/kafka", "write log.dirs=/srv/kafka"),
-        ("s3://bucket/kafka", "name a folder of this machine"),
+        ("file:///srv/kafka", "Use log.dirs=/srv/kafka"),
+        ("s3://bucket/kafka", "Specify a local directory"),
     ],
 )
 def test_an_address_is_no_folder(from_file, name, cure):
-    with pytest.raises(StartError, match="is an address, not a path") as refused:
+    with pytest.raises(StartError, match="is a URL, not a path") as refused:
         from_file(name)
     assert str(refused.value).endswith(cure)
 
@@ -83,5 +83,5 @@ def test_letters_that_the_process_cannot_write_are_refused():
         [sys.executable, "-c", program], env=plain, capture_output=True, text=True, timeout=60, check=True
     )
 
-    assert r"log.dirs='/caf\xe9' has letters that this process cannot write (ascii)" in ran.stdout
+    assert r"log.dirs='/caf\xe9' contains characters that the file system encoding (ascii)" in ran.stdout
     assert "LC_ALL=C.UTF-8" in ran.stdout

@@ -22,17 +22,17 @@ def cured(words, **configs):
     [
         ("retention.ms", "", "say --unset retention.ms"),
         ("retention.ms", " ", "say --unset retention.ms"),
-        ("retention.ms", "1h", "it is in milliseconds: write 1h as 3600000"),
-        ("retention.ms", "90 min", "it is in milliseconds: write 90 min as 5400000"),
-        ("retention.ms", "2W", "it is in milliseconds: write 2W as 1209600000"),
-        ("segment.bytes", "64m", "it is in bytes: write 64m as 67108864"),
-        ("segment.bytes", "1 GiB", "it is in bytes: write 1 GiB as 1073741824"),
-        ("log.retention.hours", "7d", "it is in hours: write 7d as 168"),
-        ("segment.bytes", "2g", "it is a number of bytes, 2147483647 at most"),
-        ("log.retention.hours", "90m", "it is a number of hours"),
-        ("retention.ms", "long", "it is a number of milliseconds"),
-        ("retention.ms", "1.5h", "it is in milliseconds: write 1.5h as 5400000"),
-        ("retention.ms", "5 parsecs", "it is a number of milliseconds"),
+        ("retention.ms", "1h", "the value is in milliseconds, so write 1h as 3600000"),
+        ("retention.ms", "90 min", "the value is in milliseconds, so write 90 min as 5400000"),
+        ("retention.ms", "2W", "the value is in milliseconds, so write 2W as 1209600000"),
+        ("segment.bytes", "64m", "the value is in bytes, so write 64m as 67108864"),
+        ("segment.bytes", "1 GiB", "the value is in bytes, so write 1 GiB as 1073741824"),
+        ("log.retention.hours", "7d", "the value is in hours, so write 7d as 168"),
+        ("segment.bytes", "2g", "expected a number of bytes, at most 2147483647"),
+        ("log.retention.hours", "90m", "expected a number of hours"),
+        ("retention.ms", "long", "expected a number of milliseconds"),
+        ("retention.ms", "1.5h", "the value is in milliseconds, so write 1.5h as 5400000"),
+        ("retention.ms", "5 parsecs", "expected a number of milliseconds"),
     ],
 )
 def test_a_value_that_is_no_number_is_told_what_it_should_be(name, value, cure):
@@ -55,7 +55,7 @@ def test_the_cure_is_of_the_config_that_was_refused():
 
     told = cured(words, retention_ms="1h", segment_bytes="1g", local_segment_bytes="")
 
-    assert f"{words}; it is in bytes: write 1g as 1073741824" == told
+    assert f"{words}; the value is in bytes, so write 1g as 1073741824" == told
 
 
 @pytest.mark.parametrize(

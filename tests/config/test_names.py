@@ -83,13 +83,13 @@ def test_a_mistyped_option_is_refused_with_the_right_name(start, line):
         start(f"{typed}=1\n")
 
     assert str(refused.value).endswith(
-        f" line 1: {typed} is no option of Kafka or kbroker: did you mean {meant}?"
+        f" line 1: {typed} is not a Kafka or kbroker option: did you mean {meant}?"
     )
 
 
 @pytest.mark.parametrize("text", ["services:\n  kafka:\n", "data.dir=/data", "max-players=20"])
 def test_what_is_no_server_properties_is_refused(start, text):
-    with pytest.raises(StartError, match="is no option of Kafka or kbroker"):
+    with pytest.raises(StartError, match="is not a Kafka or kbroker option"):
         start(text)
 
 
@@ -104,7 +104,7 @@ def test_a_file_of_another_kind_is_refused_by_its_first_lines(start):
 
 @pytest.mark.parametrize("name", ["log.retention.days", "retention.hours"])
 def test_an_option_that_deletes_is_proposed_only_for_a_slip_of_the_keys(start, name):
-    with pytest.raises(StartError, match=f"{name} is no option") as refused:
+    with pytest.raises(StartError, match=f"{name} is not a Kafka or kbroker option") as refused:
         start(f"{name}=7\n")
 
     assert "did you mean" not in str(refused.value)
@@ -119,7 +119,7 @@ def test_all_that_is_wrong_in_a_file_is_told_at_once(start):
     first, *others = str(refused.value).split("\n  ")
 
     assert "3 options are wrong:" == first
-    assert ["num.partitons is", "node.id=one cannot", "port=9094 cannot"] == [
+    assert ["num.partitons is", "node.id=one cannot", "port=9094 is"] == [
         " ".join(sentence.partition(f"server.properties line {line}: ")[2].split(" ")[:2])
         for line, sentence in zip((1, 3, 4), others, strict=True)
     ]
@@ -128,9 +128,9 @@ def test_all_that_is_wrong_in_a_file_is_told_at_once(start):
 @pytest.mark.parametrize(
     "name, why",
     [
-        ("confluent.balancer.enable", "there are no plug-ins here"),
-        ("num.partitons", "did you mean num.partitions?"),
-        ("compression.codec", "did you mean compression.type?"),
+        ("confluent.balancer.enable", ". Plug-ins are not supported"),
+        ("num.partitons", ": did you mean num.partitions?"),
+        ("compression.codec", ": did you mean compression.type?"),
     ],
 )
 def test_a_running_broker_takes_no_options_of_plugins(name, why):
@@ -138,4 +138,4 @@ def test_a_running_broker_takes_no_options_of_plugins(name, why):
     with pytest.raises(KafkaError, match="Unknown config name: ") as refused:
         check_alter(Settings({}), ResourceType.BROKER, "0", [ConfigOp(name, SET, "1")], {})
 
-    assert refused.value.message.endswith(f"{name}: {why}")
+    assert refused.value.message.endswith(f"{name}{why}")

@@ -46,7 +46,7 @@ def test_a_value_is_read_as_kafka_reads_it(name, text, expected):
         ("compression.zstd.level", "23", "Value must be no more than 22"),
         ("compression.gzip.level", "0", "Value must be between 1 and 9 or equal to -1"),
         ("cleanup.policy", "foo", "String must be one of: compact, delete"),
-        ("cleanup.policy", "compact,,delete", "members of the list must not be empty"),
+        ("cleanup.policy", "compact,,delete", "list items must not be empty"),
         (
             "compression.type",
             "GZIP",

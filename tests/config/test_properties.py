@@ -49,7 +49,7 @@ def test_a_file_is_read_in_the_encodings_of_common_editors(encoding):
 
 
 def test_a_file_in_another_encoding_is_refused_by_its_name():
-    with pytest.raises(StartError, match=r"^client\.properties is in UTF-32: save it as UTF-8$"):
+    with pytest.raises(StartError, match=r"^client\.properties is encoded in UTF-32: save it as UTF-8$"):
         parse_properties("a=1".encode("utf-32"), "client.properties")
 
 
@@ -60,16 +60,25 @@ def test_bytes_that_are_not_utf8_do_no_harm_in_comments():
 @pytest.mark.parametrize(
     "line, cure",
     [
-        ("a=é", "(byte 0xe9; Latin-1 or Windows-1252?): save the file as UTF-8, or write \\u00e9 for é"),
-        ("größe=1", "(byte 0xf6; Latin-1 or Windows-1252?): save the file as UTF-8, or write \\u00f6 for ö"),
-        ("a=1 €", "(byte 0x80; Latin-1 or Windows-1252?): save the file as UTF-8, or write \\u20ac for €"),
+        (
+            "a=é",
+            "(byte 0xe9, possibly Latin-1 or Windows-1252). Save the file as UTF-8, or write \\u00e9 for é",
+        ),
+        (
+            "größe=1",
+            "(byte 0xf6, possibly Latin-1 or Windows-1252). Save the file as UTF-8, or write \\u00f6 for ö",
+        ),
+        (
+            "a=1 €",
+            "(byte 0x80, possibly Latin-1 or Windows-1252). Save the file as UTF-8, or write \\u20ac for €",
+        ),
     ],
 )
 def test_bytes_that_are_not_utf8_are_refused_in_keys_and_values(line, cure):
     with pytest.raises(StartError) as refused:
         parse_properties(b"# caf\xe9\nx=1\n" + line.encode("cp1252"), "server.properties")
 
-    assert f"server.properties line 3 is not in UTF-8 {cure}" == str(refused.value)
+    assert f"server.properties line 3 is not valid UTF-8 {cure}" == str(refused.value)
 
 
 def test_random_texts_read_as_in_java():

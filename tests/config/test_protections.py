@@ -23,15 +23,15 @@ SECURED = {
 @pytest.mark.parametrize(
     ("line", "fix"),
     [
-        ("listener.name.APPS.ssl.client.auth=required", "begin it with listener.name.apps,"),
-        ("listener.name.app.ssl.client.auth=required", "begin it with listener.name.apps,"),
-        ("listener.name.ssl.ssl.truststore.location=/few.jks", "begin it with listener.name.apps,"),
-        ("listener.name.APPS.plain.sasl.jaas.config=hunter2", "begin it with listener.name.apps,"),
+        ("listener.name.APPS.ssl.client.auth=required", "Use the prefix listener.name.apps,"),
+        ("listener.name.app.ssl.client.auth=required", "Use the prefix listener.name.apps,"),
+        ("listener.name.ssl.ssl.truststore.location=/few.jks", "Use the prefix listener.name.apps,"),
+        ("listener.name.APPS.plain.sasl.jaas.config=hunter2", "Use the prefix listener.name.apps,"),
         ("listener.name.app.oauthbearer.sasl.oauthbearer.expected.issuer=ours", "listener.name.apps,"),
-        ("listner.name.apps.ssl.client.auth=required", "begin it with listener.name."),
-        ("listener.name.apps.plain.ssl.client.auth=required", "write listener.name.apps.ssl.client.auth"),
-        ("listener.name.apps.plain.sasl.enabled.mechanisms=PLAIN", "no option of a mechanism"),
-        ("listener.name.apps.ssl.truststore.certificates=hunter2", "leave one of them out"),
+        ("listner.name.apps.ssl.client.auth=required", "Use the prefix listener.name."),
+        ("listener.name.apps.plain.ssl.client.auth=required", "Use listener.name.apps.ssl.client.auth"),
+        ("listener.name.apps.plain.sasl.enabled.mechanisms=PLAIN", "cannot be set per mechanism"),
+        ("listener.name.apps.ssl.truststore.certificates=hunter2", "Remove one of them"),
         ("ssl.engine.factory.class=com.example.Pinning", "Java plug-in"),
         ("create.topic.policy.class.name=com.example.Policy", "Java plug-in"),
     ],
@@ -74,7 +74,7 @@ def test_security_options_of_a_broker_without_security_are_named():
     settings = Settings({"super.users": "User:a", "kbroker.sasl.users": "a=b"})
 
     assert [
-        "kbroker.sasl.users (no listener has SASL)",
+        "kbroker.sasl.users (no listener uses SASL)",
         "super.users (there is no authorizer)",
     ] == settings.ignored
 
@@ -126,5 +126,5 @@ def test_a_stray_password_that_looks_like_an_option_of_a_plugin_is_not_logged(tm
 
 
 def test_an_override_without_its_equals_sign_is_not_printed():
-    with pytest.raises(StartError, match=r"^'ssl\.key\.password\.\.\.' is not name=value"):
+    with pytest.raises(StartError, match=r"^'ssl\.key\.password\.\.\.' is not in the format name=value"):
         Settings.load({}, ["ssl.key.password:hunter2"])

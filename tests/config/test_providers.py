@@ -49,7 +49,7 @@ def test_a_placeholder_is_replaced(load, value):
     [
         ("${file:DIR/secrets.properties:other}", "has no key other"),
         ("${file:DIR/none:key}", "none cannot be read"),
-        ("${dir:DIR:../key}", "add it to config.providers.dir.param.allowed.paths"),
+        ("${dir:DIR:../key}", "Add it to config.providers.dir.param.allowed.paths"),
         ("${env:KEY_UNSET}", "KEY_UNSET is not set"),
         ("${env:OTHER}", "OTHER is not allowed"),
         ("${vault:kafka:key}", "com.example.Vault is a Java class"),
@@ -67,5 +67,5 @@ def test_an_option_without_effect_needs_no_provider(load):
 def test_a_placeholder_is_refused_as_a_dynamic_value():
     change = ConfigOp("listener.name.ssl.ssl.key.password", SET, "${env:KEY_END}")
 
-    with pytest.raises(KafkaError, match="at the start only"):
+    with pytest.raises(KafkaError, match="only at startup"):
         check_alter(Settings(PROVIDERS), ResourceType.BROKER, "0", [change], {})

@@ -38,23 +38,23 @@ def test_a_jaas_line_is_read(rest, password):
 @pytest.mark.parametrize(
     "options, why",
     [
-        ({JAAS: f'{MODULE} user_a="hunter2";'}, "the word required is expected"),
+        ({JAAS: f'{MODULE} user_a="hunter2";'}, "the keyword 'required' is expected"),
         ({JAAS: f"{MODULE} required user_a=“hunter2”;"}, "straight quotes"),
         ({JAAS: f'{MODULE} required user_a="hunter2;'}, "straight quotes"),
         ({JAAS: f'{MODULE} required user_a="b"; user_c="hunter2";'}, "the end"),
-        ({JAAS: f'{MODULE} required user_a="b",user_c="hunter2";'}, "a space in place of the comma"),
-        ({JAAS: f'{MODULE} required User_a="hunter2";'}, "list no user"),
+        ({JAAS: f'{MODULE} required user_a="b",user_c="hunter2";'}, "a space instead of the comma"),
+        ({JAAS: f'{MODULE} required User_a="hunter2";'}, "do not define any users"),
         (
             {JAAS: MODULE + ' required user_a="${file:/secrets:hunter2}";'},
-            "placeholder that nothing has replaced",
+            "unresolved placeholder",
         ),
         ({JAAS: 'ScramLoginModule required user_a="hunter2";'}, "name PlainLoginModule"),
-        ({JAAS: "com.example.LdapLoginModule required;"}, "login module that kbroker does not have"),
+        ({JAAS: "com.example.LdapLoginModule required;"}, "login module that kbroker does not support"),
         (
             {"listener.name.sasl_ssl.plain.sasl.server.callback.handler.class": "com.example.Ldap"},
             "Java plug-in",
         ),
-        ({"sasl.enabled.mechanisms": "GSSAPI"}, "name one or more of PLAIN"),
+        ({"sasl.enabled.mechanisms": "GSSAPI"}, "Specify one or more of PLAIN"),
         ({"sasl.enabled.mechanisms": "OAUTHBEARER"}, "jwks.endpoint.url"),
     ],
 )
@@ -86,9 +86,9 @@ def test_a_jaas_line_wins_over_the_listeners_section_and_that_over_the_general_o
 @pytest.mark.parametrize(
     "section, module, why",
     [
-        ("SASL_SSL.KafkaServer", MODULE, "call it sasl_ssl.KafkaServer"),
-        ("KafkaClient", MODULE, "into a section KafkaServer"),
-        ("KafkaServer", "com.example.LdapLoginModule", "login module that kbroker does not have"),
+        ("SASL_SSL.KafkaServer", MODULE, "Rename it to sasl_ssl.KafkaServer"),
+        ("KafkaClient", MODULE, "to a section named KafkaServer"),
+        ("KafkaServer", "com.example.LdapLoginModule", "login module that kbroker does not support"),
     ],
 )
 def test_a_jaas_file_whose_users_would_be_ignored_is_refused(tmp_path, section, module, why):
@@ -104,7 +104,7 @@ def test_a_dynamic_value_that_would_stop_the_next_start_is_refused():
     assert check_alter(
         settings, ResourceType.BROKER, "0", [ConfigOp(name=JAAS, op=SET, value=f"{MODULE} required;")], {}
     )
-    with pytest.raises(KafkaError, match="the word required is expected"):
+    with pytest.raises(KafkaError, match="the keyword 'required' is expected"):
         check_alter(settings, ResourceType.BROKER, "0", [ConfigOp(name=JAAS, op=SET, value=MODULE)], {})
 
 
@@ -116,7 +116,7 @@ def test_passwords_are_not_described():
 
 def test_only_sasl_with_tls_may_listen_beyond_loopback():
     settings_of({}).check_exposure(insecure=False)
-    with pytest.raises(StartError, match="give it protocol SASL_SSL"):
+    with pytest.raises(StartError, match="Change its protocol to SASL_SSL"):
         settings_of({"listeners": "SASL_PLAINTEXT://:9092"}).check_exposure(insecure=False)
 
 
@@ -205,11 +205,11 @@ def test_an_issuer_or_audience_that_is_neither_expected_nor_waived_is_a_warning(
 @pytest.mark.parametrize(
     ("in_jaas", "environment", "fix"),
     [
-        ('oauth.valid.issuer.uri="ours"', {}, "set sasl.oauthbearer.expected.issuer to the same value"),
-        ("", {"OAUTH_VALID_ISSUER_URI": "ours"}, "set sasl.oauthbearer.expected.issuer"),
-        ("", {"KAFKA_OPTS": "-Doauth.username.claim=name"}, "set sasl.oauthbearer.sub.claim.name"),
-        ('oauth.check.audience="true"', {}, "set sasl.oauthbearer.expected.audience"),
-        ('oauth.custom.claim.check="@.role"', {}, "leave it out"),
+        ('oauth.valid.issuer.uri="ours"', {}, "Set sasl.oauthbearer.expected.issuer to the same value"),
+        ("", {"OAUTH_VALID_ISSUER_URI": "ours"}, "Set sasl.oauthbearer.expected.issuer"),
+        ("", {"KAFKA_OPTS": "-Doauth.username.claim=name"}, "Set sasl.oauthbearer.sub.claim.name"),
+        ('oauth.check.audience="true"', {}, "Set sasl.oauthbearer.expected.audience"),
+        ('oauth.custom.claim.check="@.role"', {}, "Remove it"),
     ],
 )
 def test_a_check_of_strimzis_handler_is_not_dropped(in_jaas, environment, fix):
@@ -252,5 +252,5 @@ def test_a_doubtful_jaas_option_is_a_warning_without_its_value(options, warning)
 
 
 def test_a_login_among_further_keys_is_refused():
-    with pytest.raises(StartError, match="would be a user called username"):
+    with pytest.raises(StartError, match="would create a user called username"):
         configured_passwords("username=admin,password=hunter2,type=kafka", None)

@@ -75,16 +75,16 @@ def test_the_data_goes_where_xdg_says():
 @pytest.mark.parametrize(
     ("option", "cure"),
     [
-        ("port=9094", "say it in listeners, as in listeners=PLAINTEXT://localhost:9092"),
-        ("host.name=broker-1", "say it in listeners"),
-        ("advertised.host.name=broker-1", "say it in advertised.listeners"),
-        ("advertised.port=9094", "say it in advertised.listeners"),
+        ("port=9094", "Set the value in listeners, as in listeners=PLAINTEXT://localhost:9092"),
+        ("host.name=broker-1", "Set the value in listeners"),
+        ("advertised.host.name=broker-1", "Set the value in advertised.listeners"),
+        ("advertised.port=9094", "Set the value in advertised.listeners"),
     ],
 )
 def test_what_would_leave_the_broker_open_or_elsewhere_is_refused(option, cure):
     name = option.partition("=")[0]
 
-    assert f"{option} cannot be had: {lookup.find(name).cure}" == refused(option)
+    assert f"{option} is not supported. {lookup.find(name).cure}" == refused(option)
     assert cure in refused(option)
     assert [name] == load(f"{name}=").ignored  # nothing is asked for
 
@@ -114,13 +114,13 @@ def test_a_stock_file_is_taken(tmp_path):
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("node.id=1\n\nport=9094\n", " line 3: port=9094 cannot be had: "),
-        ("num.partitions=1\nnum.partitionz=3\n", " line 2: num.partitionz is no option"),
+        ("node.id=1\n\nport=9094\n", " line 3: port=9094 is not supported. "),
+        ("num.partitions=1\nnum.partitionz=3\n", " line 2: num.partitionz is not a Kafka or kbroker option"),
         ("num.partitions=\\\n many\nnode.id=1", " line 1: num.partitions=many cannot be used"),
         ("#\nlisteners=PLAINTEXT:9092", " line 2: listeners: 'PLAINTEXT:9092' is not"),
         ("#\nlisteners=FOO://a:1", " line 2: listener FOO has no security protocol"),
-        ("#\nprocess.roles=controller", " line 2: process.roles=controller has no broker"),
-        ("log.dirs=/a,/b", " line 1: log.dirs names 2 folders"),
+        ("#\nprocess.roles=controller", " line 2: process.roles=controller does not include broker"),
+        ("log.dirs=/a,/b", " line 1: log.dirs lists 2 directories"),
     ],
 )
 def test_what_is_wrong_in_a_file_is_told_with_its_line(tmp_path, text, said):
@@ -181,7 +181,9 @@ def test_all_that_has_no_effect_is_named():
 
 
 def test_a_topic_option_given_to_the_broker_is_named_with_its_broker_equivalent():
-    assert ["retention.ms (a topic's; the broker's is log.retention.ms)"] == load("retention.ms=1").ignored
+    assert ["retention.ms (a topic config, whose broker equivalent is log.retention.ms)"] == load(
+        "retention.ms=1"
+    ).ignored
     assert ["leader.replication.throttled.replicas"] == load(
         "leader.replication.throttled.replicas=*"
     ).ignored
@@ -190,14 +192,14 @@ def test_a_topic_option_given_to_the_broker_is_named_with_its_broker_equivalent(
 @pytest.mark.parametrize("name", ["auto.offset.reset", "acks", "group.id", "bootstrap.servers", "linger.ms"])
 def test_a_client_option_is_named_as_a_client_option(name):
     with pytest.raises(
-        StartError, match=f"{name} is no option of .*: it is an option of producers or consumers"
+        StartError, match=f"{name} is not a Kafka or kbroker option. It is a producer or consumer option"
     ):
         load(f"{name}=1")
 
 
 def test_an_unknown_option_without_a_near_name_is_refused_with_where_options_are_listed():
     with pytest.raises(
-        StartError, match=r"server\.properties \(its broker configs\).*kbroker\.fsync\.before\.ack, "
+        StartError, match=r"broker configs from Kafka's server\.properties.*kbroker\.fsync\.before\.ack, "
     ):
         load("xyzzy=1")
 
@@ -205,11 +207,11 @@ def test_an_unknown_option_without_a_near_name_is_refused_with_where_options_are
 @pytest.mark.parametrize(
     ("assignment", "allowed"),
     [
-        ("log.retention.ms=abc", "give it a whole number (milliseconds, -1: no limit)"),
-        ("log.retention.hours=abc", "give it a whole number (hours, -1: no limit)"),
-        ("log.segment.bytes=1", "give it a whole number (bytes, 1048576 or more)"),
-        ("num.partitions=many", "give it a whole number (1 or more)"),
-        ("num.partitions=", "give it a whole number (1 or more), or leave it out"),
+        ("log.retention.ms=abc", "Set it to a whole number (milliseconds, -1: no limit)"),
+        ("log.retention.hours=abc", "Set it to a whole number (hours, -1: no limit)"),
+        ("log.segment.bytes=1", "Set it to a whole number (bytes, 1048576 or more)"),
+        ("num.partitions=many", "Set it to a whole number (1 or more)"),
+        ("num.partitions=", "Set it to a whole number (1 or more), or remove it"),
     ],
 )
 def test_a_wrong_number_is_told_what_it_may_be(assignment, allowed):
@@ -223,7 +225,7 @@ def test_a_wrong_number_is_told_what_it_may_be(assignment, allowed):
     "override, words",
     [
         ("log.retention.mss=1", ["log.retention.mss", "did you mean log.retention.ms?"]),
-        ("listener.name.x.nonsense=1", ["listener.name.x.nonsense is no option"]),
+        ("listener.name.x.nonsense=1", ["listener.name.x.nonsense is not a Kafka or kbroker option"]),
         ("num.partitions=0", ["num.partitions=0", "Value must be at least 1", "1 or more"]),
         ("num.partitions=many", ["num.partitions=many", "Not a number of type INT"]),
         ("group.share.max.size=5000", ["group.share.max.size=5000", "1 to 1000"]),
@@ -232,25 +234,25 @@ def test_a_wrong_number_is_told_what_it_may_be(assignment, allowed):
         ("auto.create.topics.enable=1", ["true or false"]),
         ("fetch.max.bytes=5", ["fetch.max.bytes=5", "1024"]),
         ("log.retention.ms=0", ["must be unlimited (-1)"]),
-        ("max.connections.per.ip=0", ["lets nobody in", "max.connections.per.ip.overrides"]),
-        ("max.connections.per.ip.overrides=here:1", ["here is not an address"]),
+        ("max.connections.per.ip=0", ["rejects all connections", "max.connections.per.ip.overrides"]),
+        ("max.connections.per.ip.overrides=here:1", ["here is not an IP address"]),
         ("node.id=-1", ["0 or more"]),
-        ("log.dirs=", ["log.dirs= cannot be used (it names no folder)", "or leave it out"]),
-        ("log.dir=", ["log.dir= cannot be used (it names no folder)", "or leave it out"]),
-        ("log.dirs=/a,/b", ["2 folders", "one log directory"]),
-        ("num.partitions", ["is not name=value"]),
+        ("log.dirs=", ["log.dirs= cannot be used (no directory is specified)", "or remove it"]),
+        ("log.dir=", ["log.dir= cannot be used (no directory is specified)", "or remove it"]),
+        ("log.dirs=/a,/b", ["2 directories", "one log directory"]),
+        ("num.partitions", ["is not in the format name=value"]),
         ("process.roles=controller", ["process.roles=controller", "process.roles=broker"]),
         ("listeners=PLAINTEXT:9092", ["PLAINTEXT:9092", "NAME://host:port"]),
-        ("listeners=PLAINTEXT://a:99999", ["0 to 65535"]),
+        ("listeners=PLAINTEXT://a:99999", ["between 0 and 65535"]),
         ("listeners=FOO://a:1", ["FOO", "listener.security.protocol.map"]),
         ("listeners=PLAINTEXT://a:1,PLAINTEXT://b:2", ["PLAINTEXT twice"]),
-        ("listeners=PLAINTEXT://a:1,SSL://a:1", ["both have port 1"]),
+        ("listeners=PLAINTEXT://a:1,SSL://a:1", ["both use port 1"]),
         ("listeners=", ["no listener for clients"]),
-        ("advertised.listeners=SSL://a:1", ["SSL", "listeners does not"]),
-        ("advertised.listeners=PLAINTEXT://0.0.0.0:1", ["not one to connect to"]),
+        ("advertised.listeners=SSL://a:1", ["SSL", "not defined in listeners"]),
+        ("advertised.listeners=PLAINTEXT://0.0.0.0:1", ["clients cannot connect to"]),
         ("advertised.listeners=PLAINTEXT://a:1,PLAINTEXT://b:1", ["twice"]),
-        ("listener.security.protocol.map=A:B", ["'A:B' is not NAME:PROTOCOL"]),
-        ("inter.broker.listener.name=X", ["none of the listeners", "PLAINTEXT"]),
+        ("listener.security.protocol.map=A:B", ["'A:B' is not in the format NAME:PROTOCOL"]),
+        ("inter.broker.listener.name=X", ["does not match any listener", "PLAINTEXT"]),
     ],
 )
 def test_a_wrong_configuration_names_the_cure(override, words):
@@ -316,7 +318,7 @@ def test_an_unresolvable_host_is_reported_before_its_exposure(monkeypatch):
 
     monkeypatch.setattr(socket, "getaddrinfo", unknown)
 
-    with pytest.raises(StartError, match=r"the host this\.example has no address here"):
+    with pytest.raises(StartError, match=r"the host this\.example cannot be resolved"):
         load("listeners=PLAINTEXT://this.example:9092").check_exposure(False)
 
 
@@ -328,9 +330,7 @@ def test_a_loopback_listener_needs_no_insecure_flag(host):
 def test_tls_without_client_certificates_is_no_authentication():
     listener = "listeners=SSL://:9093"
 
-    with pytest.raises(
-        StartError, match=r"without a certificate of theirs: set ssl\.client\.auth=required, "
-    ):
+    with pytest.raises(StartError, match=r"without a client certificate\. Set ssl\.client\.auth=required, "):
         load(listener).check_exposure(False)
     load(listener, "ssl.client.auth=required").check_exposure(False)
     load(listener, "listener.name.ssl.ssl.client.auth=required").check_exposure(False)

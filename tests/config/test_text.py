@@ -24,13 +24,15 @@ def test_text_is_read_in_the_encodings_of_common_editors(data):
     "data, named",
     [
         pytest.param(
-            "a=1\ncafé=1\n".encode("cp1252"), "0xe9 in line 2; Latin-1 or Windows-1252", id="Windows-1252"
+            "a=1\ncafé=1\n".encode("cp1252"),
+            "0xe9 in line 2, possibly Latin-1 or Windows-1252",
+            id="Windows-1252",
         ),
         pytest.param(
             TEXT.encode("utf-16-le"), "UTF-16 without a byte-order mark", id="UTF-16 without a mark"
         ),
         pytest.param(TEXT.encode("utf-32"), "UTF-32", id="UTF-32"),
-        pytest.param(b"\xff\xfea", "damaged UTF-16-LE at byte 2", id="half a character"),
+        pytest.param(b"\xff\xfea", "invalid UTF-16-LE at byte 2", id="half a character"),
     ],
 )
 def test_the_refusal_of_other_encodings_names_them(data, named):

@@ -38,7 +38,7 @@ def refusal(assignment):
 def test_a_value_in_another_form_is_refused_with_the_one_to_write(typed, right):
     name = typed.partition("=")[0]
 
-    assert refusal(typed).endswith(f": write {name}={right}")
+    assert refusal(typed).endswith(f". Use {name}={right}")
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_a_value_in_another_form_is_refused_with_the_one_to_write(typed, right):
     ],
 )
 def test_a_refusal_without_a_value_to_suggest_says_what_is_allowed(typed):
-    assert ": give it a whole number (" in refusal(typed)
+    assert ". Set it to a whole number (" in refusal(typed)
 
 
 @pytest.mark.parametrize("typed", ["True", "TRUE", " true "])

@@ -201,7 +201,7 @@ def test_logins_end_with_their_time_and_one_user_pushes_out_only_their_own(monke
         ("--behind-proxy --url kafka.example.com", "not of the form"),
         ("--behind-proxy --url https://example.com/kafka", "has a path"),
         ("--listen 0.0.0.0:80", "--port"),
-        (f"--https-cert {shlex.quote(__file__)}", "a certificate chain in PEM"),
+        (f"--https-cert {shlex.quote(__file__)}", "a PEM certificate chain"),
         (f"--https-key {shlex.quote(__file__)}", "needs --https-cert"),
         (f"{' '.join(PROXIED)} --sasl-user anne", "each person logs in"),
     ],
@@ -219,7 +219,7 @@ def test_a_short_token_and_a_taken_port_are_refused(running):
     port = running.origin.rpartition(":")[2]
 
     assert "fewer than 16" in CliRunner().invoke(main, ["console"], env={"KBROKER_CONSOLE_TOKEN": "x"}).stderr
-    assert "is taken" in CliRunner().invoke(main, ["console", "--port", port]).stderr
+    assert "is already in use" in CliRunner().invoke(main, ["console", "--port", port]).stderr
 
 
 @pytest.mark.parametrize(

@@ -90,7 +90,10 @@ def test_the_overview_names_a_rack_that_the_cluster_cannot_lose():
     with Cluster(3, per_broker=racks) as cluster, console(cluster.bootstrap_servers) as running:
         page = Visitor.with_link(running.link).get("/")
 
-        assert b"Without rack &lt;a&gt; there is no controller: it has 2 of 3 voters." in page.body
+        assert (
+            b"Without rack &lt;a&gt; there would be no controller, because that rack has 2 of 3 voters."
+            in page.body
+        )
         cluster.kill()
 
 

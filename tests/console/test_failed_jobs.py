@@ -157,7 +157,7 @@ def test_wrong_fields_and_a_form_without_a_preview_get_a_sentence(visitor, queue
     path = f"/groups/{queue.name}/resend"
     queue.fail(b"a")
 
-    assert "is no time" in visitor.get(path, until="soon").text
+    assert "is not a valid time" in visitor.get(path, until="soon").text
     assert "no cause" in visitor.get(path, cause="boredom").text
     assert "names no record" in visitor.get(path, record="17").text
     assert "press Preview first" in visitor.submit(path, confirmed=1).text

@@ -169,7 +169,7 @@ def test_a_pattern_matches_whole_names(pattern, expected):
         ("a)", r"unexpected \)"),
         ("[a", "missing closing ]"),
         ("[b-a]", "invalid range b-a"),
-        ("(?!a).*", "no look-arounds"),
+        ("(?!a).*", "not look-arounds"),
         (r"(a)\1", r"invalid escape sequence \\1"),
         (r"\x{110000}", "invalid escape sequence"),
         (r"\p{Alpha}", "unknown character class 'Alpha'"),

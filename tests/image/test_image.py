@@ -201,7 +201,7 @@ def test_a_variable_that_names_no_option_is_logged_without_its_value(docker):
     "variable, words",
     [
         ("KAFKA_NUM_PARTITIONS=many", "num.partitions=many cannot be used"),
-        ("KAFKA_ADVERTISED_HOST_NAME=kafka", "say it in advertised.listeners"),
+        ("KAFKA_ADVERTISED_HOST_NAME=kafka", "Set the value in advertised.listeners"),
         ("KAFKA_SSL_KEY_PASSWORD_FILE=/run/secrets/key", "/run/secrets/key cannot be read"),
         ("KAFKA_LOG_DIRS=/usr/data", "name another (KAFKA_LOG_DIRS)"),
     ],

@@ -72,7 +72,7 @@ def test_wrong_keys_fail_helm_test_and_a_release_that_is_restored_twice_grows_to
     restore(release, 2, 3)
 
     before = release.containers()
-    with pytest.raises(CommandFailed, match="hour is no option"):
+    with pytest.raises(CommandFailed, match="hour is not a Kafka or kbroker option"):
         release.upgrade(r"overrideConfiguration.log\.retention\.hour=72", wait=False)
     release.type(commands("replicaCount=6").replace("=6", "=5"))
     assert_balanced_over(release, 5)

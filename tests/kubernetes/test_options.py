@@ -134,7 +134,7 @@ def preflight(job):
     [
         (
             r"overrideConfiguration.log\.retention\.hour=72",
-            "overrideConfiguration: log.retention.hour is no option",
+            "overrideConfiguration: log.retention.hour is not a Kafka or kbroker option",
         ),
         pytest.param(
             "extraEnvVars[0].name=KAFKA_NUM_PARTITIONS,extraEnvVars[0].value=many",
@@ -213,7 +213,7 @@ def test_a_fault_beside_such_files_is_the_only_one_that_is_named(preflight):
         pytest.param(
             f"{SASL},sasl.existingSecret=users",
             {"users": {"admin": "${PASSWORD}"}},
-            "has a placeholder",
+            "contains an unresolved placeholder",
             marks=pytest.mark.long,
         ),
     ],

@@ -1031,7 +1031,7 @@ def test_a_region_of_a_log_that_was_truncated_closes_the_connection():
     slot.fill_encoded([b"header", region])
     wire.run()
 
-    assert ["the answer's file was truncated before it was sent"] == [str(error) for error in wire.ends]
+    assert ["the file was truncated before the response was sent"] == [str(error) for error in wire.ends]
     assert b"" == wire.sent
 
 

@@ -106,7 +106,7 @@ def test_options_that_would_expose_the_registry_or_cannot_work_are_refused_with_
 def test_a_taken_port_is_named(broker):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        assert f"port {port} of 127.0.0.1 is taken" in failed_start(
+        assert f"port {port} on 127.0.0.1 is already in use" in failed_start(
             broker.bootstrap_servers, "--port", str(port)
         )
 

@@ -80,7 +80,7 @@ def test_a_registry_starts_again_with_its_port_and_its_schemas(broker, monkeypat
 
 
 def test_a_start_names_a_taken_port_and_a_missing_broker(broker, registry):
-    with pytest.raises(StartError, match="is taken"):
+    with pytest.raises(StartError, match="is already in use"):
         SchemaRegistry(broker, port=int(registry.url.rpartition(":")[2])).start()
     [port] = free_ports(1)
     with pytest.raises(StartError, match=f"127.0.0.1:{port}"):

@@ -147,7 +147,7 @@ def test_tools_for_configs_neither_see_nor_remove_the_mark_of_a_promoted_topic(b
     replacing = AlterConfigsRequest(resources=[AlterConfigsResource(resource_type=2, resource_name="t")])
 
     assert ErrorCode.NONE == ask(broker, replacing, 2).responses[0].error_code
-    assert "it is promoted" in advance(broker, STOPPED, code=1)
+    assert "it has been promoted" in advance(broker, STOPPED, code=1)
     assert MIRROR_SOURCE not in run(broker, "topic", "describe", "t", "-o", "json")
     assert PROMOTED == configs(broker)
 

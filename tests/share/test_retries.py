@@ -123,7 +123,7 @@ def test_pauses_that_cannot_work_are_refused_with_the_option_to_change(scene):
     scene.start()
 
     for configs, words in [
-        (f"{LONGEST}=1000", f"{FIRST} (3600000) must not be above {LONGEST} (1000)"),
+        (f"{LONGEST}=1000", f"{FIRST} (3600000) must not be greater than {LONGEST} (1000)"),
         (f"--unset {LONGEST}", f"{LONGEST} (60000)"),
         (f"{LONGEST}=3600001", "no more than 3600000"),
         (f"{FIRST}=-1", "at least 0"),

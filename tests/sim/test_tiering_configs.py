@@ -31,9 +31,9 @@ def test_a_broker_without_a_bucket_is_named_and_no_level_is_used():
         sim.wait(sim.client.create_topic("t"))
 
         for broker in sim[0], sim[2]:
-            with pytest.raises(KafkaError, match="broker 2 has none"):
+            with pytest.raises(KafkaError, match="not set on broker 2"):
                 sim.wait(sim.client.create_topic("u", config=TIERED, at=broker))
-            with pytest.raises(KafkaError, match="broker 2 has none"):
+            with pytest.raises(KafkaError, match="not set on broker 2"):
                 sim.wait(sim.client.set_config("t", REMOTE_STORAGE_ENABLE, "true", at=broker))
 
         assert features.TIERING > sim.newest.state.level_in_use

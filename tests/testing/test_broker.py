@@ -97,7 +97,10 @@ def test_options_without_effect_are_named(caplog):
         pass
 
     [line] = [message for message in caplog.messages if "options without effect" in message]
-    assert "num.network.threads, retention.ms (a topic's; the broker's is log.retention.ms)" in line
+    assert (
+        "num.network.threads, retention.ms (a topic config, whose broker equivalent is log.retention.ms)"
+        in line
+    )
 
 
 def test_a_folder_that_cannot_be_made_is_a_start_error(tmp_path):

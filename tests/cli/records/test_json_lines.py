@@ -124,7 +124,7 @@ def test_json_is_read_as_editors_save_it(cli, broker, topic, encoding):
         (b'{"value_base64": "!"}\n', "line 1 is not a record in JSON"),
         (b'{"key": "k", "valeu": "x"}\n', "there is no field 'valeu': did you mean value?"),
         (b'{"\x1b[2J": "x"}\n', "is not a record in JSON"),
-        (b'{"magic": "x"}\n', "there is no field 'magic': choose among value, key, value_base64, "),
+        (b'{"magic": "x"}\n', "there is no field 'magic'. Choose from value, key, value_base64, "),
         (b'{"body": "x"}\n', "there is no field 'body': it is called value here"),
         (b'{"value": "x", "value_base64": "eA=="}\n', "it has value and value_base64: leave one out"),
         (b'{"value_base64": "eA"}\n', "what stands in a field of base64 is none (Incorrect padding)"),

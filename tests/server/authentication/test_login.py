@@ -147,7 +147,7 @@ def test_a_changed_users_file_is_followed_unless_it_is_broken(listen, tmp_path, 
 
     assert 0 == log_in(listener.connect(), user="cy", secret="second").error_code
     assert log_in(listener.connect(), user="cy", secret="first") is None
-    assert 1 == caplog.text.count("users line 1 lacks a name or a password")
+    assert 1 == caplog.text.count("users line 1 is missing a name or a password")
 
 
 def test_a_user_who_is_removed_from_the_users_file_can_no_longer_log_in(listen, tmp_path):

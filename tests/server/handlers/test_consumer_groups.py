@@ -70,7 +70,7 @@ def test_the_log_names_the_fault_of_a_pattern(caplog):
     with InsideBroker() as broker, Scene(Endpoint(broker.bootstrap_servers), "g") as scene:
         assert E.INVALID_REGULAR_EXPRESSION == join(scene, subscribed_topic_regex="*.g").error_code
 
-    assert "* has nothing to repeat; any text is .*" in caplog.text
+    assert "* has nothing to repeat. To match any text, use .*" in caplog.text
 
 
 def test_the_log_names_a_group_id_that_is_taken_by_the_other_kind_of_group(caplog):
