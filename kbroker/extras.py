@@ -40,9 +40,9 @@ def installing(extra: str, origin_file: str = _ORIGIN_FILE) -> str:
         command.insert(0, "HATCH_BUILD_HOOK_ENABLE_CUSTOM=true")
     wanted, origin = ",".join(sorted(extras)), json.loads(_text_of(origin_file) or "{}")
     if (vcs := origin.get("vcs_info")) is None:
-        return "in kbroker's clone, run " + shlex.join([*command, f".[{wanted}]"])
+        return "in kbroker's clone, run `" + shlex.join([*command, f".[{wanted}]"]) + "`"
     url = "@".join(filter(None, (origin["url"], vcs.get("requested_revision"))))
-    return "run " + shlex.join([*command, f"kbroker[{wanted}] @ {vcs['vcs']}+{url}"])
+    return "run `" + shlex.join([*command, f"kbroker[{wanted}] @ {vcs['vcs']}+{url}"]) + "`"
 
 
 def _text_of(path: str) -> str:

@@ -69,7 +69,7 @@ def test_the_advice_to_install_an_extra_fits_the_environment(
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
     monkeypatch.setattr(sys, "executable", "/a b/python")
 
-    assert f"in kbroker's clone, run {build_prefix}{command} '.[bucket]'" == installing("bucket")
+    assert f"in kbroker's clone, run `{build_prefix}{command} '.[bucket]'`" == installing("bucket")
 
 
 def test_the_advice_for_a_tool_of_uv_keeps_its_extras_and_its_git_url(tmp_path, monkeypatch, build_prefix):
@@ -83,7 +83,7 @@ def test_the_advice_for_a_tool_of_uv_keeps_its_extras_and_its_git_url(tmp_path, 
 
     advice = installing("bucket", str(origin))
 
-    assert f"run {build_prefix}uv tool install 'kbroker[bucket,tracing] @ git+file:///src@v1'" == advice
+    assert f"run `{build_prefix}uv tool install 'kbroker[bucket,tracing] @ git+file:///src@v1'`" == advice
 
 
 def test_the_advice_removes_no_package_that_was_installed_with_a_tool_of_uv(
@@ -95,4 +95,4 @@ def test_the_advice_removes_no_package_that_was_installed_with_a_tool_of_uv(
     (tmp_path / "pyvenv.cfg").write_text("home = /usr/bin\nuv = 0.9.0\n")
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
 
-    assert f"run {build_prefix}uv pip install" in installing("registry")
+    assert f"run `{build_prefix}uv pip install" in installing("registry")
