@@ -39,7 +39,7 @@ def time_search(
 ) -> None:
     began = time.monotonic()
     page = visitor.get(f"/topics/{topic}", by=by, q=text)
-    while more := page.link("Search on"):
+    while more := page.link("Continue searching"):
         page = visitor.get(more)
     print(f"search by {by}{label}: {RECORDS / (time.monotonic() - began):,.0f} records/s; {memory(running)}")
 

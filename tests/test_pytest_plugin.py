@@ -227,7 +227,7 @@ def test_every_fixture_has_what_the_projects_file_declares(tmp_path):
 
     file.write_text("topic:")
     out = run(tmp_path, FILE_TESTS, f"--kbroker-apply={file}", status=1)
-    assert "line 1: 'topic' is no section: did you mean topics?" in out
+    assert "line 1: unknown section 'topic': did you mean topics?" in out
 
 
 def test_every_example_of_the_manual_passes(tmp_path):

@@ -52,16 +52,20 @@ def _with_units(values: Mapping[str, str | None], _: Row) -> str | None:
 
 _VALUES = Format(folds=True, in_pipe=lambda values: pairs(values) or None, on_terminal=_with_units)
 CHANGES = Table(
-    "One row for each change, in the order in which they are made. The JSON document also has `applied`, the "
-    "`remaining` differences with what could not be compared, the `losses` of records and the `warnings`.",
+    "One row for each change, in the order in which the changes are made. The JSON document also includes "
+    "`applied`, `remaining` (unresolved differences and anything that could not be compared), `losses` (of "
+    "records) and `warnings`.",
     Column("action", "action", "`create`, `alter` or `delete`."),
     Column("type", "type", "`topic`, `group`, `user`, `acl`, `quota` or `schema`."),
-    Column("name", "name", "The entry's name, or the words of an ACL.", Format(folds=True)),
+    Column("name", "name", "The entry's name, or a description of the ACL.", Format(folds=True)),
     Column(
-        "values", "new", "The values that are set. One that is unset is `<default>`, in JSON null.", _VALUES
+        "values",
+        "new",
+        "The new values. An unset value is shown as `<default>`, or as null in JSON.",
+        _VALUES,
     ),
-    Column("before", "was", "The values that these replace.", _VALUES),
-    Column("needs", "needs", "The further flag that the change needs."),
+    Column("before", "was", "The previous values.", _VALUES),
+    Column("needs", "needs", "The additional flag that the change requires."),
     under="changes",
 )
 
@@ -98,10 +102,10 @@ def file_options(command: Callable[..., None]) -> Callable[..., None]:
         click.option(
             ALLOW_OUTSIDE_SCHEMAS,
             is_flag=True,
-            help="Let a file in a git work tree name schemas outside that tree, or in .git.",
+            help="Allow a file in a git work tree to refer to schemas outside that tree or in .git.",
         ),
         without_option(SECTIONS),
-        registry_option("The schema registry, for a file with schemas; by default localhost:8081"),
+        registry_option("The schema registry to use if the file has schemas. Defaults to localhost:8081"),
         yes_option,
     )
     for part in reversed(parts):
@@ -120,10 +124,16 @@ def _print_json_schema(ctx: click.Context, param: click.Parameter, is_given: boo
 @click.command()
 @click.argument("file", nargs=-1, required=True, type=FILE)
 @click.option(
-    "--check", is_flag=True, help="Only show the plan. Exit with 1 if the cluster differs from the file."
+    "--check",
+    is_flag=True,
+    help="Only show the plan. Exit with status 1 if the cluster differs from the file.",
 )
-@click.option("--dry-run", is_flag=True, help="Only show the plan. Exit with 0 also if it has changes.")
-@click.option("--prune", is_flag=True, help="Delete what the file lacks, among the names with its prefixes.")
+@click.option(
+    "--dry-run", is_flag=True, help="Only show the plan. Exit with status 0 even if there are changes."
+)
+@click.option(
+    "--prune", is_flag=True, help="Delete resources that match the file's prefixes but are not in the file."
+)
 @click.option(
     ALLOW_DELETE,
     is_flag=True,
@@ -133,13 +143,13 @@ def _print_json_schema(ctx: click.Context, param: click.Parameter, is_given: boo
     ALLOW_WIDER_ACCESS, is_flag=True, help="Allow deleting a DENY ACL, or the last ACL of a resource."
 )
 @click.option(
-    "--reset-passwords", is_flag=True, help="Set all passwords anew, also where they cannot be compared."
+    "--reset-passwords", is_flag=True, help="Reset all passwords, including those that cannot be compared."
 )
 @click.option(
     "--dev",
     is_flag=True,
-    help="Fit the file to a cluster for development: no more replicas than brokers, and no ACLs, schemas or users "
-    "where the authorizer, the registry or the password is missing.",
+    help="Adapt the file to a development cluster. Limits replicas to the number of brokers, and skips "
+    "ACLs, schemas or users if the authorizer, the registry or the password is missing.",
 )
 @click.option(
     "--json-schema",
@@ -191,8 +201,8 @@ async def apply(
         read = read_files(file, without, allow_outside_schemas=allow_outside_schemas)
         if flags["prune"] and not read.definitions.prefixes:
             raise WrongDefinition(
-                "it claims no names, so --prune would delete nothing: if it adds to another file, name that one "
-                "first. If it lists all your entries, add `prefixes: [PREFIX]`"
+                "the file has no prefixes, so --prune would delete nothing. If it extends another file, "
+                "pass that file first. If it lists all your entries, add `prefixes: [PREFIX]`"
             )
         async with provisioning(session, cluster, read, schema_registry, Choices(**flags)) as provisioner:
             if not is_preview:
@@ -209,7 +219,7 @@ async def apply(
         if lacking and not is_preview:
             why = f"; {CANNOT_ASK}" if YES in lacking else ""
             raise WrongDefinition(
-                f"the plan needs {' and '.join(lacking)}: give that, or correct the file{why}"
+                f"the plan needs {' and '.join(lacking)}. Add that to the command, or correct the file{why}"
             )
     _conclude(session, plan, check=check, is_preview=is_preview)
 
@@ -257,7 +267,7 @@ def failing_as(words: str, paths: Sequence[str]) -> Iterator[None]:
         yield
     except SectionRefused as error:
         options = " ".join(f"--without {each}" for each in error.sections)
-        raise Failure(printable(f"{error}; {options} leaves them out")) from None
+        raise Failure(printable(f"{error}. Pass {options} to skip them")) from None
     except WrongDefinition as error:
         raise Failure(printable(f"{words} {name_of(paths)}: {error}")) from None
 
@@ -269,8 +279,8 @@ def warning_if_interrupted(plan: Plan) -> Iterator[None]:
         yield
     except (asyncio.CancelledError, KeyboardInterrupt):
         warn(
-            f"interrupted, so the plan of {counted(len(plan.changes), 'change')} may be applied only in part: "
-            "run the command again to complete it"
+            f"interrupted, so the plan of {counted(len(plan.changes), 'change')} may be only partly "
+            "applied. Run the command again to complete it"
         )
         raise
 
@@ -285,7 +295,7 @@ async def _await_brokers(cluster: Cluster, count: int) -> None:
     while count and (running := len((await cluster.metadata([])).brokers)) < count:
         if time.monotonic() > deadline:
             raise Failure(
-                f"only {running} of {count} brokers run after {BROKERS_SECONDS:g} s: start the others"
+                f"only {running} of {count} brokers are running after {BROKERS_SECONDS:g} s. Start the others"
             )
         await asyncio.sleep(LOOK_SECONDS)
 
@@ -307,7 +317,7 @@ async def _confirm_and_apply(session: Session, provisioner: Provisioner, plan: P
     except Outdated:
         raise
     except (KafkaError, ClientError):
-        warn("the changes are incomplete: remove the cause below, and run the command again")
+        warn("the changes are incomplete. Fix the error below, and run the command again")
         raise
     if session.json:
         _show_changes(session, plan, applied=True)
@@ -340,7 +350,7 @@ def _show_changes(session: Session, plan: Plan, *, applied: bool) -> None:
 
 def _remaining(plan: Plan) -> list[str]:
     return plan.remaining + [
-        f"user {name} does not exist: give its entry a password_env or a password_file"
+        f"user {name} does not exist. Add password_env or password_file to its entry"
         for name in plan.users_without_password
     ]
 
@@ -349,7 +359,11 @@ def _conclude(session: Session, plan: Plan, *, check: bool, is_preview: bool) ->
     if check and plan.unmanaged_principals:
         names = some_names(plan.unmanaged_principals)
         click.echo(
-            printable(f"ACLs of {names} on the prefixes are not compared: `principals` lacks them"), err=True
+            printable(
+                f"ACLs of {names} on the file's prefixes are not compared, because `principals` does not "
+                "list them"
+            ),
+            err=True,
         )
     remaining = len(_remaining(plan))
     changes = f"{counted(len(plan.changes), 'change')} {'to make' if is_preview else 'made'}"
@@ -359,9 +373,9 @@ def _conclude(session: Session, plan: Plan, *, check: bool, is_preview: bool) ->
     if check and (plan.changes or remaining):
         raise Failure(printable(f"{session.target} differs from the file: {summary}"))
     if plan.uncompared:
-        doubt = printable(f"{session.target} cannot be compared with all of the file")
+        doubt = printable(f"{session.target} cannot be fully compared with the file")
         if check:
-            raise Failure(f"{doubt}: see the warnings above")
+            raise Failure(f"{doubt}. See the warnings above")
         click.echo(f"{summary}, but {doubt}", err=True)
         return
     matches = printable(f"{session.target} matches the file")

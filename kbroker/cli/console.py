@@ -23,22 +23,23 @@ _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
 @click.option(
     "--port",
     type=click.IntRange(0, 65_535),
-    help=f"Listen on this port [default: {DEFAULT_PORT}; 0: any free one].",
+    help=f"Listen on this port [default: {DEFAULT_PORT}; 0 picks a free port].",
 )
 @click.option(
     "--listen",
     "host",
     default=LOOPBACK,
     metavar="ADDRESS",
-    help=f"Listen on this address [default: {LOOPBACK}]. Beyond loopback it needs --url, and --https-cert or "
-    "--behind-proxy.",
+    help=f"Listen on this address [default: {LOOPBACK}]. A non-loopback address requires --url, and either "
+    "--https-cert or --behind-proxy.",
 )
 @click.option("--url", metavar="URL", help="The console's public URL: https://HOST or https://HOST:PORT.")
+@click.option("--https-cert", type=_FILE, metavar="FILE", help="Serve HTTPS with this PEM certificate chain.")
 @click.option(
-    "--https-cert", type=_FILE, metavar="FILE", help="Serve HTTPS with this certificate chain, PEM."
-)
-@click.option(
-    "--https-key", type=_FILE, metavar="FILE", help="Its private key, PEM [default: in --https-cert's file]."
+    "--https-key",
+    type=_FILE,
+    metavar="FILE",
+    help="The certificate's PEM private key [default: read from the --https-cert file].",
 )
 @click.option(
     "--behind-proxy", is_flag=True, help="Serve plain HTTP behind a proxy that terminates TLS for --url."
@@ -46,7 +47,7 @@ _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
 @click.option(
     "--read-only",
     is_flag=True,
-    help="Hide the forms for changes, and refuse them. A read-only profile implies it.",
+    help="Hide the editing forms and reject all changes. Implied by a read-only profile.",
 )
 @registry_option("The schema registry for listing schemas, and for decoding Avro and Protobuf")
 @click.option("--socket-fd", type=int, hidden=True)  # a listening socket of `kbroker dev`
@@ -78,7 +79,7 @@ async def console(
     from kbroker.console.server import serve
 
     if not host.strip() or host.count(":") == 1:
-        raise click.UsageError("--listen takes an address such as 0.0.0.0, and --port the port")
+        raise click.UsageError("--listen expects an address such as 0.0.0.0. Set the port with --port")
     read_only = read_only or bool(session.reach.changes.read_only_by)
     site = Site(chosen_token(), host, url, behind_proxy, https_cert, https_key, read_only)
     if port is None and url is not None:

@@ -39,7 +39,7 @@ def _prefixes(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]
     try:
         return [prefix_in(Value(each, ("--prefix",))) for each in dict.fromkeys(given)]
     except WrongDefinition as error:
-        fault = str(error).replace("write a list such as [shop., pay.]", "write --prefix shop. --prefix pay.")
+        fault = str(error).replace("Use a list such as [shop., pay.]", "Use --prefix shop. --prefix pay.")
         raise click.UsageError(printable(fault), ctx) from None
 
 
@@ -52,7 +52,7 @@ def _prefixes(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]
     multiple=True,
     metavar="PREFIX",
     callback=_prefixes,
-    help="Write only the names with this prefix, as YAML for `kbroker apply`. Repeatable.",
+    help="Export only the resources whose names have this prefix, as YAML for `kbroker apply`. Repeatable.",
 )
 @without_option(EXPORTED_SECTIONS)
 @remote
@@ -91,12 +91,14 @@ async def export(
     if reading.lacks_authorizer:
         warn("the cluster has no authorizer, so the file has no ACLs")
     if reading.missing_groups:
-        warn(f"the file may lack configs of groups: {reading.missing_groups}")
+        warn(f"the file may be missing some group configs: {reading.missing_groups}")
     for acl in ignored:
-        warn(f"the cluster ignores the {acl.in_a_line()}, which has effect once it is imported")
+        warn(f"the cluster ignores the {acl.in_a_line()}, but it will take effect once it is imported")
     # Kafka 4 reports this one as set on every cluster, and a majority is the better default.
     if inherited := {name: value for name, value in reading.inherited.items() if name != MIN_ISR}:
-        warn(f"topics inherit {pairs(inherited)} from their brokers: give the new brokers the same defaults")
+        warn(
+            f"topics inherit {pairs(inherited)} from their brokers. Set the same defaults on the new brokers"
+        )
 
 
 @click.command("import")
@@ -171,11 +173,11 @@ def _write(file: Path, content: bytes, *, force: bool) -> None:
     if not file.exists():
         files.create(file, content, files.PRIVATE)
     elif not file.is_file():
-        raise Failure(printable(f"{file} is no regular file: leave it out to write to stdout"))
+        raise Failure(printable(f"{file} is not a regular file. Omit the file name to write to stdout"))
     elif force:
         files.replace(file, content)
     else:
-        raise Failure(printable(f"{file} exists: name another file, or give --force to replace it"))
+        raise Failure(printable(f"{file} already exists. Choose another file, or pass --force to replace it"))
 
 
 def _confirm(session: Session, plan: Plan) -> None:
@@ -192,7 +194,10 @@ async def _apply(provisioner: Provisioner, plan: Plan) -> None:
     except Unconfirmed as error:  # the imported ACLs may hide the result from this login
         plan.warnings.append(str(error))
     except (KafkaError, ClientError):
-        warn("the import is incomplete: remove the cause below and repeat it before any records are copied")
+        warn(
+            "the import is incomplete. Fix the error below, and run the import again before you copy any "
+            "records"
+        )
         raise
 
 

@@ -21,15 +21,15 @@ _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
     "--port",
     type=click.IntRange(0, 65_535),
     default=DEFAULT_PORT,
-    help=f"Listen on this port [default: {DEFAULT_PORT}; 0: any free one].",
+    help=f"Listen on this port [default: {DEFAULT_PORT}; 0 picks a free port].",
 )
 @click.option(
     "--listen",
     "host",
     default=LOOPBACK,
     metavar="ADDRESS",
-    help=f"Listen on this address [default: {LOOPBACK}]. Beyond loopback it needs --https-cert, --behind-proxy or "
-    "--insecure.",
+    help=f"Listen on this address [default: {LOOPBACK}]. A non-loopback address requires --https-cert, "
+    "--behind-proxy or --insecure.",
 )
 @click.option(
     "--topic",
@@ -37,30 +37,34 @@ _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
     metavar="NAME",
     help=f"Keep the schemas in this topic [default: {DEFAULT_TOPIC}].",
 )
+@click.option("--https-cert", type=_FILE, metavar="FILE", help="Serve HTTPS with this PEM certificate chain.")
 @click.option(
-    "--https-cert", type=_FILE, metavar="FILE", help="Serve HTTPS with this certificate chain, PEM."
-)
-@click.option(
-    "--https-key", type=_FILE, metavar="FILE", help="Its private key, PEM [default: in --https-cert's file]."
+    "--https-key",
+    type=_FILE,
+    metavar="FILE",
+    help="The certificate's PEM private key [default: read from the --https-cert file].",
 )
 @click.option(
     "--behind-proxy",
     is_flag=True,
     help="Serve plain HTTP behind a proxy that terminates TLS. Users must log in.",
 )
-@click.option("--insecure", is_flag=True, help="Ask for no login: everybody may read and change all schemas.")
+@click.option(
+    "--insecure", is_flag=True, help="Do not require a login. Anyone can then read and change all schemas."
+)
 @click.option(
     "--host-name",
     "host_names",
     multiple=True,
     metavar="NAME",
-    help="Answer to this host name beside localhost; may be repeated [default: beyond loopback, to any].",
+    help="Accept requests for this host name in addition to localhost. Repeatable [default: any host name "
+    "on a non-loopback address].",
 )
 @click.option(
     "--audit-log",
     metavar="FILE",
-    help="Write a line for each change and denial to this absolute path, to stderr, or off [default: beyond loopback, "
-    "stderr].",
+    help="Where to log each change and denied request: an absolute path, stderr or off [default: stderr on "
+    "a non-loopback address].",
 )
 @click.option("--socket-fd", type=int, hidden=True)  # a listening socket of the parent
 @click.option("--require-login", is_flag=True, hidden=True)  # for `kbroker dev --secure`
@@ -92,10 +96,10 @@ async def registry(
     from kbroker.registry.server import serve
 
     if not host.strip() or host.count(":") == 1:
-        raise click.UsageError("--listen takes an address such as 0.0.0.0, and --port the port")
+        raise click.UsageError("--listen expects an address such as 0.0.0.0. Set the port with --port")
     if any(":" in name or "/" in name for name in host_names):
         raise click.UsageError(
-            "--host-name takes a name such as schemas.example.com, without a scheme or a port"
+            "--host-name expects a name such as schemas.example.com, without a scheme or a port"
         )
     names = tuple(name.lower() for name in host_names)
     site = Site(host, names, behind_proxy, https_cert, https_key, insecure, audit_log, require_login)

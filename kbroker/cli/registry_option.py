@@ -23,7 +23,8 @@ def registry_option(help: str) -> Callable[[Any], Any]:
         FLAG,
         metavar="URL",
         is_eager=True,
-        help=f"{help} [env: {VARIABLE}]. Its login is USER:PASSWORD or SASL_INHERIT in ${LOGIN_VARIABLE}.",
+        help=f"{help} [env: {VARIABLE}]. To log in to the registry, set ${LOGIN_VARIABLE} to USER:PASSWORD "
+        "or SASL_INHERIT.",
     )
 
 
@@ -62,12 +63,13 @@ def _with_profile(reach: ClientSettings, url: str | None, by: str, user_info: st
     assert other is not None
     if own is not None and own.endpoints != other.endpoints:
         raise ClientError(
-            f"the profile {reach.profile} has the schema registry {own}, and {by} names {other}: leave one out, or name "
-            "the brokers with -b, which takes no profile"
+            f"the profile {reach.profile} has the schema registry {own}, but {by} specifies {other}. Remove "
+            "one of them, or specify the brokers with -b to bypass the profile"
         )
     if own is None and other.inherits_login and reach.sasl is not None:
         raise ClientError(
-            f"the login of the profile {reach.profile} is not sent to {other}: create the profile with {FLAG} {other}"
+            f"the credentials of profile {reach.profile} are not sent to {other}. Create the profile with "
+            f"{FLAG} {other}"
         )
     return own or other
 
@@ -111,5 +113,5 @@ def required_registry(reach: ClientSettings, flag: str | None) -> Registry:
     if registry is None and all(is_loopback(address.host) for address in reach.bootstrap):
         registry = registry_of(reach, "localhost")
     if registry is None:
-        raise ClientError("no schema registry is named for this cluster", Cause.REGISTRY_MISSING)
+        raise ClientError("no schema registry is configured for this cluster", Cause.REGISTRY_MISSING)
     return registry

@@ -48,7 +48,9 @@ VERSIONS = Table(
 
 def _subject(ctx: click.Context, param: click.Parameter, value: str | None) -> Any:
     if not (ctx.resilient_parsing or value is None or value.strip()):
-        raise click.UsageError("the subject is empty: give its name (is a shell's variable not set?)", ctx)
+        raise click.UsageError(
+            "the subject is empty. Specify a subject name, and check for an unset shell variable", ctx
+        )
     return refuse_dashes(ctx, param, value)
 
 
@@ -64,7 +66,7 @@ def with_registry(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..
             session.target = target_of(session.reach, schema_registry, registry.settings)
             await verb(session, registry, **given)
 
-    command: Callable[..., None] = registry_option("The schema registry; by default localhost:8081")(
+    command: Callable[..., None] = registry_option("The schema registry. Defaults to localhost:8081")(
         remote(interruptible(connected))
     )
     return command
@@ -252,7 +254,8 @@ async def check(
         near = did_you_mean(subject, await registry.subjects()) or "."
         raise Failure(
             printable(
-                f"there is no subject {subject!r}{near} For the first version of a new one, give --allow-new"
+                f"there is no subject {subject!r}{near} For the first version of a new subject, pass "
+                "--allow-new"
             )
         )
     reasons = [] if verdict.is_compatible else verdict.messages or []
@@ -296,7 +299,7 @@ async def delete(session: Session, registry: Registry, name: str, permanent: boo
     from kbroker.client.schemas.names import schema_name
     from kbroker.client.schemas.registry import SOFT_DELETED
 
-    session.confirm(f"delete {name}{' for good' if permanent else ''}?")
+    session.confirm(f"delete {name}{' permanently' if permanent else ''}?")
     subject, version = name, None
     if re.search(r".@([0-9]+|latest)$", name):
         named = schema_name(name)
@@ -306,7 +309,9 @@ async def delete(session: Session, registry: Registry, name: str, permanent: boo
     except RegistryRefusal as error:
         if error.code not in SOFT_DELETED:
             raise
-        raise Failure(printable(f"{name} is deleted already: --permanent also removes its ids")) from None
+        raise Failure(
+            printable(f"{name} is already deleted. Pass --permanent to also remove its ids")
+        ) from None
     which = f"version{'s' * (len(deleted) != 1)} {', '.join(map(str, deleted))} of {subject}"
     session.done(
         printable(f"deleted {which}{' for good' if permanent else '; old records stay readable'}"),
@@ -322,7 +327,7 @@ async def delete(session: Session, registry: Registry, name: str, permanent: boo
 @click.option(
     "--policy",
     type=click.Choice(["strict", "lenient"], case_sensitive=False),
-    help="Set the policy for JSON Schema: lenient lets open objects gain properties.",
+    help="Set the JSON Schema compatibility policy. With lenient, properties can be added to open objects.",
 )
 @click.option(
     "--reset",
@@ -357,7 +362,7 @@ async def compatibility(
     in_force = found.policy or "STRICT"
     if policy and in_force != policy.upper():
         raise Failure(
-            f"{registry.settings} has ignored the policy: it needs kbroker 0.10, or a newer registry"
+            f"{registry.settings} ignored the policy. Policies require kbroker 0.10 or a newer registry"
         )
     session.done(
         printable(f"{subject or 'the registry'} has the level {found.level} and the policy {in_force}"),
@@ -383,14 +388,15 @@ async def id_floor(session: Session, registry: Registry, number: int | None) -> 
     from kbroker.client.schemas.registry import NO_ROUTE
 
     if number is not None:
-        session.confirm(f"give up all unused schema ids up to {number} for good?", Question.WHEN_TYPED)
+        session.confirm(f"permanently skip all unused schema ids up to {number}?", Question.WHEN_TYPED)
     try:
         found = await registry.id_floor(number)
     except RegistryRefusal as error:
         if error.code != NO_ROUTE:
             raise
         raise Failure(
-            f"{registry.settings} has no floor of ids: that needs kbroker's registry, 0.10 or later"
+            f"{registry.settings} does not support an id floor. This requires kbroker's registry, 0.10 or "
+            "later"
         ) from None
     words = f"the next id is {found.floor + 1}"
     if found.needed:
@@ -434,11 +440,11 @@ def _line(text: str) -> str:
 
 async def _version_before(registry: Registry, stored: Stored) -> Stored:
     if stored.subject is None or stored.version is None:
-        raise click.UsageError("an id has no version before it: name a second schema")
+        raise click.UsageError("a schema id has no previous version. Specify a second schema")
     earlier = [each for each in await registry.versions(stored.subject) if each < stored.version]
     if not earlier:
         raise Failure(
-            printable(f"{stored.subject} has no version before {stored.version}: name a second schema")
+            printable(f"{stored.subject} has no version before {stored.version}. Specify a second schema")
         )
     return await registry.version(stored.subject, earlier[-1])
 
@@ -467,7 +473,7 @@ async def _new_schema(
         found = latest.type
     if found is None:
         raise click.UsageError(
-            printable(f"{name} could be Avro or JSON Schema: give --type avro or --type json")
+            printable(f"{name} could be Avro or JSON Schema. Pass --type avro or --type json")
         )
     return NewSchema(text, found, [await _reference(registry, each) for each in references])
 
@@ -484,14 +490,14 @@ def _quoting_no_linked_file(file: str, new: NewSchema) -> Iterator[None]:
     except RegistryRefusal as refusal:
         if not (may_quote(refusal) and has_link_in_work_tree(file)):
             raise
-        fault = f"{file} is refused (error {refusal.code})"
+        fault = f"{file} was rejected (error {refusal.code})"
         with suppress(SchemaError):
             try:
                 if not new.references:
                     parse(new.schema_type, new.text)
             except InvalidSchema as error:
                 fault = without_quotes(error, file, new.text)
-        hint = "the registry's reason is shown only for a file that is named without a link"
+        hint = "the registry's reason is shown only if the file's path contains no symbolic link"
         raise Failure(printable(f"Invalid schema: {fault}; {hint}")) from None
 
 
@@ -501,6 +507,8 @@ async def _reference(registry: Registry, text: str) -> Reference:
 
     name, _, target = text.rpartition("=")
     if not (name and target.strip()) or (named := schema_name(target)).id is not None or named.message:
-        raise click.UsageError(f"--reference {text!r} is not NAME=SUBJECT or NAME=SUBJECT@VERSION")
+        raise click.UsageError(
+            f"--reference {text!r} is not of the form NAME=SUBJECT or NAME=SUBJECT@VERSION"
+        )
     stored = await registry.find(named)
     return Reference(name.strip(), named.subject, stored.version or -1)

@@ -94,7 +94,12 @@ PAGES: list[tuple[str, Handler, Use]] = [
     ("/acls", security.acls, Use.READ),
 ]
 
-_TITLES = {400: "That did not work", 403: "Not allowed", 404: "Not found", 503: "The cluster does not answer"}
+_TITLES = {
+    400: "That did not work",
+    403: "Not allowed",
+    404: "Not found",
+    503: "The cluster is not responding",
+}
 
 
 def build_app(console: Console) -> ASGIApp:
@@ -128,11 +133,11 @@ def build_app(console: Console) -> ASGIApp:
 def _refusal(offence: Offence) -> Response:
     if offence is Offence.HOST:
         words = (
-            "This console does not answer to this host name. Its operator names the address by --url, "
-            "and a proxy must pass the Host header on.\n"
+            "This console does not accept requests for this host name. Set its public address with --url, "
+            "and make sure that any proxy forwards the Host header.\n"
         )
     else:
-        words = "This console refuses requests from other sites. Open its own address.\n"
+        words = "This console refuses requests from other sites. Open the console directly.\n"
     return Response(words, 403, media_type="text/plain")
 
 
@@ -161,9 +166,9 @@ async def _answer(page: Page, handler: Handler, use: Use) -> Response:
         async with asyncio.timeout(PAGE_SECONDS_MAX):
             return await _admit(page, handler, use)
     except TimeoutError:
-        doubt = "The change may have been made: look before you try again." if page.is_post else "Try again."
+        doubt = "The change may have been made. Check before you try again." if page.is_post else "Try again."
         who = "The brokers or the schema registry" if page.has_registry else "The brokers"
-        return _error(page, 503, f"{who} did not answer within {PAGE_SECONDS_MAX:g} s. {doubt}")
+        return _error(page, 503, f"{who} did not respond within {PAGE_SECONDS_MAX:g} s. {doubt}")
     except ClientDisconnect:
         return Response(status_code=400)
     except (KafkaError, ClientError) as error:
@@ -182,14 +187,14 @@ async def _admit(page: Page, handler: Handler, use: Use) -> Response:
     if use is not Use.ENTER and not (page.person or page.holder):
         return await login.turn_away(page)
     if use is Use.CHANGE and page.console.site.read_only:
-        page.console.clusters.settings.changes.require_writable("this console changes nothing")
+        page.console.clusters.settings.changes.require_writable("this console cannot make changes")
         return _error(page, 403, "This console runs with --read-only. Use the command line for changes.")
     if page.is_post:
         await page.read_form(is_login=use is Use.ENTER)
     if use is Use.ENTER:
         return await handler(page)
     if page.is_post and not same(page.visitor.form_token, page.fields.get("form_token", "")):
-        return _error(page, 403, "This form is from another login. Open its page anew.")
+        return _error(page, 403, "This form is from another login session. Reload the page.")
     async with page.console.clusters.of(page.visitor) as page.cluster:
         return await handler(page)
 

@@ -142,5 +142,5 @@ class Clusters:
         except TimeoutError:
             servers = ", ".join(map(str, self.settings.bootstrap))
             raise Unreachable(
-                f"{servers} did not answer within {seconds:g} s; is the broker hung, or behind a firewall?"
+                f"{servers} did not respond within {seconds:g} s. Is the broker hung, or behind a firewall?"
             ) from None

@@ -132,7 +132,7 @@ class Page:
             if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise
             raise Missing(
-                f"there is no topic {topic!r}: correct its name, or create it first under Topics"
+                f"there is no topic {topic!r}. Correct its name, or create it first under Topics"
             ) from None
 
     # -- input
@@ -143,13 +143,18 @@ class Page:
         async for chunk in self.request.stream():
             body += chunk
             if is_login and len(body) > LOGIN_BYTES_MAX:
-                raise ClientError(f"a login has at most {LOGIN_BYTES_MAX >> 10} KiB: send it from /login")
+                raise ClientError(
+                    f"a login request cannot exceed {LOGIN_BYTES_MAX >> 10} KiB. Use the form at /login"
+                )
             if len(body) > FORM_BYTES_MAX:
-                raise ClientError(f"a form has at most {FORM_BYTES_MAX >> 20} MiB: use kbroker produce")
+                raise ClientError(
+                    f"a form cannot exceed {FORM_BYTES_MAX >> 20} MiB. For larger records, use `kbroker "
+                    "produce`"
+                )
         try:
             pairs = parse_qsl(body.decode(), True, errors="strict", max_num_fields=FORM_FIELDS_MAX)
         except ValueError:
-            raise ClientError("the form cannot be read: send it from the console's own page") from None
+            raise ClientError("the form cannot be read. Send it from the console's own page") from None
         self.fields = {name: value.replace("\r\n", "\n") for name, value in pairs}
 
     @property
@@ -172,7 +177,7 @@ class Page:
                 return int(text)
         except ValueError:
             pass
-        raise ClientError(f"{field} is a whole number from {least} to {most:,}, not {text!r}")
+        raise ClientError(f"{field} must be a whole number from {least} to {most:,}, not {text!r}")
 
     def rows(self, items: list[Any], parameter: str = "page") -> Rows:
         """Return the page of a list that the address asks for."""

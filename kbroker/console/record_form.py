@@ -36,7 +36,8 @@ class Draft:
         key, value = record.key or b"", record.value or b""
         if len(key) + len(value) + sum(len(data or b"") for _, data in record.headers) > EDITED_BYTES_MAX:
             raise ClientError(
-                f"a record is edited here up to {EDITED_BYTES_MAX >> 20} MiB: download it, and use kbroker produce"
+                f"records larger than {EDITED_BYTES_MAX >> 20} MiB cannot be edited here. Download the "
+                "record, and send it with `kbroker produce`"
             )
         decoded = decoder.value(record)
         key_schema, value_schema = _schema_of(decoder.key(record)), _schema_of(decoded)
@@ -120,12 +121,12 @@ def record_in(fields: Mapping[str, str], now_ms: int) -> Record:
         name, equals, text = line.partition("=")
         if not equals:
             raise ClientError(
-                f"the header {line!r} is not NAME=VALUE: write one in each line, as in source=web"
+                f"the header {line!r} is not NAME=VALUE. Enter one header per line, as in source=web"
             )
         headers.append((name.strip(), text.encode()))
     is_tombstone = fields.get("value_as") == "null"
     if is_tombstone and fields.get("value"):
-        raise ClientError("a tombstone has no value: empty the value, or send it as text")
+        raise ClientError("a tombstone cannot have a value. Clear the value, or send it as text")
     value = None if is_tombstone else data("value")
     return Record(0, now_ms, data("key") or None, value, tuple(headers))
 
@@ -135,7 +136,7 @@ def bytes_of_hex(text: str, what: str) -> bytes:
     try:
         return bytes.fromhex(text.strip().removeprefix("0x"))
     except ValueError:
-        raise ClientError(f"{what} is not hex: write two digits for each byte, as in 00 ff 1a") from None
+        raise ClientError(f"{what} is not hex. Use two digits for each byte, as in 00 ff 1a") from None
 
 
 def _schema_of(decoded: Decoded | None) -> str:

@@ -40,8 +40,8 @@ async def serve(
     """Serve pages. `explain` words an error with its fix."""
     if site.is_shared and (settings.sasl is not None or settings.tls_options().has_keystore):
         raise ClientError(
-            "beyond loopback the console has no account, and each person logs in: leave out the SASL user and the "
-            "client certificate, and give only -b and, for TLS, --tls or --ca"
+            "on a non-loopback address, each user logs in and the console has no account of its own. Remove "
+            "the SASL user and the client certificate, and pass only -b (with --tls or --ca for TLS)"
         )
     console = Console(
         site, Visitors(site.token), Clusters(settings), Catalogs(registry), build_templates(), explain

@@ -44,7 +44,8 @@ class Site:
     def __post_init__(self) -> None:
         if len(self.token) < TOKEN_LENGTH_MIN:
             raise ClientError(
-                f"{TOKEN_VARIABLE} has fewer than {TOKEN_LENGTH_MIN} characters: take one from `openssl rand -hex 16`"
+                f"{TOKEN_VARIABLE} has fewer than {TOKEN_LENGTH_MIN} characters. Generate a token with "
+                "`openssl rand -hex 16`"
             )
         if self.key is not None and self.certificate is None:
             raise ClientError("--https-key needs --https-cert FILE")
@@ -52,12 +53,13 @@ class Site:
             _check_url(self.url, has_certificate=self.certificate is not None)
         if self.is_shared and not (self.certificate or self.behind_proxy):
             raise ClientError(
-                "beyond loopback, passwords and records need TLS: give --https-cert FILE, or --behind-proxy if a proxy "
-                "in front of the console has it"
+                "a non-loopback address requires TLS to protect passwords and records. Pass --https-cert "
+                "FILE, or --behind-proxy if a proxy in front of the console terminates TLS"
             )
         if self.is_shared and self.url is None:
             raise ClientError(
-                "give the address that people open as --url, such as --url https://kafka.example.com"
+                "the console's public address is missing. Set it with --url, such as --url "
+                "https://kafka.example.com"
             )
 
     @property
@@ -114,6 +116,6 @@ def _check_url(url: str, *, has_certificate: bool) -> None:
     if not is_address or not parts.hostname or not url.isascii():
         raise ClientError(f"--url {url} is not of the form https://HOST or https://HOST:PORT")
     if parts.path.strip("/") or parts.query or parts.fragment:
-        raise ClientError(f"--url {url} has a path: the console needs a host name or a port of its own")
+        raise ClientError(f"--url {url} has a path. The console needs a host name or a port of its own")
     if parts.scheme == "http" and (has_certificate or not is_loopback(parts.hostname)):
-        raise ClientError(f"--url {url} has no TLS: write https://{parts.netloc}")
+        raise ClientError(f"--url {url} does not use TLS. Use https://{parts.netloc}")

@@ -47,7 +47,7 @@ class Order:
         asked = page.text("sort") or next(iter(keys))
         column = asked.removeprefix("-")
         if column not in keys:
-            raise ClientError(f"this table cannot sort by {column!r}: choose among {', '.join(keys)}")
+            raise ClientError(f"this table cannot be sorted by {column!r}. Choose from {', '.join(keys)}")
         return cls(page, keys, column, column != asked)
 
     def sorted(self, rows: Iterable[T]) -> list[T]:

@@ -47,7 +47,7 @@ def _long(fields: dict[str, Value]) -> Acl:
         Permission[fields["permission"].choice("permission", Permission.__members__)],
     )
     if acl.resource == Resource.CLUSTER and acl.name != CLUSTER_NAME:
-        raise fields["resource"].wrong(f"the cluster has one name in ACLs: write {CLUSTER_NAME}")
+        raise fields["resource"].wrong(f"the cluster resource has a fixed name in ACLs. Use {CLUSTER_NAME}")
     if why := why_invalid(acl.host):
         raise fields["host"].wrong(why)
     return acl
@@ -65,7 +65,7 @@ def _short(value: Value, fields: dict[str, Value]) -> Iterator[Acl]:
     if "cluster" in flags:
         resources.append((Resource.CLUSTER, CLUSTER_NAME, Pattern.LITERAL))
     if not resources:
-        raise value.wrong("it names no resource: add topic, group, transactional_id, or cluster: true")
+        raise value.wrong("the entry has no resource. Add topic, group, transactional_id, or cluster: true")
     operations = _operations(fields["operations"], {kind for kind, _, _ in resources})
     hosts = [_host(each) for each in _some(fields["host"])] if "host" in fields else [WILDCARD]
     principal = principal_in(fields["principal"])
@@ -77,14 +77,14 @@ def _short(value: Value, fields: dict[str, Value]) -> Iterator[Acl]:
 
 def _some(value: Value) -> list[Value]:
     if not (found := list(value.items())):
-        raise value.wrong(f"`{value.key}` is empty: give it a value")
+        raise value.wrong(f"`{value.key}` is empty. Set a value")
     return found
 
 
 def principal_in(value: Value) -> str:
     """Return a principal, which has a type before its name."""
     if ":" not in (principal := value.text()):
-        raise value.wrong(f"the principal has no type: write User:{principal}")
+        raise value.wrong(f"the principal has no type. Use User:{principal}")
     return principal
 
 
@@ -94,11 +94,12 @@ def _name(value: Value, kind: str, pattern: Pattern) -> str:
         return name
     if WILDCARD in name:
         raise value.wrong(
-            f'{name[:60]!r}: write "*" alone for all names, or a prefix without * and prefixed: true'
+            f'{name[:60]!r} is not a valid pattern. Use "*" by itself to match all names, or a prefix '
+            "without * together with prefixed: true"
         )
     if kind == "topic" and not re.fullmatch(r"[A-Za-z0-9._-]+", name):
         raise value.wrong(
-            f"no topic can have the name {name[:60]!r}: write several as a list, such as [a, b]"
+            f"{name[:60]!r} is not a valid topic name. For several topics, use a list such as [a, b]"
         )
     return name
 
@@ -124,8 +125,10 @@ def _operations(value: Value, kinds: set[Resource]) -> dict[Resource, list[Opera
     for kind in sorted(kinds):
         if not found[kind]:
             has = ", ".join(each.name.lower() for each in Operation if OPERATIONS_OF[kind] >> each & 1)
-            raise value.wrong(f"the operations of a {kind.name.lower()} are {has}")
+            raise value.wrong(f"the valid operations for a {kind.name.lower()} are {has}")
     for operation in given:
         if not any(operation in each for each in found.values()):
-            raise value.wrong(f"{operation.name.lower()} is no operation of these resources: leave it out")
+            raise value.wrong(
+                f"{operation.name.lower()} is not a valid operation for these resources. Remove it"
+            )
     return found

@@ -31,8 +31,8 @@ from kbroker.security.sasl.scram import BY_NAME as MECHANISMS
 PARTITIONS_MAX = 5_000
 
 _FIXES = {
-    ErrorCode.INVALID_CONFIG: "correct the entry, or give --skip-config NAME",
-    ErrorCode.INVALID_REPLICATION_FACTOR: "start more brokers, or give --replication-factor {brokers}",
+    ErrorCode.INVALID_CONFIG: "correct the entry, or pass --skip-config NAME",
+    ErrorCode.INVALID_REPLICATION_FACTOR: "start more brokers, or pass --replication-factor {brokers}",
 }
 # Other tools' files have these among a topic's configs. Skipping one would lose its number.
 _FIELDS = {
@@ -127,9 +127,9 @@ def _with_fix(change: Change, error: KafkaError, brokers: int) -> str:
     configs = change.entry.configs if isinstance(change.entry, Topic | Group) else {}
     name = min(configs.keys() & _FIELDS, default=None)
     if name and error.code is ErrorCode.INVALID_CONFIG and change.type == "topic":
-        return f"{change.entry} has {name} among its configs: write it beside `name`, as `{_FIELDS[name]}`"
+        return f"{change.entry} has {name} among its configs. Move it next to `name`, as `{_FIELDS[name]}`"
     fix = _FIXES.get(error.code, "correct or remove the entry").format(brokers=brokers)
-    return f"{with_cure(error, configs, clearing='leave {} out for its default').message}; {fix}"
+    return f"{with_cure(error, configs, clearing='omit {} to use its default').message}; {fix}"
 
 
 async def _apply_one(cluster: Cluster, change: Change, state: State, passwords: Mapping[str, str]) -> None:
@@ -194,7 +194,7 @@ async def _send(
         if (error := error_of(result)) and error.code != harmless:
             words = (error.message or error.code.name).rstrip(".")
             change = by_name.get(name, batch[0])  # Kafka may spell an address in another way
-            error = KafkaError(error.code, f"{label_of(change.entry)} is refused: {words}")
+            error = KafkaError(error.code, f"{label_of(change.entry)} was rejected: {words}")
             if error.code.retriable:
                 raise error
             refusals.append((change, error))

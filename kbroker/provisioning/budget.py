@@ -23,7 +23,7 @@ class Budget:
         self.spent_bytes += size_bytes
         if self.spent_bytes > EXPANDED_BYTES_MAX:
             raise WrongDefinition(
-                f"the files have more than {EXPANDED_BYTES_MAX >> 20} MiB with their aliases, ACLs, schemas and "
-                "passwords written out: apply them in several runs",
+                f"the files exceed {EXPANDED_BYTES_MAX >> 20} MiB after their aliases, ACLs, schemas and "
+                "passwords are expanded. Apply them in several runs",
                 at,
             )

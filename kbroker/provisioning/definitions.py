@@ -22,7 +22,7 @@ LIMITS = {
     "consumer_byte_rate": "Bytes per second, such as 10MiB.",
     "request_percentage": "Percent of one thread's time.",
     "controller_mutation_rate": "Partitions created or deleted per second.",
-    "connection_creation_rate": "Connections per second; only for an IP address.",
+    "connection_creation_rate": "Connections per second. Applies only to IP addresses.",
 }
 
 # The keys and indexes that lead from the top of a file to a value.

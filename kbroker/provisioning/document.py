@@ -43,7 +43,7 @@ _JSON = re.compile(r'\s*(\{\s*["}/]|/[/*])')
 _NULLS = ("null", "Null", "NULL", "~")
 _TAGS = (None, "!", *(f"tag:yaml.org,2002:{name}" for name in ("str", "int", "float", "bool", "map", "seq")))
 _MERGE = "<<"
-_TOO_MANY_VALUES = f"it has more than {VALUES_MAX:,} values: split it, and apply the parts in several runs"
+_TOO_MANY_VALUES = f"it has more than {VALUES_MAX:,} values. Split it, and apply the parts in several runs"
 _VARIABLE = re.compile(r"\$\{|\$\(|^\$\w")
 _CURLY_QUOTES = tuple("\u201c\u201d\u201e\u2018\u2019\u00ab")
 
@@ -67,12 +67,12 @@ class Document:
         except ValueError as error:
             raise WrongDefinition(f"it is {error}") from None
         if self._text.lstrip().startswith("```") or self._text.rstrip().endswith("\n```"):
-            raise WrongDefinition("it has a Markdown fence: remove the lines with ```")
+            raise WrongDefinition("it contains a Markdown code fence. Remove the lines with ```")
         self._is_json = bool(_JSON.match(self._text))
         self.root = (_from_json if self._is_json else _from_yaml)(self._text, budget)
         if not self.root:
             raise WrongDefinition(
-                "it is empty: declare topics in it, or check that `kbroker export` has succeeded"
+                "it is empty. Declare topics in it, or check that `kbroker export` has succeeded"
             )
 
     def line_of(self, place: Place) -> int | None:
@@ -103,18 +103,20 @@ def _from_json(text: str, budget: Budget) -> Any:
         )
     except json.JSONDecodeError as error:
         raise WrongDefinition(
-            f"line {error.lineno}, column {error.colno} is not JSON ({error.msg}): "
-            "check quotes and commas, and remove comments"
+            f"line {error.lineno}, column {error.colno} is not valid JSON ({error.msg}). Check quotes and "
+            "commas, and remove comments"
         ) from None
     except RecursionError:
-        raise WrongDefinition("it holds a huge value: give a file that `kbroker export` wrote") from None
+        raise WrongDefinition(
+            "it contains a value that is too large. Use a file written by `kbroker export`"
+        ) from None
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for key, value in pairs:
         if key in found:
-            raise WrongDefinition(f"an object has {key!r} twice: merge the two")
+            raise WrongDefinition(f"an object has the key {key!r} twice. Merge the two entries")
         found[key] = str(value).lower() if isinstance(value, bool) else value
     return found
 
@@ -128,7 +130,7 @@ def _from_yaml(text: str, budget: Budget) -> Any:
     except yaml.reader.ReaderError as error:
         character = chr(error.character) if isinstance(error.character, int) else error.character
         line = text.count("\n", 0, max(text.find(character), 0)) + 1
-        raise WrongDefinition(f"YAML does not allow the character {character!a}: remove it", line) from None
+        raise WrongDefinition(f"YAML does not allow the character {character!a}. Remove it", line) from None
     budget.spend(max(BYTES_PER_VALUE * builder.values - len(text), builder.aliased_characters))
     return root
 
@@ -137,20 +139,20 @@ def _syntax_error(error: yaml.MarkedYAMLError, text: str) -> WrongDefinition:
     marks = [mark for mark in (error.problem_mark, error.context_mark) if mark is not None]
     lines = text.splitlines()
     line = min(marks[0].line, len(lines) - 1)
-    begun = f" in what begins in line {marks[-1].line + 1}" if marks[-1].line < line else ""
+    begun = f" in the block that starts on line {marks[-1].line + 1}" if marks[-1].line < line else ""
     if re.match(r"[ -]*\t", lines[line]):
-        fix = "indent with spaces, not tabs"
+        fix = "Indent with spaces, not tabs"
     elif re.match(r" *[\xa0\u2000-\u200b\u3000]", lines[line]):
-        fix = "indent with ordinary spaces, not those of a web page"
+        fix = "Indent with ordinary spaces, not special spaces copied from a web page"
     elif re.search(r"^(<{7}|={7}|>{7})", text, re.MULTILINE):
-        fix = "resolve the merge conflict"
+        fix = "Resolve the merge conflict"
     elif "alias" in (error.context or ""):
-        fix = 'put quotes around *, as in "*"'
+        fix = 'Put quotes around *, as in "*"'
     else:
-        fix = "check the indentation, the quotes, and the space after each colon"
+        fix = "Check the indentation, the quotes, and the space after each colon"
     # The parser in Python quotes a character.
     problem = re.sub(r",? (but found|but got) .*| '(?:.*' |.*)", " ", error.problem or "").strip()
-    return WrongDefinition(f"this is not YAML ({problem}{begun}): {fix}", line + 1)
+    return WrongDefinition(f"invalid YAML ({problem}{begun}). {fix}", line + 1)
 
 
 class _Builder:
@@ -170,7 +172,7 @@ class _Builder:
         for event in self._events:
             if isinstance(event, yaml.NodeEvent) and (value := self._value(event, 0)):
                 if root:
-                    raise _fault("a second document begins here: merge the two, and remove the ---", event)
+                    raise _fault("a second document begins here. Merge the two, and remove the ---", event)
                 root = value
         return root
 
@@ -179,10 +181,10 @@ class _Builder:
             return self._alias(event)
         if event.tag not in _TAGS:
             raise _fault(
-                "tags are not supported: write the value itself, in quotes if it begins with !", event
+                "tags are not supported. Write the value itself, in quotes if it begins with !", event
             )
         if depth > DEPTH_MAX:
-            raise _fault(f"this is nested more than {DEPTH_MAX} levels deep: check the brackets", event)
+            raise _fault(f"this is nested more than {DEPTH_MAX} levels deep. Check the brackets", event)
         values, characters = self.values, self._characters
         self.values += 1
         if values - self._aliased_values >= VALUES_MAX:
@@ -201,7 +203,9 @@ class _Builder:
     def _alias(self, event: Any) -> Any:
         if event.anchor not in self._anchors:
             raise _fault(
-                "this alias has no complete anchor above it: add one, or put quotes around the text", event
+                "this alias does not refer to a complete anchor above it. Add the anchor, or put quotes "
+                "around the text",
+                event,
             )
         value, values, characters = self._anchors[event.anchor]
         self.values += values
@@ -210,11 +214,14 @@ class _Builder:
         self.aliased_characters += characters
         if self.aliased_characters > ALIASED_CHARACTERS_MAX:
             raise _fault(
-                f"the aliases stand for more than {ALIASED_CHARACTERS_MAX >> 20} MiB of text: use fewer",
+                f"the aliases expand to more than {ALIASED_CHARACTERS_MAX >> 20} MiB of text. Use fewer "
+                "aliases",
                 event,
             )
         if self._aliased_values > ALIASED_VALUES_MAX:
-            raise _fault(f"the aliases stand for more than {ALIASED_VALUES_MAX:,} values: use fewer", event)
+            raise _fault(
+                f"the aliases expand to more than {ALIASED_VALUES_MAX:,} values. Use fewer aliases", event
+            )
         return value
 
     def _list(self, depth: int) -> _List:
@@ -231,9 +238,13 @@ class _Builder:
         while not isinstance(event := next(self._events), yaml.MappingEndEvent):
             key = self._value(event, depth)
             if not isinstance(key, str):
-                raise _fault("a key must be a text: if this is a template with {{ }}, render it first", event)
+                raise _fault(
+                    "a key must be a string. If this is a template with {{ }}, render it first", event
+                )
             if key in found:
-                raise _fault(f"{key!r} is here twice, first in line {found.lines[key]}: merge the two", event)
+                raise _fault(
+                    f"{key!r} appears twice, first on line {found.lines[key]}. Merge the two entries", event
+                )
             found.lines[key] = event.start_mark.line + 1
             found[key] = self._value(next(self._events), depth)
             merges |= key == _MERGE and not getattr(event, "style", None)  # a quoted one is an ordinary key
@@ -247,7 +258,7 @@ def _merge(into: _Mapping) -> None:
     sources = into.pop(_MERGE)
     for source in sources if isinstance(sources, list) else [sources]:
         if not isinstance(source, _Mapping):
-            raise WrongDefinition("<< merges only mappings: write <<: *NAME", into.lines[_MERGE])
+            raise WrongDefinition("<< can only merge mappings. Use <<: *NAME", into.lines[_MERGE])
         for key in source:
             into.setdefault(key, source[key])
             into.lines.setdefault(key, source.lines[key])
@@ -261,12 +272,13 @@ def _scalar(event: Any) -> str | None:
     if text in _NULLS or not text:
         return None if text else BLANK
     if text.startswith(_CURLY_QUOTES):
-        raise _fault('this has typographic quotes: type " in their place', event)
+        raise _fault('the text contains typographic quotes. Replace them with "', event)
     if not text.isprintable() and (odd := [each for each in text if not each.isprintable() and each != "\n"]):
-        raise _fault(f"this has the invisible character {odd[0]!a}: type the line anew", event)
+        raise _fault(f"the text contains the invisible character {odd[0]!a}. Retype the line", event)
     if _VARIABLE.search(text):
         raise _fault(
-            "variables are not replaced: write the value itself, or for a password `password_env: NAME` without $",
+            "variables are not expanded. Write the value itself, or for a password use `password_env: NAME` "
+            "without $",
             event,
         )
     return text

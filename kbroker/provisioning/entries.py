@@ -55,11 +55,13 @@ def definitions_in(root: Any, budget: Budget, first: Definitions | None = None) 
     """Return the entries of a document, which may add to those of a `first` file. WrongDefinition names the first fault."""
     if not isinstance(root, dict):
         raise WrongDefinition(
-            f"it has no sections: begin it with `topics:`, or another of {', '.join(SECTIONS)}"
+            "it has no sections. Start it with a section such as `topics:`. The valid sections are "
+            f"{', '.join(SECTIONS)}"
         )
     if (found := root.get("format", str(FORMAT))) not in (str(FORMAT), f"{FORMAT}.0"):
         raise WrongDefinition(
-            f"it has format {str(found)[:20]}, not {FORMAT}: import it with the kbroker that wrote it",
+            f"it has format {str(found)[:20]}, not {FORMAT}. Import it with the kbroker version that wrote "
+            "it",
             ("format",),
         )
     for name in root:
@@ -67,7 +69,7 @@ def definitions_in(root: Any, budget: Budget, first: Definitions | None = None) 
             hint = hint_for_indentation(name, ("configs", "limits")) or did_you_mean(
                 name, KEYS, otherwise=", ".join(KEYS)
             )
-            raise WrongDefinition(f"{name[:60]!r} is no section{hint}", (name,))
+            raise WrongDefinition(f"unknown section {name[:60]!r}{hint}", (name,))
     file = _Sections(root, budget, has_prefixes=bool(root.get("prefixes") or (first and first.prefixes)))
     is_later = first is not None
     return Definitions(
@@ -100,7 +102,7 @@ class _Sections:
         """Return a section's entries, of which no two may have the same key."""
         if self._root.get(section, []) in (None, ""):
             raise WrongDefinition(
-                f"`{section}` has no entries: write `{section}: []` if there shall be none, or remove the line",
+                f"`{section}` has no entries. Use `{section}: []` for an empty section, or remove the line",
                 (section,),
             )
         entries: list[E] = []
@@ -110,10 +112,10 @@ class _Sections:
                 self._refuse_bare_keys(value)
                 for entry in entries_in(value):
                     if key_of and (first := seen.setdefault(key_of(entry), entry)) is not entry:
-                        raise value.wrong(f"{entry} collides with the earlier {first}: remove one of them")
+                        raise value.wrong(f"{entry} collides with the earlier {first}. Remove one of them")
                     if len(entries) == ENTRIES_MAX:
                         raise value.wrong(
-                            f"the section has more than {ENTRIES_MAX:,} entries: split the file"
+                            f"the section has more than {ENTRIES_MAX:,} entries. Split the file"
                         )
                     entries.append(entry)
                     self._budget.spend(len(label := label_of(entry)), value.place)
@@ -130,7 +132,8 @@ class _Sections:
             for key in ("configs", "limits"):
                 if entry.raw.get(key, {}) in (None, ""):
                     raise entry.mapping()[key].wrong(
-                        f"`{key}` has no values: write `{key}: {{}}` if there shall be none, or indent them below it"
+                        f"`{key}` has no values. Use `{key}: {{}}` to leave it empty, or indent the values "
+                        "below it"
                     )
 
 
@@ -145,27 +148,29 @@ def prefix_in(value: Value) -> str:
     prefix = value.text()
     if re.search(r"[*,\s]", prefix):
         raise value.wrong(
-            f"the prefix {prefix[:60]!r} has *, a comma or a space: write a list such as [shop., pay.]"
+            f"the prefix {prefix[:60]!r} contains *, a comma or a space. Use a list such as [shop., pay.]"
         )
     if prefix.startswith("_"):
-        raise value.wrong(f"the prefix {prefix[:60]!r} would claim internal topics: remove it")
+        raise value.wrong(f"the prefix {prefix[:60]!r} would match internal topics. Remove it")
     return prefix
 
 
 def _principals(value: Value) -> tuple[str, ...]:
     if value.raw in (None, ""):
         raise value.wrong(
-            "`principals` has no entries: write `principals: []` for none, or remove the line for all"
+            "`principals` has no entries. Use `principals: []` to match no principals, or remove the line "
+            "to match all"
         )
     for each in value.items():
         kind, _, name = principal_in(each).partition(":")
         if kind != "User" and kind.lower() == "user":
-            raise each.wrong(f"the principal's type is {kind}: write User:{name}")
+            raise each.wrong(f"the principal's type must be spelled {kind}. Use User:{name}")
         if name == "*":
-            raise each.wrong(f"{kind}:* would claim every team's ACLs: name a prefix, as in User:shop.*")
+            raise each.wrong(f"{kind}:* would match every team's ACLs. Specify a prefix, as in User:shop.*")
         if "*" in name[:-1] or not name or name != name.strip() or re.search(r"[,\s]User:", name):
             raise each.wrong(
-                f"{each.text()[:60]!r} is no principal or prefix: write a list such as [User:ann, User:shop.*]"
+                f"{each.text()[:60]!r} is not a valid principal or prefix. Use a list such as [User:ann, "
+                "User:shop.*]"
             )
     return tuple(each.text() for each in value.items())
 
@@ -173,7 +178,7 @@ def _principals(value: Value) -> tuple[str, ...]:
 def _topic(value: Value) -> Topic:
     fields = value.fields(FIELDS["topics"], "name")
     if (name := fields["name"].text()) in INTERNAL_TOPICS:
-        raise value.wrong("the brokers create this topic themselves: remove the entry")
+        raise value.wrong("the brokers create this topic themselves. Remove the entry")
     partitions, replicas = fields.get("partitions"), fields.get("replication_factor")
     return Topic(
         name,
@@ -199,7 +204,7 @@ def _configs(value: Value, options: Mapping[str, Option]) -> dict[str, str]:
             )
         elif option is None:
             if each.raw is BLANK and name in ("delete", "compact"):
-                raise each.wrong('a comma ends a value between { and }: write "compact,delete" in quotes')
+                raise each.wrong('between { and }, a comma ends the value. Write "compact,delete" in quotes')
             configs[name] = each.text(may_be_empty=True)
         elif option.type is BOOLEAN and each.text().lower() in FLAGS:
             configs[name] = str(each.flag()).lower()
@@ -216,7 +221,7 @@ def _quota(value: Value) -> Quota:
     }
     if not entity:
         raise fields["entity"].wrong(
-            "`entity` is empty: write {user: NAME}, {client-id: NAME} or {ip: ADDRESS}"
+            "`entity` is empty. Use {user: NAME}, {client-id: NAME} or {ip: ADDRESS}"
         )
     limits = {
         Value(key, each.place).text(): _limit(key, each) for key, each in fields["limits"].mapping().items()
@@ -228,14 +233,14 @@ def _limit(key: str, value: Value) -> float:
     text, unit = value.unambiguous(), unit_of(key)
     if unit and is_ambiguous(text):
         raise value.wrong(
-            f"`{key}` is {text[:40]}, which is ambiguous: write it without a separator of thousands"
+            f"`{key}` is {text[:40]}, which is ambiguous. Write it without a thousands separator"
         )
     try:
         limit = float(text if (number := number_of(key, text)) is None else number)
     except ValueError:
         limit = math.nan
     if not math.isfinite(limit):
-        raise value.wrong(f"`{key}` is {text[:40]!r}: write a number{f', or {unit.example}' if unit else ''}")
+        raise value.wrong(f"`{key}` is {text[:40]!r}. Use a number{f', or {unit.example}' if unit else ''}")
     return limit
 
 
@@ -244,14 +249,16 @@ def _user(value: Value) -> User:
         return User(value.text())
     if "password" in value.raw:
         raise value.mapping()["password"].wrong(
-            "a password does not belong in this file: write password_env: VARIABLE, or password_file: PATH"
+            "a password does not belong in this file. Use password_env: VARIABLE, or password_file: PATH"
         )
     texts = {name: each.text() for name, each in value.fields(FIELDS["users"], "name").items()}
     user = User(**texts)
     if user.password_env and user.password_file:
-        raise value.wrong("it has password_env and password_file: remove one")
+        raise value.wrong("the entry has both password_env and password_file. Remove one of them")
     if user.password_env and not re.fullmatch(r"[A-Za-z_]\w*", user.password_env, re.ASCII):
-        raise value.wrong("`password_env` is no name of a variable: write one like SHOP_PASSWORD, without $")
+        raise value.wrong(
+            "`password_env` is not a valid variable name. Use a name such as SHOP_PASSWORD, without $"
+        )
     return user
 
 
@@ -264,10 +271,10 @@ def _subject(value: Value, *, is_later: bool) -> Subject:
     fields = value.fields(FIELDS["schemas"], "subject")
     sources = len(fields.keys() & {"file", "schema"})
     if sources > 1 or not (sources or is_later):
-        raise value.wrong("it needs either `file` with a path, or `schema` with the text")
+        raise value.wrong("the entry needs either `file` with a path, or `schema` with the text")
     if "schema" in fields and not isinstance(fields["schema"].raw, str):
         raise fields["schema"].wrong(
-            "`schema` must be a text: write `schema: |`, and the text in the lines below"
+            "`schema` must be a string. Write `schema: |`, and put the schema on the following lines"
         )
     return Subject(
         fields["subject"].text(),
@@ -300,5 +307,6 @@ def referenced_first(subjects: list[Subject]) -> list[Subject]:
         return [by_name[name] for name in TopologicalSorter(needs).static_order()]
     except CycleError as error:
         raise WrongDefinition(
-            f"the references of {' and '.join(error.args[1][1:])} form a circle: remove one", ("schemas",)
+            f"the references of {' and '.join(error.args[1][1:])} form a cycle. Remove one of them",
+            ("schemas",),
         ) from None

@@ -44,14 +44,16 @@ async def read_claimed(
         try:
             state = await read_cluster(cluster, [section], replace(claimed, sections=frozenset([section])))
         except SectionRefused as error:
-            warnings.append(f"the section {section} is left out: {error.why}")
+            warnings.append(f"the section {section} is omitted: {error.why}")
             continue
         why = "the cluster has no authorizer" if state.lacks_authorizer else state.missing_groups
         if why := why or state.missing_topics:
-            warnings.append(f"the section {section} is left out: {why}")
+            warnings.append(f"the section {section} is omitted: {why}")
             continue
         if state.unseen_topics:
-            warnings.append(f"the file lacks any topic that a DENY ACL hides: {state.unseen_topics}")
+            warnings.append(
+                f"the file does not include any topic that a DENY ACL hides: {state.unseen_topics}"
+            )
         entries = [each for each in getattr(state.definitions, section) if pruning.claims(claimed, each)]
         claimed = replace(claimed, sections=claimed.sections | {section}, **{section: entries})  # type: ignore[arg-type]
     if sections and not claimed.sections:
@@ -62,7 +64,7 @@ async def read_claimed(
         for each in getattr(claimed, section)
     ]
     warnings += [
-        f"nothing in the file has the prefix {prefix}: check its spelling, and the cluster's address"
+        f"nothing in the file has the prefix {prefix}. Check its spelling, and the cluster's address"
         for prefix in prefixes
         if not any(name.startswith(prefix) for name in names)
     ]

@@ -132,11 +132,12 @@ class Files:
                     sources.append(Source(data, os.path.dirname(path), name, work_tree))
             except OSError as error:
                 raise WrongDefinition(
-                    _at(name, f"{error.strerror}: check the path and its permissions")
+                    _at(name, f"{error.strerror}. Check the path and its permissions")
                 ) from None
             if len(sources[-1].data) > FILE_BYTES_MAX:
                 fault = (
-                    f"it is larger than {FILE_BYTES_MAX >> 20} MiB: split it, with the ACLs in the first part"
+                    f"it is larger than {FILE_BYTES_MAX >> 20} MiB. Split it, and put the ACLs in the first "
+                    "part"
                 )
                 raise WrongDefinition(_at(name, fault))
             unparsed.spend(len(sources[-1].data))
@@ -160,7 +161,7 @@ class Files:
         first = {topic.name for topic in self._files[0].definitions.topics}
         added = [each for each in new if each not in first and len(each) <= WORD_CHARACTERS_MAX]
         return [
-            f"only a later file has the new topic {name}: did you mean {similar[0]}?"
+            f"the new topic {name} appears only in a later file. Did you mean {similar[0]}?"
             for name in added[:NAMES_MAX]
             if (similar := [each for each in nearest(name, sorted(first)) if is_slip(name, each)])
         ]
@@ -187,8 +188,9 @@ class Files:
             else:
                 if user.password_env and environment[user.password_env].endswith(("\n", "\r")):
                     passwords.warnings.append(
-                        f"the newline at the end of {user.password_env} is dropped, so a client that sends the "
-                        f"variable as it is cannot log in as {user.name}: remove the newline from the secret"
+                        f"the newline at the end of {user.password_env} is dropped, so a client that sends "
+                        f"the variable unchanged cannot log in as {user.name}. Remove the newline from the "
+                        "secret"
                     )
             with self._origins[str(user)].naming_lines():
                 budget.spend(size_bytes, str(user))
@@ -210,7 +212,7 @@ class Files:
                 raise WrongDefinition(f"{subject}: {error}", str(subject)) from None
             if found is None:
                 raise WrongDefinition(
-                    f"{subject} could be Avro or JSON Schema: add type: avro or type: json", str(subject)
+                    f"{subject} could be Avro or JSON Schema. Add type: avro or type: json", str(subject)
                 )
         return msgspec.structs.replace(subject, schema=text, type=found)
 
@@ -224,7 +226,7 @@ class Files:
 
     def _path(self, entry: User | Subject, named: str) -> str:
         if "\0" in named:
-            raise StartError(f"{named!r} is no path: correct it")
+            raise StartError(f"{named!r} is not a valid path. Correct it")
         return os.path.join(self._origins[str(entry)].folder, os.path.expanduser(named))
 
 

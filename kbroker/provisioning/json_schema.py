@@ -24,8 +24,10 @@ def json_schema() -> Schema:
         {
             "$schema": _text("The path of this schema, in a JSON file."),
             "format": {"const": FORMAT},
-            "prefixes": _one_or_more(_text("The beginning of the names that this file claims, for --prune.")),
-            "principals": _one_or_more(_text("User:NAME or User:PREFIX*. --prune leaves all others' ACLs.")),
+            "prefixes": _one_or_more(_text("The name prefixes that this file manages, for --prune.")),
+            "principals": _one_or_more(
+                _text("User:NAME or User:PREFIX*. --prune keeps the ACLs of all other principals.")
+            ),
             "topics": _list("Topics, with their configs.", _topic()),
             "groups": _list("Configs of consumer, share and streams groups.", _group()),
             "users": _list("SCRAM users.", {"anyOf": [_user(), _text("A user that must exist.")]}),
@@ -35,13 +37,20 @@ def json_schema() -> Schema:
         }
     )
     head = {"$schema": "http://json-schema.org/draft-07/schema#", "title": "A file for kbroker apply"}
-    return head | file | {"patternProperties": {"^x-": {"description": "Ignored: a place for anchors."}}}
+    return (
+        head
+        | file
+        | {"patternProperties": {"^x-": {"description": "Ignored. Use it to define YAML anchors."}}}
+    )
 
 
 def _topic() -> Schema:
     fields = {
         "name": _text("The topic's name."),
-        "partitions": _count("Can only grow. Default: the brokers' num.partitions.", PARTITIONS_MAX),
+        "partitions": _count(
+            "The partition count, which can only be increased. Default: the brokers' num.partitions.",
+            PARTITIONS_MAX,
+        ),
         "replication_factor": _count("Default: the brokers' default.replication.factor.", REPLICAS_MAX),
         "configs": _configs(TOPIC_OPTIONS),
     }
@@ -56,7 +65,7 @@ def _user() -> Schema:
     fields = {
         "name": _text("The user's name, without User:."),
         "password_env": _text("The environment variable with the password."),
-        "password_file": _text("The file with the password, relative to this one."),
+        "password_file": _text("The file with the password, relative to this file."),
     }
     return _object(fields, "name")
 
@@ -100,7 +109,7 @@ def _subject() -> Schema:
     }
     fields = {
         "subject": _text("The subject's name, such as TOPIC-value."),
-        "file": _text("The file with the schema, relative to this one."),
+        "file": _text("The file with the schema, relative to this file."),
         "schema": _text("The schema's text, in place of a file."),
         "type": _choice(SCHEMA_TYPES),
         "references": _list("The schemas that this one uses.", _object(reference, "name", "subject")),

@@ -100,15 +100,15 @@ def _refusal(
     ]
     entry = (denials or covering)[0]
     cause = entry.in_a_line()
-    who = f"{principal}, who runs this" if login.principal else "this login, as far as can be told"
+    who = f"{principal}, the current user" if login.principal else "what appears to be the current user"
     if denials:
-        fix = "narrow the entry"
+        fix = "Narrow the entry"
     elif login.principal:
-        fix = f"add an entry that allows {principal} all on it"
+        fix = f"Add an entry that allows {principal} all operations on that resource"
     else:
-        fix = f"create the entry with {command_for(entry, commands, removes=False)}"
+        fix = f"Create the entry with {command_for(entry, commands, removes=False)}"
     return WrongDefinition(
-        f"the {cause} would lock out {who}: it loses {operation.name} on {resource.name.lower()} {name}; "
-        f"{fix}, or log in as a super user",
+        f"the {cause} would lock out {who}, who would lose {operation.name} on {resource.name.lower()} "
+        f"{name}. {fix}, or log in as a super user",
         cause,
     )

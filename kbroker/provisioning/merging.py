@@ -67,20 +67,21 @@ class Merger:
     def _check(self, later: Definitions) -> None:
         if later.prefixes and set(later.prefixes) != set(self._prefixes):
             raise WrongDefinition(
-                f"it has the prefixes [{', '.join(later.prefixes)}], and the first file [{', '.join(self._prefixes)}]: "
-                "apply each team's files in a run of their own, and write `prefixes` into the first of them",
+                f"it has the prefixes [{', '.join(later.prefixes)}], but the first file has "
+                f"[{', '.join(self._prefixes)}]. Apply each team's files in a separate run, and set "
+                "`prefixes` in the first file of each run",
                 ("prefixes",),
             )
         for subject in later.schemas:
             if not subject.has_source and str(subject) not in self._schemas:
                 raise WrongDefinition(
-                    f"no earlier file has {subject}: correct the name, or add `file` or `schema`",
+                    f"no earlier file has {subject}. Correct the name, or add `file` or `schema`",
                     later.places[str(subject)],
                 )
         for topic in later.topics:
             if (first := self._topics.get(topic.key, topic)).name != topic.name:
                 raise WrongDefinition(
-                    f"{topic} collides with an earlier file's {first}: correct the name",
+                    f"{topic} collides with an earlier file's {first}. Correct the name",
                     later.places[str(topic)],
                 )
 

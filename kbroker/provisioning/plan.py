@@ -112,8 +112,8 @@ class _Planner:
         self._note_hidden_entries()
         if self._choices.prune and (absent := [each for each in _OF_ACCESS if each not in wanted.sections]):
             self._plan.warnings.append(
-                f"sections that the file lacks are not pruned: {', '.join(absent)}; an empty one, such as "
-                f"`{absent[0]}: []`, deletes its entries"
+                f"sections that are missing from the file are not pruned: {', '.join(absent)}. To delete a "
+                f"section's entries, add an empty section such as `{absent[0]}: []`"
             )
         self._plan.changes.sort(key=lambda change: change.step)
         return self._plan
@@ -122,9 +122,9 @@ class _Planner:
         names = (pruning.foreign_name(self._wanted, change.entry) for change in self._plan.changes)
         if self._wanted.prefixes and (foreign := list(dict.fromkeys(filter(None, names)))):
             self._plan.warnings.append(
-                "the plan changes what is outside the file's prefixes, so another file may undo it: "
-                f"{some_names(foreign)}; move the entries to the file with their prefix; ACLs can stay here "
-                "if that file names its `principals`"
+                "the plan changes entries outside the file's prefixes, so another file may undo the "
+                f"changes: {some_names(foreign)}. Move each entry to the file that has its prefix. ACLs can "
+                "stay here if that file lists its `principals`"
             )
 
     def _note_hidden_entries(self) -> None:
@@ -132,7 +132,7 @@ class _Planner:
             self._plan.uncompared.append(f"topics with the file's prefixes cannot be compared, since {why}")
         if why := self._state.missing_groups:
             self._plan.uncompared.append(
-                f"the configs of some groups cannot be compared: {why}; --without groups leaves them out"
+                f"the configs of some groups cannot be compared: {why}. Pass --without groups to skip them"
             )
 
     def _add(self, change: Change) -> None:
@@ -144,7 +144,7 @@ class _Planner:
         else:
             label = label_of(change.entry)
             self._plan.remaining.append(
-                f"the file lacks the {label}, which stays: `kbroker apply --prune` deletes it"
+                f"the {label} is not in the file, but is kept. To delete it, run `kbroker apply --prune`"
             )
 
     def _surplus(
@@ -190,21 +190,22 @@ class _Planner:
             self._note_outsiders([each.entry for each in deleted if isinstance(each.entry, Acl)])
         elif others := {acl.principal for acl in added if not wanted.manages(acl.principal)} - {EVERYBODY}:
             self._plan.warnings.append(
-                f"`principals` lacks {some_names(sorted(others))}, so --prune will not delete their new ACLs "
-                "once the file drops them"
+                f"`principals` does not list {some_names(sorted(others))}, so --prune will not delete their "
+                "new ACLs when you remove them from the file"
             )
 
     def _note_wider_access(self, deleted: Sequence[Change]) -> None:
         acls = [each.entry for each in deleted if each.needs and isinstance(each.entry, Acl)]
         if denials := [acl.in_a_line() for acl in acls if acl.permission == Permission.DENY]:
             self._plan.warnings.append(
-                f"{ALLOW_WIDER_ACCESS} lifts {some_names(denials)}: to keep a DENY, add it to the file"
+                f"{ALLOW_WIDER_ACCESS} removes {some_names(denials)}. To keep a DENY, add it to the file"
             )
         if last := [acl for acl in acls if acl.permission == Permission.ALLOW]:
             removals = [command_for(acl, self._commands, removes=True) for acl in last]
             self._plan.warnings.append(
-                "the plan leaves a resource without ACLs, which opens it if allow.everyone.if.no.acl.found is ever "
-                f"true: to do that without {ALLOW_WIDER_ACCESS}, run {some_names(removals)}"
+                "the plan leaves a resource without ACLs, which opens it to everyone if "
+                f"allow.everyone.if.no.acl.found is ever true. To do that without {ALLOW_WIDER_ACCESS}, run "
+                f"{some_names(removals)}"
             )
 
     def _note_principals(self) -> None:
@@ -220,7 +221,8 @@ class _Planner:
         )
         if unmatched := pruning.unmatched_principals(wanted, present):
             self._plan.warnings.append(
-                f"no ACL of the file or the cluster matches {some_names(unmatched)} in `principals`: check the spelling"
+                f"no ACL in the file or the cluster matches {some_names(unmatched)} in `principals`. Check "
+                "the spelling"
             )
 
     def _note_staying_acls(self, staying: Mapping[Acl, str]) -> None:
@@ -235,31 +237,32 @@ class _Planner:
         if guests:
             listing = self._commands.line("acl list", *(guests if len(guests) == 1 else ()))
             self._plan.warnings.append(
-                f"the file lacks ACLs of {some_names(sorted(guests))} outside its prefixes, which stay: "
-                f"they may be another team's, and `{listing}` shows them"
+                f"ACLs of {some_names(sorted(guests))} outside the file's prefixes are not in the file, but "
+                f"are kept because they may belong to another team. To see them, run `{listing}`"
             )
         for principal, acls in by_principal.items():
             if len(acls) <= STAYING_ACLS_MAX:
                 self._plan.warnings.extend(self._stays(acl, staying[acl]) for acl in acls)
             else:
                 self._plan.warnings.append(
-                    f"the file lacks {len(acls):,} ACLs of {principal} that are not pruned: if some were revoked, "
-                    f"find them with `{self._commands.line('acl list', principal)}`"
+                    f"{len(acls):,} ACLs of {principal} are not in the file and are not pruned. If you "
+                    f"meant to revoke some, find them with `{self._commands.line('acl list', principal)}`"
                 )
 
     def _stays(self, acl: Acl, why: str) -> str:
         return (
-            f"the file lacks the {acl.in_a_line()}, which stays{why and f' because {why}'}: "
-            f"if it was revoked, run {command_for(acl, self._commands, removes=True)} on this cluster"
+            f"the {acl.in_a_line()} is not in the file, but is kept{why and f' because {why}'}. If you "
+            f"meant to revoke it, run {command_for(acl, self._commands, removes=True)} on this cluster"
         )
 
     def _note_outsiders(self, deleted: Sequence[Acl]) -> None:
-        loses = "loses" if self._choices.prune else "would lose by --prune"
+        loses = "loses" if self._choices.prune else "would lose (with --prune)"
         for principal, acls in pruning.outsiders(self._wanted, self._state.definitions.acls, deleted).items():
             rights = ["{operation} on {resource_type} {resource}".format_map(acl.in_words()) for acl in acls]
             self._plan.warnings.append(
-                f"{principal} {loses} {some_names(rights)}, and has other ACLs outside the file's prefixes: "
-                "if it is another team's, add its ACLs to this file, or name your own in `principals`"
+                f"{principal} {loses} {some_names(rights)}, and has other ACLs outside the file's prefixes. "
+                "If this principal belongs to another team, add its ACLs to this file, or list your own "
+                "principals in `principals`"
             )
 
     def _add_acl(self, acl: Acl) -> None:
@@ -267,7 +270,7 @@ class _Planner:
         if why := _why_without_effect(acl):
             if denies:
                 raise WrongDefinition(
-                    f"{label} would deny nothing, since {why}: correct or remove the entry", label
+                    f"{label} would deny nothing, since {why}. Correct or remove the entry", label
                 )
             self._plan.warnings.append(f"{label} allows nothing, since {why}")
         login = self._state.login
@@ -292,18 +295,18 @@ class _Planner:
             self._set_password(user, {"mechanism": ",".join(lacking)})
         elif not logins:
             self._plan.warnings.append(
-                f"{user} has a password that is not compared, which takes a login by SCRAM: "
-                "`kbroker apply --reset-passwords` sets it anew"
+                f"{user} has a password that is not compared, because that requires a SCRAM login. To reset "
+                "it, run `kbroker apply --reset-passwords`"
             )
 
     def _set_password(self, user: User, values: Mapping[str, str]) -> None:
         if f"User:{user.name}" in self._own and not all(self._state.logins.get(user.name, {}).values()):
             raise WrongDefinition(
-                f"another password would lock out {user}, who runs this: "
-                f"change it with `{self._commands.line('user password', user.name)}` first",
+                f"a different password would lock out {user}, the current user. Change the password first "
+                f"with `{self._commands.line('user password', user.name)}`",
                 str(user),
             )
-        self._require_altering(user, "has another password")
+        self._require_altering(user, "has a different password")
         self._add(Change(Step.SET_PASSWORD, user, values))
 
     # -- groups and topics
@@ -318,7 +321,7 @@ class _Planner:
 
     def _require_altering(self, entry: Topic | Group | User, fact: str) -> None:
         if not self._choices.alter_existing:
-            raise WrongDefinition(f"{entry} {fact}: give --alter-existing to change it", str(entry))
+            raise WrongDefinition(f"{entry} {fact}. Pass --alter-existing to change it", str(entry))
 
     def _configure(
         self, step: Step, entry: Topic | Group, values: Mapping[str, str], present: Mapping[str, str]
@@ -368,8 +371,8 @@ class _Planner:
             self._check_min_isr(topic, replicas)
             if replicas < 3 <= self._state.brokers and (_min_isr(topic) or replicas) >= replicas:
                 self._plan.warnings.append(
-                    f"{topic} can lose no broker with a replication factor of {replicas}: give --replication-factor 3, "
-                    f"or later run `{self._command_for_replicas(topic, 3)}`"
+                    f"{topic} cannot tolerate a broker failure with a replication factor of {replicas}. "
+                    f"Pass --replication-factor 3, or later run `{self._command_for_replicas(topic, 3)}`"
                 )
         known = {name: str(count) for name, count in sizes.items() if count is not None}
         self._add(Change(Step.CREATE_TOPIC, topic, known | topic.configs))
@@ -388,8 +391,8 @@ class _Planner:
         elif partitions < present.partitions:
             if not self._choices.only_adds:
                 raise WrongDefinition(
-                    f"{topic} has {present.partitions} partitions, and cannot have fewer: "
-                    f"write partitions: {present.partitions}",
+                    f"{topic} has {present.partitions} partitions, and partitions cannot be removed. Set "
+                    f"partitions: {present.partitions}",
                     str(topic),
                 )
             self._keeps(topic, f"partitions={present.partitions}")
@@ -414,8 +417,8 @@ class _Planner:
     def _check_replicas(self, topic: Topic, replicas: int) -> None:
         if replicas > self._state.brokers:
             raise WrongDefinition(
-                f"{topic} needs {replicas} running brokers, and the cluster has {self._state.brokers}: "
-                f"start more, or give --replication-factor {self._state.brokers}",
+                f"{topic} needs {replicas} running brokers, but the cluster has {self._state.brokers}. "
+                f"Start more brokers, or pass --replication-factor {self._state.brokers}",
                 str(topic),
             )
         self._check_min_isr(topic, replicas)
@@ -426,8 +429,9 @@ class _Planner:
             return
         if 2 * count <= replicas and not (self._choices.allow_low_min_isr or self._choices.dev):
             raise WrongDefinition(
-                f"{topic} has {MIN_ISR}={count}, below a majority of its {replicas} replicas, which can lose acknowledged "
-                f"records: give --skip-config {MIN_ISR} for a majority, or --allow-low-min-isr",
+                f"{topic} has {MIN_ISR}={count}, below a majority of its {replicas} replicas, which can "
+                f"lose acknowledged records. Pass --skip-config {MIN_ISR} to use a majority, or "
+                "--allow-low-min-isr",
                 str(topic),
             )
         if count > replicas:
@@ -453,14 +457,16 @@ class _Planner:
                 "schema delete", f"{subject.name}@{found.latest}", options=registry
             )
             self._plan.remaining.append(
-                f"{subject} is version {found.version} of its subject, whose latest is {found.latest}: "
-                f"update the file, or run `{deletion}`"
-                f"{', and likewise for those between' * (found.latest != found.version + 1)}"
+                f"{subject} is version {found.version} of its subject, but the latest version is "
+                f"{found.latest}. Update the file, or run "
+                f"`{deletion}`{', and do the same for the versions in between' * (found.latest != found.version + 1)}"
             )
 
     def _quota(self, quota: Quota, present: Mapping[str, float]) -> None:
         if WILDCARD in quota.entity.values():
-            self._plan.warnings.append(f"{quota} is for the name * alone: write null for the default")
+            self._plan.warnings.append(
+                f"{quota} applies only to the literal name *. Use null for the default quota"
+            )
         before = limit_texts(present)
         surplus = {key: text for key, text in before.items() if key not in quota.limits}
         is_claimed = pruning.claims(self._wanted, quota)
@@ -477,7 +483,7 @@ def _why_without_effect(acl: Acl) -> str | None:
         return f"its principal {acl.principal!r} is not User:NAME"
     names_all = (acl.name, acl.pattern) == (WILDCARD, Pattern.LITERAL)
     if acl.resource == Resource.TOPIC and not names_all and not re.fullmatch(r"[A-Za-z0-9._-]+", acl.name):
-        return f"no topic has {acl.name!r} in its name"
+        return f"no topic can have {acl.name!r} in its name"
     if acl.host != WILDCARD and network_of(acl.host) is None:
         try:
             ip_address(acl.host)

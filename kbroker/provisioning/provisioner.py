@@ -96,7 +96,7 @@ class Provisioner:
         self._subjects = None if registry is None else Subjects(registry, self._wanted)
         self._skipped: list[str] = []
         if registry is None:
-            self._skip("schemas", "no schema registry is named")
+            self._skip("schemas", "no schema registry is configured")
 
     def require_passwords(self) -> None:
         """Raise WrongDefinition if a password cannot be read. A check, and a cluster for development, can do without."""
@@ -141,7 +141,7 @@ class Provisioner:
         """Raise WrongDefinition if the cluster needs other changes by now, or they would delete unannounced records."""
         fresh = await self.plan()
         if fresh.changes != plan.changes or fresh.filled_topics - plan.filled_topics:
-            raise WrongDefinition("the cluster has changed since the plan was shown: run the command again")
+            raise WrongDefinition("the cluster has changed since the plan was shown. Run the command again")
 
     async def apply(self, plan: Plan) -> None:
         """Make the changes of the last plan, and compare. Raises Unconfirmed, and the errors of the cluster."""
@@ -162,18 +162,21 @@ class Provisioner:
             for name in await self._records_in_deleted_topics(approved):
                 if name not in plan.filled_topics:
                     raise Outdated(
-                        f"the cluster has changed since the plan was shown, and topic {name} may have records by now: "
-                        "nothing is deleted, so run the command again"
+                        f"the cluster has changed since the plan was shown, and topic {name} may have "
+                        "records by now. Nothing was deleted. Run the command again"
                     )
             await self._send(approved)
             fresh = await self._await_none(is_approved)
         for change in fresh.changes:
             if change.type == "topic" and change.name.startswith(hidden):
                 raise Outdated(
-                    f"the changes are made, and their ACLs let this login see topics that the plan could not show, such as "
-                    f"{change.name}: add them to the file, or run the command again to prune them"
+                    "the changes were applied, and the new ACLs let this user see topics that were not in "
+                    f"the plan, such as {change.name}. Add them to the file, or run the command again to "
+                    "prune them"
                 )
-            raise Unconfirmed(f"the cluster has changed meanwhile, and still needs this: {change}")
+            raise Unconfirmed(
+                f"the cluster has changed in the meantime, and still needs this change: {change}"
+            )
 
     async def _compare(self, choices: Choices) -> Plan:
         cluster = self._cluster
@@ -184,8 +187,8 @@ class Provisioner:
         if state.lacks_authorizer:
             if self._wanted.acls and not choices.dev:
                 raise WrongDefinition(
-                    "it has ACLs, which this cluster would not enforce: set authorizer.class.name on every broker, "
-                    "or give --without acls to open the topics to every client"
+                    "it has ACLs, which this cluster would not enforce. Set authorizer.class.name on every "
+                    "broker, or pass --without acls to open the topics to every client"
                 )
             self._skip("acls", "the cluster has no authorizer")
         for acl in await acls.ignored(cluster, self._wanted.acls):
@@ -225,10 +228,10 @@ class Provisioner:
         if unseen := {(Step.CREATE_TOPIC, name) for name in hidden}:
             plan.changes[:] = [each for each in plan.changes if (each.step, each.name) not in unseen]
             why = why_hidden(self._cluster, self._wanted, hidden)
-            plan.uncompared.append(f"topics of the file cannot be compared, since {why}")
+            plan.uncompared.append(f"topics in the file cannot be compared, since {why}")
         if labels := [label_of(each.entry) for each, _ in denied if (each.step, each.name) not in unseen]:
             plan.warnings.append(
-                "the brokers have not validated the changes that this login may not make: "
+                "the brokers have not validated the changes that this user is not allowed to make: "
                 f"{some_names(list(dict.fromkeys(labels)))}"
             )
 
@@ -236,7 +239,7 @@ class Provisioner:
         advice = rights.advice_for(
             missing, logins.principal_of(self._cluster), self._wanted.prefixes, self._cluster.commands
         )
-        return f"this login may not {change.action} the {label_of(change.entry)}: {advice}"
+        return f"this user is not allowed to {change.action} the {label_of(change.entry)}: {advice}"
 
     def _may_skip_tiering(self) -> bool:
         """Tell whether tiering is to be left out if the cluster has no bucket: only for development."""
@@ -334,7 +337,7 @@ class Provisioner:
                 if not (due := list(filter(is_due, fresh.changes))):
                     return fresh
             except WrongDefinition as error:
-                raise Unconfirmed(f"the cluster has changed meanwhile: {error}") from None
+                raise Unconfirmed(f"the cluster has changed in the meantime: {error}") from None
             except (KafkaError, ClientError) as error:
                 if is_last:  # until then a broker may restart, or lack a new topic or ACL
                     raise Unconfirmed(f"the result cannot be compared with the file: {error}") from None
@@ -351,9 +354,11 @@ def _by_step(changes: Sequence[Change]) -> Iterator[tuple[Step, list[Change]]]:
 
 def _not_in_effect(due: Sequence[Change]) -> str:
     if due[0].step is Step.SET_PASSWORD:
-        cause = "a user of this name in the brokers' own configuration may hide the stored one"
+        cause = "a user with the same name in the brokers' own configuration may override the stored user"
     else:
-        cause = "another client may undo it, or this login may lack the right to describe it"
+        cause = (
+            "another client may be undoing the change, or this user may not have permission to describe it"
+        )
     more = f" and {len(due) - 1:,} more" if len(due) > 1 else ""
     return (
         f"the cluster has accepted `{due[0]}`{more}, but does not show it after {SETTLE_SECONDS:g} s: {cause}"

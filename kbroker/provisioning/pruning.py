@@ -82,12 +82,13 @@ def unlisted_topics(wanted: Definitions, state: State, plan: Plan) -> list[Chang
         elif groups := writers.get(topic.name):
             more = f" and {len(groups) - 1:,} more" if len(groups) > 1 else ""
             plan.warnings.append(
-                f"the file lacks the {topic}, which stays because it has the dead letters of group {min(groups)}{more}"
+                f"the {topic} is not in the file, but is kept because it is the dead-letter topic of group "
+                f"{min(groups)}{more}"
             )
         elif why_unknown and takes_dead_letters(topic.configs):
             plan.uncompared.append(
-                f"the file lacks the {topic}, which stays because it takes dead letters, and the configs of some "
-                f"groups cannot be read: {why_unknown}"
+                f"the {topic} is not in the file, but is kept because it accepts dead letters and the "
+                f"configs of some groups cannot be read: {why_unknown}"
             )
         else:
             deleted.append(
@@ -95,13 +96,13 @@ def unlisted_topics(wanted: Definitions, state: State, plan: Plan) -> list[Chang
             )
     if of_streams:
         plan.warnings.append(
-            f"the file lacks topics that stay for names like those of Kafka Streams: {some_names(of_streams)}; "
-            "`kbroker topic delete` deletes one that no application uses"
+            "some topics are not in the file, but are kept because they look like Kafka Streams topics: "
+            f"{some_names(of_streams)}. If no application uses them, delete them with `kbroker topic delete`"
         )
     if deleted and why_unknown:
         plan.warnings.append(
-            "a group may name a topic that the file lacks for its dead letters, since the configs of some groups "
-            f"cannot be read: {why_unknown}"
+            "a topic that is not in the file may be a group's dead-letter topic. This cannot be checked, "
+            f"because the configs of some groups cannot be read: {why_unknown}"
         )
     return deleted
 
@@ -167,11 +168,11 @@ def unlisted_acls(
                 or acl[:3] in resources
                 or wanted.claims(acl.principal.partition(":")[2])
             ):
-                staying[acl] = "no prefix of the file claims its resource"
+                staying[acl] = "no prefix in the file matches its resource"
         elif acl.principal == EVERYBODY:
-            staying[acl] = "it is for all users"
+            staying[acl] = "it applies to all users"
         elif is_own:
-            staying[acl] = "this login may need it"
+            staying[acl] = "the current user may need it"
         elif wanted.manages(acl.principal):
             deleted.append(acl)
     left = {acl[:3] for acl in listed.union(present).difference(deleted)}

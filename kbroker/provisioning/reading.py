@@ -81,7 +81,9 @@ async def read_cluster(cluster: Cluster, sections: Collection[str], only: Defini
                 raise
     if denied:
         rights = [right for some in denied.values() for right in some]
-        raise SectionRefused(list(denied), f"this login is denied, so {_advice(cluster, only, rights)}")
+        raise SectionRefused(
+            list(denied), f"this user is not authorized, so {_advice(cluster, only, rights)}"
+        )
     if only is not None and only.prunes("topics"):
         await _find_hidden_topics(cluster, only, state)
         if state.topic_ids.keys() - {topic.name for topic in only.topics}:
@@ -92,8 +94,8 @@ async def read_cluster(cluster: Cluster, sections: Collection[str], only: Defini
 def why_hidden(cluster: Cluster, only: Definitions, names: Sequence[str]) -> str:
     """Return the cause and the fix for topics that this login may not describe."""
     return (
-        f"this login may not describe {some_names(names)}: {_advice(cluster, only, to_describe(names))}, "
-        "and remove any DENY that hides them"
+        f"this user is not allowed to describe {some_names(names)}: "
+        f"{_advice(cluster, only, to_describe(names))}, and remove any DENY that hides them"
     )
 
 
@@ -168,7 +170,7 @@ async def _find_hidden_topics(cluster: Cluster, only: Definitions, state: State)
             names.update(acl.name for acl in found if acl.resource == Resource.TOPIC)
         except (KafkaError, ClientError) as error:
             if isinstance(error, KafkaError) and error.code in DENIALS:
-                state.unseen_topics = f"to find those, {_advice(cluster, only, [_TO_LIST['acls']])}"
+                state.unseen_topics = f"to find such topics, {_advice(cluster, only, [_TO_LIST['acls']])}"
     asked = [
         name
         for name in sorted(names - state.topic_ids.keys())
@@ -247,7 +249,7 @@ async def _other_groups(
         if error.code.retriable:
             raise
         state.missing_groups = (
-            f"this login is denied, so {_advice(cluster, only, _rights_in(error, 'groups'))}"
+            f"this user is not authorized, so {_advice(cluster, only, _rights_in(error, 'groups'))}"
             if error.code in DENIALS
             else str(error)
         )
@@ -274,7 +276,7 @@ async def _acls(cluster: Cluster) -> list[Acl]:
             acl.in_words()
         except ValueError as error:
             raise SectionRefused(
-                ["acls"], f"one of {acl.principal} is of a kind that kbroker lacks ({error})"
+                ["acls"], f"an ACL of {acl.principal} has a type that kbroker does not support ({error})"
             ) from None
     return found
 

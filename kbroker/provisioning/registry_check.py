@@ -54,7 +54,7 @@ async def check(cluster: Cluster, registry: Registry, origin: Origin, plan: Plan
     doubt = f"the {origin.target} seems to belong to another cluster, since {sign}"
     if not origin.is_named_for_cluster:
         raise WrongDefinition(
-            f"{doubt}: name this cluster's registry with --schema-registry URL, or give --without schemas"
+            f"{doubt}. Specify this cluster's registry with --schema-registry URL, or pass --without schemas"
         )
     plan.warnings.append(doubt)
 
@@ -63,9 +63,9 @@ async def _sign_in_topic(cluster: Cluster, subjects: Collection[str]) -> str | N
     with suppress(KafkaError, ClientError):
         [topic] = (await cluster.metadata([TOPIC])).topics
         if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            return f"this one has no topic {TOPIC}"
+            return f"this cluster has no topic {TOPIC}"
         if not topic.error_code and subjects and (absent := await _absent(cluster, subjects)):
-            return f"the topic {TOPIC} of this one lacks its subject {min(absent)}"
+            return f"this cluster's topic {TOPIC} does not contain the registry's subject {min(absent)}"
     return None
 
 

@@ -28,7 +28,7 @@ T = TypeVar("T")
 PARSED_CHARACTERS_MAX, CHARACTERS_PER_REFERENCE = 256_000_000, 20
 
 _REFERENCED = 42206  # the error for a deletion of what another schema refers to
-_TO_ITSELF = 'a schema names its own types without a reference, and JSON Schema names itself as "#"'
+_TO_ITSELF = 'A schema needs no reference to use its own types, and a JSON Schema refers to itself as "#"'
 
 
 class Subjects:
@@ -50,7 +50,8 @@ class Subjects:
         for subject in self._wanted.schemas:
             if any(each.subject == subject.name and each.version is None for each in subject.references):
                 raise WrongDefinition(
-                    f"{subject} has its own subject among its references: remove that one; {_TO_ITSELF}",
+                    f"{subject} has its own subject among its references. Remove that reference. "
+                    f"{_TO_ITSELF}",
                     str(subject),
                 )
             state.registered[subject.name] = await self._about(subject, self._registered(subject))
@@ -128,7 +129,10 @@ class Subjects:
             return (await self._registry.version(reference.subject, reference.version)).version
         except RegistryRefusal as error:
             if error.code in (NO_SUBJECT, NO_VERSION) and reference.subject in self._by_name:
-                advice = f"{reference.subject} lacks version {reference.version}: leave out the reference's `version`"
+                advice = (
+                    f"{reference.subject} has no version {reference.version}. Remove `version` from the "
+                    "reference"
+                )
                 raise RegistryRefusal(advice, error.status, error.code) from None
             raise
 
@@ -138,8 +142,8 @@ class Subjects:
             if subject.name in self._of_files:  # some registries report an invalid schema in this way
                 await self._about(subject, self._check_text(subject))
             raise WrongDefinition(
-                f"{subject} is not compatible with its subject ({'; '.join(verdict.messages or ())}): "
-                "correct it, or change the entry's `compatibility`",
+                f"{subject} is not compatible with its subject ({'; '.join(verdict.messages or ())}). "
+                "Correct it, or change the entry's `compatibility`",
                 str(subject),
             )
 
@@ -180,8 +184,8 @@ class Subjects:
         self._parsed_characters += characters
         if self._parsed_characters > PARSED_CHARACTERS_MAX:
             raise WrongDefinition(
-                f"the new schemas up to {subject} have more than {PARSED_CHARACTERS_MAX:,} characters, each counted "
-                "with those that it refers to: add them in several runs",
+                f"the new schemas up to {subject} have more than {PARSED_CHARACTERS_MAX:,} characters, "
+                "including the schemas that each refers to. Add them in several runs",
                 str(subject),
             )
 
@@ -189,7 +193,7 @@ class Subjects:
         if subject.name not in self._of_files:
             return str(error)
         fault = without_quotes(error, subject.file or "its text", subject.schema)
-        why, advice, _ = str(error).partition("correct it, or add a reference")
+        why, advice, _ = str(error).partition("Correct it, or add a reference")
         if advice and subject.file and os.path.basename(subject.file) in why:
             return f"{fault.partition(advice)[0]}{_TO_ITSELF}"
         return fault
@@ -197,10 +201,10 @@ class Subjects:
     def _refusal(self, subject: Subject, error: RegistryRefusal) -> str:
         if subject.name in self._of_files and may_quote(error):
             return (
-                f"{subject} is refused as invalid (error {error.code}), for a reason that may quote a file: "
-                "`kbroker schema check SUBJECT FILE` shows it"
+                f"{subject} was rejected as invalid (error {error.code}). The reason is hidden because it "
+                "may quote a file. To see it, run `kbroker schema check SUBJECT FILE`"
             )
-        return f"{subject} is refused: {error}"
+        return f"{subject} was rejected: {error}"
 
     async def _about(self, subject: Subject, work: Awaitable[T]) -> T:
         """Turn a registry's refusal into a fault of the subject's entry."""
@@ -221,7 +225,7 @@ class Subjects:
                     await self._registry.delete(name, None, permanent=False)
                 except RegistryRefusal as error:
                     refused[name] = RegistryRefusal(
-                        f"schema {name} is not deleted: {error}", error.status, error.code
+                        f"schema {name} was not deleted: {error}", error.status, error.code
                     )
                     if error.code != _REFERENCED:
                         raise refused[name] from None

@@ -33,7 +33,7 @@ def hint_for_indentation(name: str, known: Collection[str]) -> str:
     """Return a hint for an unknown key that belongs into one of the `known` mappings beside it, or else nothing."""
     for key, names in _INNER_KEYS.items():
         if key in known and name in names:
-            return f": indent it below `{key}:`"
+            return f". Indent it below `{key}:`"
     return ""
 
 
@@ -57,7 +57,9 @@ class Value:
     def fields(self, known: Collection[str], *required: str) -> dict[str, Value]:
         """Return the fields of a mapping that has only `known` ones."""
         if not isinstance(self.raw, dict):
-            raise self.wrong(f"fields are due here: write {required[0]}: VALUE, with a space after the colon")
+            raise self.wrong(
+                f"expected a mapping of fields. Write {required[0]}: VALUE, with a space after the colon"
+            )
         found = self.mapping()
         for name, value in found.items():
             if name not in known:
@@ -68,7 +70,7 @@ class Value:
                 raise value.wrong(f"unknown field `{shown}`{hint}")
         for name in required:
             if name not in found:
-                raise self.wrong(f"`{name}` is missing: add it")
+                raise self.wrong(f"`{name}` is missing. Add it")
         return found
 
     def mapping(self) -> dict[str, Value]:
@@ -76,14 +78,17 @@ class Value:
         if self.raw in (None, ""):
             return {}
         if not isinstance(self.raw, dict):
-            raise self.wrong(f"`{self.key}` is no mapping: write NAME: VALUE for each, without a dash or =")
+            raise self.wrong(
+                f"`{self.key}` must be a mapping. Write NAME: VALUE for each entry, without a dash or ="
+            )
         return {key: Value(raw, (*self.place, key)) for key, raw in self.raw.items()}
 
     def items(self) -> Iterator[Value]:
         """Yield the values of a list. A single text stands for a list of one."""
         if isinstance(self.raw, dict):
             raise self.wrong(
-                f'"{self.key}" is no list: begin each entry with a dash, or put them between [ and ]'
+                f'"{self.key}" must be a list. Begin each entry with a dash, or put the entries between [ '
+                "and ]"
             )
         if isinstance(self.raw, list):
             yield from (Value(raw, (*self.place, index)) for index, raw in enumerate(self.raw))
@@ -94,14 +99,15 @@ class Value:
         """Return a text that fits into a request."""
         text = self.raw
         if text is None:
-            raise self.wrong(f'`{self.key}` is null: give it a value; as a name, "null" needs quotes')
+            raise self.wrong(f'`{self.key}` is null. Set a value, or put "null" in quotes if it is a name')
         if not isinstance(text, str):
-            raise self.wrong(f"`{self.key}` must be a text: check its indentation, or put quotes around it")
+            raise self.wrong(f"`{self.key}` must be a string. Check its indentation, or put quotes around it")
         if text is BLANK or not (text or may_be_empty):
-            raise self.wrong(f"`{self.key}` is empty: give it a value")
+            raise self.wrong(f"`{self.key}` is empty. Set a value")
         if text.encode(errors="replace")[:STRING_BYTES_MAX].decode(errors="ignore") != text:
             raise self.wrong(
-                f"{text[:40]!r} is no Unicode text of at most {STRING_BYTES_MAX:,} bytes: correct it"
+                f"{text[:40]!r} is not a valid Unicode string of at most {STRING_BYTES_MAX:,} bytes. "
+                "Correct it"
             )
         return text
 
@@ -110,7 +116,7 @@ class Value:
         text = self.text(may_be_empty=may_be_empty)
         if _LEADING_ZERO.fullmatch(text):
             raise self.wrong(
-                f"`{self.key}` is {text[:40]}, which may be meant as octal: remove the leading zero"
+                f"`{self.key}` is {text[:40]}, which may be meant as octal. Remove the leading zero"
             )
         return text
 
@@ -118,14 +124,14 @@ class Value:
         """Return a whole number from 1 on."""
         text = self.unambiguous().removesuffix(".0")  # some tools rewrite JSON so
         if not re.fullmatch(r"[0-9]{1,10}", text) or not 1 <= int(text) <= at_most:
-            default = ", or leave it out for the default" if text in ("-1", "0") else ""
-            raise self.wrong(f"`{self.key}` is {text[:40]!r}: write a number from 1 to {at_most}{default}")
+            default = ", or omit it to use the default" if text in ("-1", "0") else ""
+            raise self.wrong(f"`{self.key}` is {text[:40]!r}. Use a number from 1 to {at_most}{default}")
         return int(text)
 
     def flag(self) -> bool:
         """Return true or false, in any of YAML's spellings."""
         if (text := self.text().lower()) not in FLAGS:
-            raise self.wrong(f"`{self.key}` is {text[:40]!r}: write true or false")
+            raise self.wrong(f"`{self.key}` is {text[:40]!r}. Use true or false")
         return FLAGS[text]
 
     def choice(self, what: str, names: Collection[str]) -> str:
@@ -136,4 +142,4 @@ class Value:
         for name in names:
             if name.replace("_", "") == letters:
                 return name
-        raise self.wrong(f"{word[:40]!r} is no {what}: choose among {', '.join(names)}")
+        raise self.wrong(f"{word[:40]!r} is not a valid {what}. Choose from {', '.join(names)}")

@@ -48,14 +48,16 @@ class WorkTree:
         except OSError as error:
             raise StartError(unreadable(path, error)) from None
         except RecursionError:
-            raise StartError(f"{path} leads through too many links: name the file itself") from None
+            raise StartError(
+                f"{path} has too many levels of symbolic links. Use the file's real path"
+            ) from None
         self._check(path, resolved)
         return resolved
 
     def _check(self, path: str, resolved: str) -> None:
         target = Path(resolved)
         if not target.is_relative_to(self._root):
-            where = f"out of the git work tree {self._root}"
+            where = f"outside the git work tree {self._root}"
         elif target.is_relative_to(self._repository) or any(
             part.casefold() == _GIT for part in target.relative_to(self._root).parts
         ):
@@ -63,8 +65,8 @@ class WorkTree:
         else:
             return
         raise StartError(
-            f"{path} leads {where}: keep the schema in the work tree, or give {ALLOW_OUTSIDE_SCHEMAS} "
-            "if you trust the file's authors"
+            f"{path} points {where}. Keep the schema in the work tree, or pass {ALLOW_OUTSIDE_SCHEMAS} if "
+            "you trust the file's authors"
         )
 
 

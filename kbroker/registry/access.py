@@ -99,7 +99,8 @@ def denial(need: Need, subject: str | None) -> Refusal:
     if need is Need.CONFIGURE:  # brokers tell a user's operations only with Describe, which the others imply
         place += ", and Describe"
     return Refusal(
-        Code.NOT_AUTHORIZED, f"User is denied this operation: it needs the right {operation} on {place}"
+        Code.NOT_AUTHORIZED,
+        f"User is denied this operation. It requires the {operation} permission on {place}",
     )
 
 
@@ -139,8 +140,9 @@ class Logins:
         self._takes_tokens = OAUTHBEARER in offered
         if not (self._mechanisms or self._takes_tokens):
             raise ClientError(
-                "beyond loopback, users log in as they do at the brokers: give -b a listener with SCRAM or PLAIN, or "
-                "with OAUTHBEARER, or serve everybody with --insecure"
+                "on a non-loopback address, users log in with their broker credentials. Point -b at a "
+                "listener with SCRAM, PLAIN or OAUTHBEARER, or pass --insecure to allow access without a "
+                "login"
             )
 
     @property
@@ -163,7 +165,7 @@ class Logins:
             is_counted = digest not in self._proven and logins[0].tokens is None
             if is_counted and not self._attempts.admit(logins[0].user, now, source=source, digest=digest):
                 raise Refusal(
-                    Code.TOO_MANY_LOGINS, f"Too many logins have failed: try again in {ATTEMPT_SECONDS} s"
+                    Code.TOO_MANY_LOGINS, f"Too many logins have failed. Try again in {ATTEMPT_SECONDS} s"
                 )
             self._checking[digest] = asyncio.create_task(self._check(digest, logins, source), name="login")
         result = await asyncio.shield(self._checking[digest])
@@ -184,7 +186,7 @@ class Logins:
             logins = [Credentials(mechanism, *found) for mechanism in self._mechanisms]
         if not logins:
             ways = {
-                "Basic": "a user of the brokers by HTTP Basic",
+                "Basic": "broker credentials with HTTP Basic authentication",
                 "Bearer": "a bearer token that the brokers accept",
             }
             raise Refusal(
@@ -244,14 +246,14 @@ class Logins:
             ):
                 yield await cluster.any()
         except TimeoutError:
-            raise Refusal(Code.TIMED_OUT, "No broker checked the login in time: try again") from None
+            raise Refusal(Code.TIMED_OUT, "No broker checked the login in time. Try again") from None
         except (KafkaError, ClientError) as error:
             if isinstance(error, LoginRefused) and error.cause in (
                 Cause.PASSWORD_REFUSED,
                 Cause.TOKEN_REFUSED,
             ):
                 raise _refused(credentials) from None
-            raise Refusal(Code.STORE_FAILED, "No broker can check the login now: try again") from None
+            raise Refusal(Code.STORE_FAILED, "No broker can check the login now. Try again") from None
 
     def _cluster(self, credentials: Credentials | None) -> Cluster:
         addresses = list(dict.fromkeys([*self._own.bootstrap, *self._own.brokers.values()]))
@@ -354,4 +356,4 @@ def _user_and_password(encoded: str) -> tuple[str, str] | None:
 
 def _refused(credentials: Credentials) -> Refusal:
     what = "user and password" if credentials.tokens is None else "token"
-    return Refusal(Code.NOT_AUTHENTICATED, f"Unauthorized: the brokers refuse this {what}")
+    return Refusal(Code.NOT_AUTHENTICATED, f"Unauthorized: the brokers rejected this {what}")

@@ -40,8 +40,9 @@ _BODY_TYPES = (
     "application/octet-stream",
 )
 _OFFENCES = {
-    Offence.HOST: "This registry does not answer to this host name: its operator adds it by --host-name",
-    Offence.SITE: "This registry refuses requests of web pages",
+    Offence.HOST: "This registry does not accept requests for this host name. An operator can add the name with "
+    "--host-name",
+    Offence.SITE: "This registry refuses requests from web pages",
 }
 _PATTERNS = [
     (re.compile(re.sub(r"{(\w+)}", r"(?P<\1>[^/]+)", path.rstrip("/"))), handlers)
@@ -79,7 +80,7 @@ class App:
         except Exception:  # a door: clients expect an error object in every answer
             logger.exception("request failed", method=scope["method"], path=scope["path"][:200])
             response = _response_of(
-                Refusal(Code.INTERNAL, "Internal error: the registry's log has the cause")
+                Refusal(Code.INTERNAL, "Internal error. See the registry's log for the cause")
             )
         self._statuses[response.status] += 1
         await response(scope, receive, send)
@@ -125,10 +126,11 @@ def _route(method: str, path: str) -> tuple[Handler, dict[str, str]]:
                     name: unquote(text, errors="strict") for name, text in found.groupdict().items()
                 }
             except UnicodeDecodeError:
-                raise Refusal(Code.BAD_REQUEST, "The path is not in UTF-8") from None
+                raise Refusal(Code.BAD_REQUEST, "The path is not valid UTF-8") from None
     # Serializers expect this code of /associations.
     raise Refusal(
-        Code.NO_ROUTE, "HTTP 404 Not Found: no such route; this registry's URL has no path behind its port"
+        Code.NO_ROUTE,
+        "HTTP 404 Not Found: no such route. This registry's base URL has no path after the port",
     )
 
 
@@ -152,7 +154,7 @@ async def _read_body(headers: dict[bytes, str], receive: Receive) -> bytes:
         raise Refusal(
             Code.REQUEST_TIMEOUT, f"The request's body took more than {BODY_SECONDS_MAX:g} s"
         ) from None
-    raise Refusal(Code.TOO_LARGE, f"Schema is too large: a request may have {BODY_BYTES_MAX:,} bytes")
+    raise Refusal(Code.TOO_LARGE, f"Schema is too large: a request cannot exceed {BODY_BYTES_MAX:,} bytes")
 
 
 def _refusal_of(error: SchemaError) -> Refusal:

@@ -26,7 +26,7 @@ def check_writable(state: State, subject: str | None) -> None:
     """Refuse a change of a subject that is read-only."""
     if state.mode(subject) in (READONLY, READONLY_OVERRIDE):
         name = "The registry" if subject is None else f"Subject {subject}"
-        raise Refusal(Code.NOT_PERMITTED, f"{name} is in read-only mode: set the mode READWRITE first")
+        raise Refusal(Code.NOT_PERMITTED, f"{name} is in read-only mode. Set the mode to READWRITE first")
 
 
 def delete_version(state: State, subject: str, number: int, *, permanent: bool) -> Change[int]:
@@ -92,7 +92,8 @@ def set_id_floor(state: State, floor: int) -> Change[int]:
     """State that no id above `floor` was given out, and skip all ids up to it. The answer is the highest id."""
     if not 0 <= floor < NUMBER_MAX:
         raise Refusal(
-            Code.NOT_PERMITTED, f"The floor must be from 0 to {NUMBER_MAX - 1}, so that an id is left"
+            Code.NOT_PERMITTED,
+            f"The floor must be from 0 to {NUMBER_MAX - 1}, so that at least one id remains available",
         )
     highest = max(floor, state.highest_id)
     # Releases before 0.10 read only the first record.
@@ -125,7 +126,7 @@ def set_mode(state: State, subject: str | None, mode: str, *, force: bool) -> Ch
         if present:
             raise Refusal(
                 Code.NOT_PERMITTED,
-                "Cannot import since found existing subjects: delete them, or set the mode with force=true",
+                "Cannot import since found existing subjects. Delete them, or set the mode with force=true",
             )
     return Change([records.of_document(Key(MODE, subject), {"mode": mode})], None)
 
@@ -162,6 +163,6 @@ def _check_unreferenced(state: State, versions: list[Version], *, permanent: boo
         if (referrer.subject, referrer.number) not in places:
             raise Refusal(
                 Code.STILL_REFERENCED,
-                f"One or more references exist to the schema: delete the one with id {referrer.id} first"
-                f"{', permanently' if referrer.is_deleted else ''}",
+                "One or more references exist to the schema. Delete the referencing schema with id "
+                f"{referrer.id} first{', permanently' if referrer.is_deleted else ''}",
             )

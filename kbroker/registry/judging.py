@@ -30,7 +30,7 @@ def misused_reserved_fields(new: Schema, case: Case) -> list[str]:
     reserved = _reserved(case.source.content)
     freed = _reserved(case.versions[0][0].content) - reserved if case.versions else set()
     return [
-        *(f"the field {name!r} was reserved: keep it in the property {_RESERVED}" for name in sorted(freed)),
+        *(f"the field {name!r} was reserved. Keep it in the property {_RESERVED}" for name in sorted(freed)),
         *(
             f"the field {name!r} is reserved by the property {_RESERVED}"
             for name in sorted(reserved & new.field_names())
@@ -53,7 +53,7 @@ def recognize(case: Case, submission: Submission, *, is_look_up: bool = False) -
     try:
         schema.text.encode()
     except UnicodeEncodeError:
-        raise InvalidSchema("it has half of a surrogate pair, which is no character") from None
+        raise InvalidSchema("it contains an unpaired surrogate, which is not a valid character") from None
     if case.mode == IMPORT and not given.is_descriptor:
         texts = [given.text]  # the GUID depends on the text; only a descriptor is printed
     equal = next(_equal_versions(case, submission, schema, normalize=normalize, is_look_up=is_look_up), None)
@@ -87,7 +87,10 @@ def compare(new: Schema, version: Version, source: Source, config: Document) -> 
     try:
         old = _parse_stored(source)
     except InvalidSchema as error:
-        return [f"version {version.number} cannot be parsed, so delete it or set the level NONE: {error}"]
+        return [
+            f"version {version.number} cannot be parsed, so delete it or set the compatibility level to "
+            f"NONE: {error}"
+        ]
     reasons = []
     if not level.startswith("FORWARD"):
         start = f"the new schema cannot read the data of version {version.number} ({level})"

@@ -11,16 +11,16 @@ METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 PREFIX = "kbroker_registry_"
 # docs/reference/metrics.md is written from these rows: `python -m tools.metrics --write`.
 HELP = {
-    "subjects": "Subjects, with the soft-deleted ones.",
-    "schemas": "Ids that resolve.",
-    "ambiguous_ids": "Ids that name several schemas.",
-    "id_floor_needed": "1 if no new id is given out until the operator names a floor.",
-    "topic_faults": "Settings of the topic that may lose schemas.",
-    "topic_losses_total": "Times that the topic lost records.",
+    "subjects": "Number of subjects, including soft-deleted subjects.",
+    "schemas": "Number of ids that resolve to a schema.",
+    "ambiguous_ids": "Number of ids that refer to more than one schema.",
+    "id_floor_needed": "1 if no new ids are assigned until an operator sets an id floor.",
+    "topic_faults": "Number of topic settings that risk losing schemas.",
+    "topic_losses_total": "Number of times that the topic lost records.",
     "brokers_failing": "1 if the last request to the brokers failed.",
     "responses_total": "HTTP responses.",
-    "appends_lost_total": "Appends that another writer came before.",
-    "foreign_batches_total": "Batches of another kind of registry.",
+    "appends_lost_total": "Appends that lost a race with another writer.",
+    "foreign_batches_total": "Batches written by another kind of registry.",
     "misplaced_batches_total": "Batches that were ignored and repaired.",
 }
 BY_STATUS = "responses_total"  # the only metric with a label

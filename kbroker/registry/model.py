@@ -27,8 +27,8 @@ DEFAULT_LEVEL = "BACKWARD"
 STRICT, LENIENT = POLICIES = ("STRICT", "LENIENT")
 # Confluent's fields of a config that have no effect here unless they are off, each with what happens instead.
 WITHOUT_EFFECT = {
-    "validateRules": "rules are stored unchecked",
-    "aliasForDeks": "there is no registry of keys",
+    "validateRules": "rules are stored without validation",
+    "aliasForDeks": "there is no encryption key registry",
 }
 READWRITE, READONLY, IMPORT = "READWRITE", "READONLY", "IMPORT"
 READONLY_OVERRIDE = (

@@ -85,7 +85,7 @@ def decode_key(data: bytes) -> Key:
     try:
         key = _KEY.decode(nesting.checked(data))
     except _FAULTS as error:
-        raise Unreadable(f"its key is none of a registry: {error}") from None
+        raise Unreadable(f"its key is not a schema registry key: {error}") from None
     if key.keytype == SCHEMA and key.subject is None:
         raise Unreadable("its key has no subject")
     return Key(key.keytype, key.subject, key.version if key.keytype == SCHEMA else 0)
@@ -104,7 +104,7 @@ def decode_version(key: Key, data: bytes) -> Version:
         )
         guid, *others = _guids_of(value, content)
     except _FAULTS as error:
-        raise Unreadable(f"its value is no schema: {error}") from None
+        raise Unreadable(f"its value is not a schema: {error}") from None
     if not 0 <= value.id <= NUMBER_MAX:
         raise Unreadable(f"its id {value.id} does not fit into a record")
     return Version(
@@ -130,7 +130,7 @@ def decode_document(data: bytes) -> Document:
     try:
         fields = _DOCUMENT.decode(nesting.checked(data))
     except _FAULTS as error:
-        raise Unreadable(f"its value is no JSON object: {error}") from None
+        raise Unreadable(f"its value is not a JSON object: {error}") from None
     return {name: value for name, value in fields.items() if value is not None and name != "subject"}
 
 

@@ -183,8 +183,8 @@ def _next_id(state: State) -> int:
     if state.needs_floor:
         raise Refusal(
             Code.NOT_PERMITTED,
-            "The registry's topic has lost records, so a new id could be one that old records carry: the operator "
-            f"runs `{FLOOR_COMMAND}`",
+            "The registry's topic has lost records, so a new id could already be in use by old records. Ask "
+            f"an operator to run `{FLOOR_COMMAND}`",
         )
     return state.highest_id + 1
 
@@ -193,13 +193,13 @@ def _check_new(state: State, subject: str, submission: Submission, verdict: Verd
     if submission.id:
         raise Refusal(
             Code.NOT_PERMITTED,
-            f"Subject {subject} is not in import mode: leave out the id, or set the mode IMPORT",
+            f"Subject {subject} is not in import mode. Omit the id, or set the mode to IMPORT",
         )
     if submission.number not in (0, following):
         raise invalid_schema(f"the next version of the subject is {following}, not {submission.number}")
     for reference in verdict.contents[0].references:
         if state.version(reference.subject, reference.version, deleted=True).is_deleted:
-            raise invalid_schema(f"the reference {reference.name!r} names a version that is deleted")
+            raise invalid_schema(f"the reference {reference.name!r} points to a deleted version")
     if verdict.reasons:
         details = "; ".join(verdict.reasons)
         raise Refusal(Code.INCOMPATIBLE, f'{INCOMPATIBLE} for subject "{subject}", details: [{details}]')
@@ -209,7 +209,7 @@ def _check_import(state: State, subject: str, submission: Submission, verdict: V
     if not submission.id:
         raise Refusal(
             Code.NOT_PERMITTED,
-            f"Subject {subject} is not in read-write mode: give an id, or set the mode READWRITE",
+            f"Subject {subject} is not in read-write mode. Specify an id, or set the mode to READWRITE",
         )
     if verdict.equal is not None:
         raise Refusal(
@@ -219,12 +219,13 @@ def _check_import(state: State, subject: str, submission: Submission, verdict: V
     if state.with_id(submission.id) and not verdict.equals_holder:
         raise Refusal(
             Code.NOT_PERMITTED,
-            f"Overwrite new schema with id {submission.id} is not permitted: it names another schema",
+            f"Overwrite new schema with id {submission.id} is not permitted: the id belongs to another "
+            "schema",
         )
     present = state.find(subject, submission.number)
     if present is not None and present.id != submission.id:
         raise Refusal(
-            Code.NOT_PERMITTED, f"Version {present.number} of {subject} has the id {present.id} already"
+            Code.NOT_PERMITTED, f"Version {present.number} of {subject} already has the id {present.id}"
         )
 
 

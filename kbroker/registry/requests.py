@@ -123,7 +123,7 @@ class Request:
         if number is None or not (number == LATEST or 1 <= number <= NUMBER_MAX):
             raise Refusal(
                 Code.INVALID_VERSION,
-                f"The specified version '{text[:40]}' is not a valid version id: give a number from 1 to "
+                f"The specified version '{text[:40]}' is not a valid version id. Use a number from 1 to "
                 f'{NUMBER_MAX}, or "latest"',
             )
         return number
@@ -132,7 +132,7 @@ class Request:
         """Return the id in the path."""
         number = _number(self.path["id"])
         if number is None:
-            raise Refusal(Code.NO_SCHEMA, "Schema not found: an id is a number")
+            raise Refusal(Code.NO_SCHEMA, "Schema not found: an id must be a number")
         return number
 
     def submission(self) -> Submission:
@@ -140,13 +140,13 @@ class Request:
         given = self._decode(_Schema, Code.INVALID_SCHEMA, "Invalid schema")
         if given.schema is None and not (given.metadata or given.rule_set):
             raise invalid_schema(
-                'the body has no field "schema": send {"schema": "..."} with the schema as a string, as '
-                "`jq -Rs '{schema: .}' FILE` writes it"
+                'the body has no field "schema". Send {"schema": "..."} with the schema as a string. To '
+                "build this body, run `jq -Rs '{schema: .}' FILE`"
             )
         schema_type = (given.schema_type or AVRO).upper()
         if schema_type not in SCHEMA_TYPES:
             raise invalid_schema(
-                f"the type {schema_type[:40]!r} is unknown: use one of {', '.join(SCHEMA_TYPES)}"
+                f"the type {schema_type[:40]!r} is unknown. Use one of {', '.join(SCHEMA_TYPES)}"
             )
         if len(given.references or ()) > REFERENCES_MAX:
             raise Refusal(
@@ -156,7 +156,7 @@ class Request:
             Reference(each.name, _subject(each.subject), each.version) for each in given.references or ()
         ]
         if len({each.name for each in references}) < len(set(references)):
-            raise invalid_schema("two of its references have one name")
+            raise invalid_schema("two of its references have the same name")
         content = Content(
             schema_type,
             given.schema or "",
@@ -186,22 +186,22 @@ class Request:
         if not fields or level not in (None, *LEVELS) or (level_as_read and not level):
             raise Refusal(
                 Code.INVALID_LEVEL,
-                f'Invalid compatibility level: give "compatibility" as one of {", ".join(LEVELS)}',
+                f'Invalid compatibility level: set "compatibility" to one of {", ".join(LEVELS)}',
             )
         if fields.get("compatibilityPolicy") not in (None, *POLICIES):
             raise Refusal(
-                Code.INVALID_LEVEL, f'Invalid config: give "compatibilityPolicy" as {" or ".join(POLICIES)}'
+                Code.INVALID_LEVEL, f'Invalid config: set "compatibilityPolicy" to {" or ".join(POLICIES)}'
             )
         for name, instead in WITHOUT_EFFECT.items():
             if fields.get(name):
-                raise Refusal(Code.INVALID_LEVEL, f'Invalid config: leave out "{name}", since {instead}')
+                raise Refusal(Code.INVALID_LEVEL, f'Invalid config: remove "{name}", because {instead}')
         return fields
 
     def mode(self) -> str:
         """Return the mode in the body."""
         mode = (self._decode(_Mode, Code.INVALID_MODE, "Invalid mode").mode or "").upper()
         if mode not in MODES:
-            raise Refusal(Code.INVALID_MODE, f'Invalid mode: give "mode" as one of {", ".join(MODES)}')
+            raise Refusal(Code.INVALID_MODE, f'Invalid mode: set "mode" to one of {", ".join(MODES)}')
         return mode
 
     def floor(self) -> int:
@@ -213,14 +213,12 @@ class Request:
             body = nesting.checked(self.body.removeprefix(b"\xef\xbb\xbf"))
             return msgspec.json.decode(body, type=kind, strict=False)
         except msgspec.ValidationError as error:
-            hint = (
-                "; the schema is a string, so its quotes need escapes" if "`$.schema`" in str(error) else ""
-            )
+            hint = ". The schema must be a string, so escape its quotes" if "`$.schema`" in str(error) else ""
             raise Refusal(code, f"{words}: {error}{hint}") from None
         except RecursionError:
             raise Refusal(Code.TOO_LARGE, "The request is nested too deeply") from None
         except (msgspec.DecodeError, ValueError) as error:
-            raise Refusal(Code.BAD_REQUEST, f"The request's body is no JSON in UTF-8: {error}") from None
+            raise Refusal(Code.BAD_REQUEST, f"The request's body is not valid UTF-8 JSON: {error}") from None
 
 
 def _number(text: str) -> int | None:
@@ -230,7 +228,7 @@ def _number(text: str) -> int | None:
 def _subject(text: str) -> str:
     subject = text.removeprefix(_DEFAULT_CONTEXT)
     if subject.startswith(CONTEXT_PREFIX):
-        why = "it names a context, and this registry has only the default one"
+        why = "it specifies a context, but this registry supports only the default context"
     elif not 0 < len(subject) <= SUBJECT_CHARACTERS_MAX:
         why = f"it must have 1 to {SUBJECT_CHARACTERS_MAX} characters"
     elif _CONTROL_CHARACTER.search(subject):
@@ -252,6 +250,7 @@ def _within_limits(document: T) -> T:
     if level or len(msgspec.json.encode(document)) > DOCUMENT_BYTES_MAX:
         raise Refusal(
             Code.TOO_LARGE,
-            f"Metadata, rules and configs may have {DOCUMENT_BYTES_MAX:,} bytes and {DOCUMENT_NESTING_MAX} levels",
+            f"Metadata, rules and configs are limited to {DOCUMENT_BYTES_MAX:,} bytes and "
+            f"{DOCUMENT_NESTING_MAX} levels of nesting",
         )
     return document

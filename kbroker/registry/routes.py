@@ -99,7 +99,8 @@ async def _holders(call: Call, *, is_fresh: bool = False) -> list[Version]:
         )
     if not readable:
         raise Refusal(
-            Code.NOT_AUTHORIZED, "User is denied this operation: it may read no subject with this schema"
+            Code.NOT_AUTHORIZED,
+            "User is denied this operation. It requires permission to read a subject with this schema",
         )
     subject = request.text("subject")
     return sorted(readable, key=lambda version: version.subject != subject)

@@ -133,8 +133,8 @@ class Registry:
             if time.monotonic() > deadline:
                 raise Refusal(
                     Code.TIMED_OUT,
-                    f"The comparisons took more than {COMPARING_SECONDS_MAX:g} s: try again, delete old versions, or "
-                    "choose a level that is not transitive",
+                    f"The comparisons took more than {COMPARING_SECONDS_MAX:g} s. Try again, delete old "
+                    "versions, or choose a level that is not transitive",
                 )
 
         def compare_all() -> list[str]:
@@ -194,5 +194,5 @@ async def _limited_wait() -> AsyncIterator[None]:
             yield
     except TimeoutError:
         raise Refusal(
-            Code.TIMED_OUT, f"Parsing and comparing schemas took more than {WAIT_SECONDS_MAX:g} s: try again"
+            Code.TIMED_OUT, f"Parsing and comparing schemas took more than {WAIT_SECONDS_MAX:g} s. Try again"
         ) from None

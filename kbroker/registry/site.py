@@ -31,8 +31,9 @@ class Site:
             raise ClientError("--https-key needs --https-cert FILE")
         if self.is_shared and self.has_logins and not (self.certificate or self.behind_proxy):
             raise ClientError(
-                "beyond loopback, users log in and passwords need TLS: give --https-cert FILE, or --behind-proxy if a "
-                "proxy in front of the registry has it; --insecure lets everybody read and change all schemas"
+                "on a non-loopback address, users must log in and passwords need TLS. Pass --https-cert "
+                "FILE, or --behind-proxy if a proxy in front of the registry terminates TLS. To let anyone "
+                "read and change all schemas, pass --insecure"
             )
 
     @property

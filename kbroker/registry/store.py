@@ -216,7 +216,7 @@ class Store:
                 topic=topic,
                 count=len(ambiguous),
                 first=",".join(map(str, ambiguous[:10])),
-                effect="each resolves to its first schema, unless the request names a subject",
+                effect="each id resolves to its first schema, unless the request specifies a subject",
             )
 
     def _take(self, replay: Replay, batch: RecordBatch, aborted: set[int]) -> Origin:
@@ -237,8 +237,8 @@ class Store:
                 "another kind of registry writes to the topic",
                 topic=self.topic.name,
                 offset=batch.base_offset,
-                risk="one id may name two schemas",
-                fix="stop the other registry, or set the mode READONLY until it has stopped",
+                risk="one id may refer to two schemas",
+                fix="stop the other registry, or set the mode to READONLY until it has stopped",
             )
 
     def _log_skipped(self, replay: Replay) -> None:
@@ -298,12 +298,12 @@ class Store:
                 yield
         except TimeoutError:
             why = f" ({self.topic.trouble})" if self.topic.trouble else ""
-            words = f"The topic {self.topic.name} was not ready within {WAIT_SECONDS_MAX:g} s{why}: try again"
+            words = f"The topic {self.topic.name} was not ready within {WAIT_SECONDS_MAX:g} s{why}. Try again"
             raise Refusal(Code.TIMED_OUT, words) from None
         except (KafkaError, ClientError) as error:
             if isinstance(error, KafkaError) and error.code in TOO_LARGE:
                 words = (
-                    f"The record is too large for the topic {self.topic.name}: raise its max.message.bytes"
+                    f"The record is too large for the topic {self.topic.name}. Raise its max.message.bytes"
                 )
                 raise Refusal(Code.TOO_LARGE, words) from None
             raise Refusal(Code.STORE_FAILED, f"Error in the backend data store: {error}") from None

@@ -83,16 +83,16 @@ class SchemaTopic:
         partitions = len((await self._retry(lambda: self._cluster.topic(self.name), _COMING)).partitions)
         if partitions != 1:
             raise ClientError(
-                f"the topic {self.name} has {partitions} partitions, and a registry needs exactly one: delete it if "
-                "it is empty, or choose another with --topic"
+                f"the topic {self.name} has {partitions} partitions, but a registry needs exactly one. "
+                "Delete the topic if it is empty, or choose another with --topic"
             )
 
     async def require_compaction(self) -> None:
         """Refuse a topic that is not compacted. A start alters none: a mistyped --topic may name other records."""
         if (policy := (await self._retry(self._configs, _COMING)).get(upkeep.POLICY)) != "compact":
             raise ClientError(
-                f"the topic {self.name} has cleanup.policy={policy}, which would delete schemas: run "
-                f"kbroker config set topic {self.name} cleanup.policy=compact"
+                f"the topic {self.name} has cleanup.policy={policy}, which would delete schemas. Run "
+                f"`kbroker config set topic {self.name} cleanup.policy=compact`"
             )
 
     @property
@@ -238,7 +238,7 @@ class SchemaTopic:
                         result = await ask()
                 except TimeoutError:
                     await self._cluster.refresh()
-                    raise Silent(f"no broker answered within {ATTEMPT_SECONDS:g} s") from None
+                    raise Silent(f"no broker responded within {ATTEMPT_SECONDS:g} s") from None
             except (KafkaError, ClientError) as error:
                 self.trouble = error
                 self.is_login_refused |= isinstance(error, LoginRefused)

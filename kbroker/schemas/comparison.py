@@ -48,7 +48,7 @@ class Comparison:
             return self._refused[pair]
         if self._depth == COMPARISON_DEPTH_MAX:
             raise SchemaTooLarge(
-                f"the schemas' types contain each other more than {COMPARISON_DEPTH_MAX} levels deep"
+                f"the schemas' types are nested more than {COMPARISON_DEPTH_MAX} levels deep"
             )
         accepted_before = len(self._accepted)
         self._accepted[pair] = None

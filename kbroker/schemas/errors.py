@@ -5,8 +5,8 @@ from __future__ import annotations
 from kbroker.extras import installing
 
 # The rules of an InvalidSchema that several formats have.
-UNDEFINED = "it uses a type that is not defined: correct the name, define the type, or add a reference"
-INVALID_REFERENCE = "a schema that it refers to is invalid, or of another format"
+UNDEFINED = "it uses a type that is not defined. Correct the name, define the type, or add a reference"
+INVALID_REFERENCE = "a schema that it refers to is invalid, or has a different format"
 
 
 class SchemaError(Exception):
@@ -26,7 +26,7 @@ class SchemaError(Exception):
 class InvalidSchema(SchemaError):
     """The text is no schema of its type, or it needs a reference that is missing."""
 
-    def __init__(self, message: str, rule: str = "it is no valid schema", within: object = None) -> None:
+    def __init__(self, message: str, rule: str = "it is not a valid schema", within: object = None) -> None:
         super().__init__(message, rule)
         self.within = within  # the parsed object with the fault, until the format has made `path` of it
 

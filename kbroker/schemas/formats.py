@@ -46,7 +46,7 @@ def parse(
         from kbroker.schemas.protobuf.schema import ProtobufSchema
 
         return ProtobufSchema(text, references, is_new=is_new)
-    raise InvalidSchema(f"the schema type {schema_type!r} is unknown: use one of {', '.join(SCHEMA_TYPES)}")
+    raise InvalidSchema(f"the schema type {schema_type!r} is unknown. Use one of {', '.join(SCHEMA_TYPES)}")
 
 
 def incompatibilities(*, reader: Schema, writer: Schema, is_lenient: bool = False) -> list[Incompatibility]:
@@ -56,14 +56,15 @@ def incompatibilities(*, reader: Schema, writer: Schema, is_lenient: bool = Fals
     """
     if reader.schema_type != writer.schema_type:
         reason = (
-            f"the reader is a schema of type {reader.schema_type}, the writer of type {writer.schema_type}"
+            f"the reader is a schema of type {reader.schema_type}, but the writer is of type "
+            f"{writer.schema_type}"
         )
         return [Incompatibility("SCHEMA_TYPE_CHANGED", "schemaType", reason)]
     try:
         reasons = reader.compare_leniently(writer) if is_lenient else reader.compare(writer)
         return list(dict.fromkeys(reasons))[:REASONS_MAX]
     except RecursionError:  # the caller's own stack is deep
-        raise SchemaTooLarge("the schemas' types contain each other too many levels deep") from None
+        raise SchemaTooLarge("the schemas' types are nested too many levels deep") from None
 
 
 def require_libraries(*schema_types: str) -> None:
@@ -81,8 +82,8 @@ def require_libraries(*schema_types: str) -> None:
 def _check_sizes(text: str, references: Mapping[str, str]) -> None:
     if len(text) > TEXT_CHARACTERS_MAX:
         raise SchemaTooLarge(
-            f"the schema has {len(text):,} characters, and the limit is {TEXT_CHARACTERS_MAX:,}: "
-            "move some of its types into references"
+            f"the schema has {len(text):,} characters, and the limit is {TEXT_CHARACTERS_MAX:,}. Move some "
+            "of its types into references"
         )
     if len(references) > REFERENCES_MAX:
         raise SchemaTooLarge(f"the schema has more than {REFERENCES_MAX} direct and indirect references")

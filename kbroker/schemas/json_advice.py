@@ -46,17 +46,17 @@ def advice(error: JSONDecodeError, *, may_quote: bool = True) -> str:
     if not here:
         return "it ends too early"
     if here in "/#":
-        return "JSON has no comments, so leave this one out"
+        return "JSON does not allow comments, so remove this comment"
     if here == "`":
-        return "leave out the backticks of Markdown"
+        return "remove the Markdown backticks"
     if here in _QUOTES:
-        return "names and strings stand in straight double quotes"
+        return "names and strings must be in straight double quotes"
     if (before == "," and here in "]}") or "trailing comma" in error.msg:
-        return "leave out the comma before the closing bracket"
+        return "remove the comma before the closing bracket"
     if not here.isascii() or not here.isprintable():
         return (
-            f"the character U+{ord(here):04X} cannot stand here"
+            f"the character U+{ord(here):04X} is not allowed here"
             if may_quote
-            else "this character cannot stand here, and may be invisible"
+            else "this character is not allowed here, and may be invisible"
         )
-    return "more follows its end" if error.msg == "Extra data" else error.msg.lower()
+    return "there is extra text after the JSON value" if error.msg == "Extra data" else error.msg.lower()

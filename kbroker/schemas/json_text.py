@@ -40,11 +40,13 @@ def write(value: Any, *, sort_keys: bool = False, is_exact: bool = False) -> str
     else:
         text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), sort_keys=sort_keys)
     if len(text) > TEXT_CHARACTERS_MAX:  # it could be stored, but never parsed again
-        raise SchemaTooLarge(f"printed anew, the schema has more than {TEXT_CHARACTERS_MAX:,} characters")
+        raise SchemaTooLarge(
+            f"after reformatting, the schema has more than {TEXT_CHARACTERS_MAX:,} characters"
+        )
     try:
         text.encode()
     except UnicodeEncodeError:
-        raise InvalidSchema(fault := "a string of the schema holds half of a surrogate pair", fault) from None
+        raise InvalidSchema(fault := "a string in the schema contains an unpaired surrogate", fault) from None
     return text
 
 
@@ -125,7 +127,7 @@ def _pieces(value: Any) -> Iterator[str]:
 def _number(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
-        raise ValueError(f"{text[:SHOWN_CHARACTERS_MAX]} is no finite number")
+        raise ValueError(f"{text[:SHOWN_CHARACTERS_MAX]} is not a finite number")
     return number
 
 

@@ -29,8 +29,8 @@ def resolve(references: Iterable[Reference], find: Find) -> dict[str, str]:
         found = find(reference)
         if found is None:
             raise InvalidSchema(
-                f"the reference {reference.name!r} names version {reference.version} of the subject "
-                f"{reference.subject!r}, which does not exist: register that schema first"
+                f"the reference {reference.name!r} points to version {reference.version} of the subject "
+                f"{reference.subject!r}, which does not exist. Register that schema first"
             )
         texts[reference.name], further = found
         waiting.extend(further)

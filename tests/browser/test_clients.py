@@ -50,7 +50,7 @@ def test_a_topic_leads_to_its_clients_whose_table_fits_900_pixels(page, peer, to
         page.set_viewport_size({"width": 900, "height": 800})
         page.goto(f"/topics/{topic}/configs")
 
-        page.get_by_label("Views of the topic").get_by_role("link", name="Clients").click()
+        page.get_by_label("Topic views").get_by_role("link", name="Clients").click()
 
         expect(page.locator("tbody td:nth-child(5) a")).to_have_text([topic, HOSTILE])
         expect(page.locator("tbody tr:visible")).to_have_count(1)

@@ -72,7 +72,7 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
 
         for page, name in ((anne, "anne"), (bob, "bob")):
             assert [200, 200] == [page.goto(path).status for path in ("/", f"/groups/{name}s")]
-        expect(bob.locator(".reason")).to_contain_text("you may not read the topic")
+        expect(bob.locator(".reason")).to_contain_text("you are not allowed to read the topic")
         bob.goto("/groups")
         expect(bob.locator("td:first-child a")).to_have_text(["bobs"])
         for path in (

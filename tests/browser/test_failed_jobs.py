@@ -44,7 +44,7 @@ def test_failed_jobs_are_decoded_previewed_and_sent_once_from_a_letter_and_from_
     page.get_by_role("link", name="Send again").click()
     expect(page.get_by_text("will get these jobs too")).to_contain_text(MARKUP)
     assert 0 == page.locator("#injected").count()
-    page.get_by_label("Cause").select_option("deliveries used up")
+    page.get_by_label("Cause").select_option("delivery limit reached")
     page.get_by_role("button", name="Preview").click()
     expect(page.get_by_text("No job is left to send.")).to_be_visible()
     page.get_by_label("Cause").select_option("rejected by a worker")

@@ -118,7 +118,7 @@ def test_a_running_tail_names_a_partition_that_loses_its_leader_and_repeats_none
         expect(page.locator(".value")).to_have_text(["old"] * 3)
 
         cluster.stop(2)
-        expect(page.locator("#silent")).to_contain_text("is left out")
+        expect(page.locator("#silent")).to_contain_text("is not shown")
         cluster.start(2)
         send_to_all(b"new")
 
@@ -133,7 +133,7 @@ def test_a_search_goes_on_by_itself_stops_on_request_and_resumes(page, topic, se
     page.get_by_label("Search by").select_option("JMESPath")
     page.get_by_role("searchbox").fill("value.n >= `10`")
     page.keyboard.press("Enter")
-    more = page.get_by_role("link", name="Search on")
+    more = page.get_by_role("link", name="Continue searching")
     expect(page.locator(".offset").nth(49)).to_have_text("70")
 
     page.route("**/*at=*", lambda route: None)  # the next step of the search takes long

@@ -146,7 +146,7 @@ def test_an_acl_that_is_removed_from_the_file_is_drift_until_it_is_pruned(applie
     applied(FILE)
     revoked = without(FILE, "consume]")
 
-    assert "READ on LITERAL TOPIC shop.orders, which stays" in applied(revoked).err
+    assert "READ on LITERAL TOPIC shop.orders is not in the file, but is kept" in applied(revoked).err
     applied(revoked, "--check", code=1)
     applied(revoked, "--prune")
 
@@ -229,14 +229,14 @@ def test_the_user_who_runs_it_is_not_locked_out(applied, cli, shop, monkeypatch)
 @pytest.mark.parametrize(
     "right, wrong, words",
     [
-        ("7d", "a week", "line 3: topic shop.orders is refused"),
+        ("7d", "a week", "line 3: topic shop.orders was rejected"),
         ("7d", "1y", "a duration such as 7d"),
-        ("retention.ms: 7d", "replication.factor: 1", "write it beside `name`, as `replication_factor`"),
+        ("retention.ms: 7d", "replication.factor: 1", "Move it next to `name`, as `replication_factor`"),
         ("subject: shop.id}", "subject: shop.orders-value}", "its own subject among its references"),
         ("partitions: 2", "replication_factor: 3", "--replication-factor 1"),
-        ("earliest", "first", "line 6: group shop.jobs is refused"),
+        ("earliest", "first", "line 6: group shop.jobs was rejected"),
         ('"Id"]', '"Other"]', "line 16: schema shop.orders-value is invalid"),
-        ("subject: shop.id}", "subject: absent}", "line 16: schema shop.orders-value is refused"),
+        ("subject: shop.id}", "subject: absent}", "line 16: schema shop.orders-value was rejected"),
     ],
 )
 def test_an_entry_that_is_refused_is_named_before_anything_changes(applied, right, wrong, words):
@@ -251,7 +251,7 @@ def test_a_schema_outside_the_work_tree_needs_the_flag(applied, tmp_path, monkey
     monkeypatch.chdir(tmp_path / "project")
     text = "schemas: [{subject: shop.id, file: ../id.avsc}]"
 
-    assert "give --allow-outside-schemas" in applied(text, command=command, code=1).err
+    assert "pass --allow-outside-schemas" in applied(text, command=command, code=1).err
     applied(text, "--allow-outside-schemas", command=command)
 
 
@@ -267,7 +267,7 @@ def test_a_schema_outside_the_work_tree_needs_the_flag(applied, tmp_path, monkey
         (
             "{subject: shop.login, file: login.json, type: json}, {subject: shop.id, type: json, "
             """schema: '{"$ref": "login#/auth"}', references: [{name: login, subject: shop.login}]}""",
-            "its text, line 1, column 1: it has a schema that is no object",
+            "its text, line 1, column 1: it has a schema that is not an object",
         ),
     ],
 )
@@ -300,7 +300,7 @@ def test_the_check_of_a_schema_quotes_no_file_that_a_link_in_a_work_tree_leads_t
 def test_new_schemas_that_share_too_much_text_are_refused(applied, monkeypatch):
     monkeypatch.setattr(subjects, "PARSED_CHARACTERS_MAX", 60)
 
-    assert "add them in several runs" in applied(FILE, code=1).err
+    assert "Add them in several runs" in applied(FILE, code=1).err
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)])
@@ -356,7 +356,7 @@ def test_a_new_version_of_a_schema_must_be_compatible_and_an_earlier_one_is_drif
 
     assert "is not compatible" in applied(file.replace("int", "string"), code=1).err
     assert ["alter schema shop.a"] == actions(applied(file.replace("int", "long")))
-    assert "whose latest is 2" in applied(file, "--check", code=1).err
+    assert "the latest version is 2" in applied(file, "--check", code=1).err
 
 
 @pytest.mark.parametrize("text, flags", [(FILE, ()), (EMPTY, ALL_FLAGS)], ids=["creating", "pruning"])
@@ -465,7 +465,7 @@ def test_a_dead_letter_topic_stays_as_long_as_a_group_of_any_file_has_it(applied
     letters = "prefixes: [dlq.shop.]\ntopics: []\ngroups: []\n"
 
     for options in ((), ("--without", "groups")):
-        assert "dead letters of group shop.jobs" in applied(letters, *ALL_FLAGS, *options).err
+        assert "dead-letter topic of group shop.jobs" in applied(letters, *ALL_FLAGS, *options).err
         assert f"dlq.{shop}jobs" in broker.topics()
 
     both = letters.replace("[dlq.shop.]", "[dlq.shop., shop.]")
@@ -518,7 +518,8 @@ def test_a_topic_for_dead_letters_stays_if_the_groups_cannot_be_read(applied, br
 
     assert ["delete topic dlq.shop.plain"] == actions(done)
     assert (
-        "dlq.shop.jobs, which stays because it takes dead letters, and the configs of some groups" in done.err
+        "dlq.shop.jobs is not in the file, but is kept because it accepts dead letters and the configs of some groups"
+        in done.err
     )
 
 
@@ -529,8 +530,8 @@ def test_topics_that_the_login_may_not_describe_fail_a_check(applied, cli, shop,
 
     checked = applied(NO_TOPICS, "--prune", "--check", user="shop.ci", code=1)
 
-    assert f"may not describe {hidden}" in checked.err
-    assert "cannot be compared with all of the file" in checked.err
+    assert f"is not allowed to describe {hidden}" in checked.err
+    assert "cannot be fully compared with the file" in checked.err
     assert "matches" not in applied(NO_TOPICS, "--prune", user="shop.ci").err
 
 
@@ -545,8 +546,8 @@ def test_topics_that_pruned_acls_make_visible_are_left_to_the_next_run(cli, tmp_
 
         said = cli("apply", file, *ALL_FLAGS, *there, code=1).err
 
-        assert "let this login see topics that the plan could not show, such as shop.x" in said
-        assert "meanwhile" not in said
+        assert "let this user see topics that were not in the plan, such as shop.x" in said
+        assert "in the meantime" not in said
         assert ["delete topic shop.x"] == actions(cli("apply", file, *ALL_FLAGS, *there))
 
 
@@ -556,10 +557,10 @@ def test_the_registry_of_another_cluster_is_named_and_not_changed(applied, cli, 
     with Broker() as other:
         command = "apply", "kafka.yaml", *ALL_FLAGS, "-b", other.bootstrap_servers
 
-        assert "has no topic _schemas: name this cluster's registry" in cli(*command, code=1).err
+        assert "has no topic _schemas. Specify this cluster's registry" in cli(*command, code=1).err
         other.create_topic("_schemas")
         other.produce("_schemas", "no schema")
-        assert "lacks its subject" in cli(*command, code=1).err
+        assert "does not contain the registry's subject" in cli(*command, code=1).err
         assert f"{shop}a" in cli("schema", "list").out
 
         first, *_, warning, _ = cli(
@@ -602,7 +603,7 @@ def test_thousands_of_unknown_names_give_few_warnings_and_a_denial_comes_first(a
 
     warnings = applied(json.dumps({"acls": acls}), "--check", "-o", "json", code=1).json["warnings"]
 
-    assert (21, "the new ACLs have further unknown names") == (len(warnings), warnings[-1])
+    assert (21, "the new ACLs contain more unknown names") == (len(warnings), warnings[-1])
     assert warnings[0].endswith("no other ACL names the user 'cn=4999': did you mean CN=4999?")
 
 
@@ -641,7 +642,7 @@ def test_an_interrupted_run_says_that_its_plan_is_half_applied(applied, monkeypa
 
     monkeypatch.setattr(applying, "apply", interrupted)
 
-    assert f"the plan of {CHANGES} changes may be applied only in part" in applied(FILE, code=143).err
+    assert f"the plan of {CHANGES} changes may be only partly applied" in applied(FILE, code=143).err
 
 
 def test_a_login_that_only_reads_sees_a_match_and_drift(applied, cli, shop):
@@ -663,7 +664,8 @@ def test_a_login_that_only_reads_sees_a_match_and_drift(applied, cli, shop):
 
     assert actions(applied(other, "--check", "--prune", code=1)) == actions(done)
     assert (
-        "not validated the changes that this login may not make: group shop.jobs, topic shop.new" in done.err
+        "not validated the changes that this user is not allowed to make: group shop.jobs, topic shop.new"
+        in done.err
     )
 
 
@@ -672,7 +674,7 @@ def test_a_topic_that_the_login_may_not_describe_is_not_shown_as_missing(applied
 
     done = applied("topics: [{name: shop.x}]", "--check", user="shop.ci", code=1)
 
-    assert ([], True) == (done.rows, "may not describe shop.x" in done.err)
+    assert ([], True) == (done.rows, "is not allowed to describe shop.x" in done.err)
 
 
 def test_the_commands_in_the_refusals_give_a_login_all_rights_that_it_needs(applied, cli, shop, sasl_address):
@@ -718,7 +720,7 @@ def test_an_export_by_prefix_leaves_out_the_sections_that_it_cannot_read_complet
     done = cli("export", "--prefix", shop, "-b", sasl_address, "--sasl-user", f"{shop}ci")
 
     assert ["prefixes", "users", "acls"] == re.findall(r"^(\w+):", done.out, re.MULTILINE)
-    assert ["topics", "quotas", "groups"] == re.findall(r"the section (\w+) is left out", done.err)
+    assert ["topics", "quotas", "groups"] == re.findall(r"the section (\w+) is omitted", done.err)
 
 
 def test_an_export_by_prefix_fails_if_it_can_read_no_section(applied, cli, sasl_address, shop):
@@ -745,7 +747,7 @@ def test_a_later_file_replaces_single_configs_and_a_refusal_names_both_lines(app
     created = "partitions=2 replication_factor=1 retention.ms=604800000 segment.ms=3600000"
     assert created in applied(FILE, "prod.yaml", "--dry-run").out
     refused = applied(FILE.replace("7d", "a week"), "prod.yaml", code=1).err
-    assert "kafka.yaml: line 3 and prod.yaml: line 2: topic shop.orders is refused" in refused
+    assert "kafka.yaml: line 3 and prod.yaml: line 2: topic shop.orders was rejected" in refused
 
 
 def test_pruning_needs_a_prefix(applied):
@@ -783,6 +785,6 @@ def test_a_new_topic_of_a_later_file_gets_the_similar_name_of_the_first(cli, tmp
 
     said = cli("apply", base, later, "--dry-run").err.splitlines()
 
-    assert ["warning: only a later file has the new topic typo.ordres: did you mean typo.orders?"] == said[
-        :-1
-    ]
+    assert [
+        "warning: the new topic typo.ordres appears only in a later file. Did you mean typo.orders?"
+    ] == said[:-1]

@@ -65,8 +65,8 @@ def test_records_that_a_filter_cannot_judge_are_left_out_and_counted(cli, orders
 
     first, last = done.err.splitlines()
     assert ["1", "2"] == done.out.split()
-    assert first.startswith(f"{orders}-0: the record at offset 4 is left out")
-    assert last.startswith("2 records were left out")
+    assert first.startswith(f"{orders}-0: the record at offset 4 was skipped")
+    assert last.startswith("2 records were skipped")
 
 
 def test_a_key_format_applies_to_the_filter_although_no_key_is_printed(cli, orders):

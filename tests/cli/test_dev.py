@@ -78,7 +78,7 @@ def test_a_short_token_leaves_only_the_console_out(monkeypatch):
         selector = stack.enter_context(selectors.DefaultSelector())
         console, registry = offer("localhost:1", selector, stack, ports={"console": 0, "registry": 0}).lines
 
-    assert console.endswith("has fewer than 16 characters: take one from `openssl rand -hex 16`")
+    assert console.endswith("has fewer than 16 characters. Generate a token with `openssl rand -hex 16`")
     assert registry.startswith("schema registry at ")
 
 
@@ -99,7 +99,7 @@ def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatc
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "topic, words", [("nam: a", b"did you mean name?"), ("name: a b", b"topic a b is refused")]
+    "topic, words", [("nam: a", b"did you mean name?"), ("name: a b", b"topic a b was rejected")]
 )
 def test_a_file_that_is_refused_ends_the_cluster_before_it_is_announced(process, tmp_path, topic, words):
     # `kbroker apply` alone would refuse this schema first, for its place.

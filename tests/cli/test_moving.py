@@ -105,39 +105,39 @@ def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_ne
 @pytest.mark.parametrize(
     "right, wrong, message",
     [
-        ('"format": 1', '"format": 2', "the kbroker that wrote it"),
-        ('"format": 1,', '"version": 1,', "line 2: 'version' is no section"),
+        ('"format": 1', '"format": 2', "the kbroker version that wrote it"),
+        ('"format": 1,', '"version": 1,', "line 2: unknown section 'version'"),
         pytest.param(EXAMPLE, "\n", "it is empty", id="empty"),
-        pytest.param(EXAMPLE, f"```json\n{EXAMPLE}```\n", "Markdown fence", id="fenced"),
+        pytest.param(EXAMPLE, f"```json\n{EXAMPLE}```\n", "Markdown code fence", id="fenced"),
         ('"acls"', '"acl"', "did you mean acls?"),
         ('"users"', '"acls": [], "users"', "'acls' twice"),
-        ('"partitions": 2,', '"partitions": 2', "line 4, column 40 is not JSON"),
+        ('"partitions": 2,', '"partitions": 2', "line 4, column 40 is not valid JSON"),
         ('"partitions": 2', '"partitions": 0', "entry 1 of \"topics\" ('orders')"),
-        ('"partitions": 2', '"partitions": 2000000000', "topic orders is refused"),
+        ('"partitions": 2', '"partitions": 2000000000', "topic orders was rejected"),
         ('"configs"', '"config"', "unknown field `config`"),
-        ('"name": "orders"', '"name": "my orders"', "topic my orders is refused"),
+        ('"name": "orders"', '"name": "my orders"', "topic my orders was rejected"),
         ('"name": "orders"', '"name": "__consumer_offsets"', "brokers create this topic"),
-        ('"name": "orders"', r'"name": "\ud800"', "no Unicode text"),
+        ('"name": "orders"', r'"name": "\ud800"', "not a valid Unicode string"),
         pytest.param("guest", "g" * 40_000, "at most 32,767 bytes", id="long"),
-        pytest.param('"users": [', '"users": ' + "[" * 200_000, "huge value", id="deep"),
+        pytest.param('"users": [', '"users": ' + "[" * 200_000, "value that is too large", id="deep"),
         (
             '"topics": [',
             '"topics": [{"name": "orders", "partitions": 1, "replication_factor": 1},',
             "collides",
         ),
-        ('"replication_factor": 1', '"replication_factor": 3', "give --replication-factor 1"),
+        ('"replication_factor": 1', '"replication_factor": 3', "pass --replication-factor 1"),
         ("retention.ms", "message.format.version", "--skip-config"),
         ("86400000", "1 month", "retention.ms"),
-        ("DENY", "FORBID", "choose among DENY, ALLOW"),
-        ("User:guest", "guest", "write User:guest"),
+        ("DENY", "FORBID", "Choose from DENY, ALLOW"),
+        ("User:guest", "guest", "Use User:guest"),
         ("User:guest", "Group:guests", "would deny nothing"),
         ("User:guest", "User:guest ", "would deny nothing"),
         ('guest", "host": "*"', 'guest", "host": "localhost"', "would deny nothing"),
         ('guest", "host": "*"', 'guest", "host": "10.0.0.0/33"', "is not a valid network"),
         ('"host": "*"', '"host": ""', "Use * for all hosts"),
         ('"resource": "orders"', '"resource": "orders*"', "would deny nothing"),
-        ("TOPIC", "CLUSTER", "write kafka-cluster"),
-        ("producer_byte_rate", "producer_rate", "user anne is refused"),
+        ("TOPIC", "CLUSTER", "Use kafka-cluster"),
+        ("producer_byte_rate", "producer_rate", "user anne was rejected"),
         ("1048576.0", "-1", "greater than 0"),
     ],
 )
@@ -177,7 +177,7 @@ def test_an_existing_topic_changes_only_with_the_flag_and_nothing_is_deleted(cli
     cli("acl", "allow", "bob", "read", "--topic", "other")
     before = cli("export").json
 
-    assert "give --alter-existing" in imported(EXAMPLE, code=1).err
+    assert "Pass --alter-existing" in imported(EXAMPLE, code=1).err
     imported(EXAMPLE, "--alter-existing", "--dry-run")
     assert before == cli("export").json
     assert "it keeps segment.ms=60000" in imported(EXAMPLE, "--alter-existing").err
@@ -211,7 +211,7 @@ def test_more_partitions_and_acls_than_one_request_takes_are_imported(cli, impor
 
 @pytest.mark.parametrize("broker", [{"log.retention.hours": "-1"}], indirect=True)
 def test_a_cluster_without_an_authorizer_gets_protected_topics_only_on_request(cli, imported, broker):
-    assert "set authorizer.class.name" in imported(EXAMPLE, code=1).err
+    assert "Set authorizer.class.name" in imported(EXAMPLE, code=1).err
     assert [] == broker.topics()
 
     imported(EXAMPLE, "--without", "acls")
@@ -297,7 +297,7 @@ def test_min_insync_replicas_below_a_majority_of_the_resulting_replicas_needs_a_
 
 
 def test_a_new_topic_that_can_lose_no_broker_is_named():
-    assert "can lose no broker" in planned(Topic("t", 1, 2)).warnings[0]
+    assert "cannot tolerate a broker failure" in planned(Topic("t", 1, 2)).warnings[0]
     assert [] == planned(Topic("t", 1, 3, {"min.insync.replicas": "2"})).warnings
 
 

@@ -49,7 +49,7 @@ def test_a_config_of_a_group_is_replaced_only_with_the_flag_and_none_is_deleted(
     before = {"share.isolation.level": "read_uncommitted", "share.auto.offset.reset": "earliest"}
     imported([("g", before)])
 
-    assert "give --alter-existing" in imported([("g", COMMITTED)], code=1).err
+    assert "Pass --alter-existing" in imported([("g", COMMITTED)], code=1).err
     assert "keeps share.auto.offset.reset=earliest" in imported([("g", COMMITTED)], "--alter-existing").err
     assert {"g": before | COMMITTED} == exported(cli)
 
@@ -91,5 +91,5 @@ def test_a_cluster_that_cannot_list_configured_groups_gives_those_that_exist(cli
 def test_a_user_who_may_not_read_the_configs_of_groups_is_warned(cli):
     done = cli("export", "--without=acls", "--without=quotas", "--without=users")
 
-    assert "may lack configs of groups: this login is denied" in done.err
+    assert "may be missing some group configs: this user is not authorized" in done.err
     assert "`kbroker acl allow User:ANONYMOUS describe-configs --cluster`" in done.err

@@ -103,17 +103,17 @@ def test_raw_lines_keep_every_byte(cli, broker, topic):
 @pytest.mark.parametrize(
     ("data", "said"),
     [
-        ("apples\n".encode("utf-16-le"), "stdin is in UTF-16 without a byte-order mark: save it as UTF-8"),
-        ("apples\n".encode("utf-32"), "stdin is in UTF-32: save it as UTF-8"),
+        ("apples\n".encode("utf-16-le"), "stdin is in UTF-16 without a byte-order mark. Save it as UTF-8"),
+        ("apples\n".encode("utf-32"), "stdin is in UTF-32. Save it as UTF-8"),
         ("apples\n".encode("utf-16")[:-1], "stdin is damaged UTF-16 at byte 14"),
-        (gzip.compress(b"apples\n", mtime=0), "stdin is compressed: `gzip -dc FILE` prints what is in it"),
+        (gzip.compress(b"apples\n", mtime=0), "stdin is compressed. Decompress it with `gzip -dc FILE`"),
     ],
 )
 def test_what_is_no_text_is_not_sent(cli, broker, topic, data, said):
     failed = cli("produce", topic, stdin=data, code=1)
 
     assert (
-        f"Error: {said} (--input whole sends it as one record, --input raw cuts any bytes into lines)"
+        f"Error: {said} (--input whole sends it as one record, and --input raw splits the raw bytes into lines)"
         ". 0 records were acknowledged. Resume at line 1, the first unacknowledged line. "
         "Neither that line nor any later line is stored.\n" == failed.err
     )

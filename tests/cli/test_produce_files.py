@@ -117,8 +117,14 @@ def test_a_file_that_is_too_large_is_named(cli, topic, folder, monkeypatch):
     assert cli("produce", topic, "large.bin", code=1).err.endswith("The record was not stored.\n")
 
     monkeypatch.setattr(lines, "LINE_BYTES_MAX", 1 << 20)
-    assert "large.bin cannot be sent: it is larger than any" in cli("produce", topic, "large.bin", code=2).err
-    assert "/dev/zero cannot be read: it is larger than any" in cli("produce", topic, "/dev/zero", code=1).err
+    assert (
+        "large.bin cannot be sent: it is larger than the maximum"
+        in cli("produce", topic, "large.bin", code=2).err
+    )
+    assert (
+        "/dev/zero cannot be read: it is larger than the maximum"
+        in cli("produce", topic, "/dev/zero", code=1).err
+    )
 
 
 def test_the_lines_of_kcat_copy_a_topic(cli, broker, topic):
@@ -140,22 +146,25 @@ def test_the_lines_of_kcat_copy_a_topic(cli, broker, topic):
 
     for partition in range(3):
         assert broker.records(topic, partition) == broker.records(copy, partition)
-    assert "is not in UTF-8: its bytes are sent as they are" in done.err
+    assert "is not valid UTF-8, so its bytes are sent unchanged" in done.err
 
 
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        (b'{"key":"k","payload":null,"payload_error":"truncated"}', "run kcat without -s"),
-        (b'{"value_schema_id":7,"payload":{"a":1}}', "run kcat without -s"),
-        (b'{"headers":["h"],"payload":"x"}', "headers are names and values in turn"),
-        (b'{"headers":[["a","1"],["b","2"]],"payload":"x"}', "headers are names and values in turn"),
-        (b'{"payload":"x","value":"y"}', "there is no field 'payload': it is called value here"),
+        (b'{"key":"k","payload":null,"payload_error":"truncated"}', "Run kcat without -s"),
+        (b'{"value_schema_id":7,"payload":{"a":1}}', "Run kcat without -s"),
+        (b'{"headers":["h"],"payload":"x"}', "headers must be a list of alternating names and values"),
+        (
+            b'{"headers":[["a","1"],["b","2"]],"payload":"x"}',
+            "headers must be a list of alternating names and values",
+        ),
+        (b'{"payload":"x","value":"y"}', "there is no field 'payload'. Use value instead"),
         (b'{"schema":{},"payload":{"a":1}}', "there is no field 'schema'"),
-        (b'{"tstype":"create","key":"k"}', "a line of kcat -J needs its payload"),
-        (b'{"tstype":"create","payload":"x","remark":1}', "kcat -J writes no field 'remark'"),
-        (b'{"ts":"noon","payload":"x"}', "timestamp is a number of milliseconds"),
-        (b'{"ts":5,"payload":"x', "the object goes on in the next line"),
+        (b'{"tstype":"create","key":"k"}', "a line from kcat -J must have a payload"),
+        (b'{"tstype":"create","payload":"x","remark":1}', "kcat -J format has no field 'remark'"),
+        (b'{"ts":"noon","payload":"x"}', "timestamp must be a whole number of milliseconds"),
+        (b'{"ts":5,"payload":"x', "the object continues on the next line"),
     ],
 )
 def test_a_line_of_kcat_that_does_not_tell_its_record_is_refused(cli, topic, line, said):

@@ -67,7 +67,7 @@ def test_check_ends_with_1_and_the_reasons_and_registers_nothing(cli, topic, fil
     assert f"{topic} has no version yet\n" == cli("schema", "check", topic, required, "--allow-new").out
     cli("schema", "register", topic, file(order_schema()))
     mistyped = cli("schema", "check", f"{topic}x", required, code=1).err
-    assert f"did you mean {topic}? For the first version of a new one, give --allow-new" in mistyped
+    assert f"did you mean {topic}? For the first version of a new subject, pass --allow-new" in mistyped
 
     refused = cli("schema", "check", topic, required, code=1)
 
@@ -97,10 +97,10 @@ def test_a_reference_is_pinned_to_its_latest_version_and_encodes_with_the_schema
 @pytest.mark.parametrize(
     ("text", "code", "words"),
     [
-        ('{"type": "string"}', 2, "could be Avro or JSON Schema: give --type"),
-        ('{"type": "object"\n// why\n}', 1, "is not JSON at line 2, column 1: JSON has no comments"),
-        ('{"type": "int",\n}', 1, ": leave out the comma"),  # its place depends on Python's version
-        ('// mine\n{"type": "object"}', 1, "JSON has no comments"),
+        ('{"type": "string"}', 2, "could be Avro or JSON Schema. Pass --type"),
+        ('{"type": "object"\n// why\n}', 1, "is not JSON at line 2, column 1: JSON does not allow comments"),
+        ('{"type": "int",\n}', 1, ": remove the comma"),  # its place depends on Python's version
+        ('// mine\n{"type": "object"}', 1, "JSON does not allow comments"),
         ("{“type”: “int”}", 1, "straight double quotes"),
         ('{"schema": "\\"int\\""}', 1, "`jq -r .schema` prints the schema in it"),
         ('{"type": "record"}', 1, "Invalid schema"),
@@ -125,7 +125,7 @@ def test_only_a_cluster_on_this_machine_goes_with_the_usual_address(monkeypatch)
     local = required_registry(ClientSettings((Address("localhost", 9092),)), None)
 
     assert "http://localhost:8081" == str(local.settings)
-    with pytest.raises(ClientError, match="no schema registry is named"):
+    with pytest.raises(ClientError, match="no schema registry is configured"):
         required_registry(ClientSettings((Address("kafka.invalid", 9092),)), None)
 
 
@@ -242,7 +242,7 @@ def test_produce_names_the_line_and_the_field_that_do_not_fit(cli, app, broker, 
     assert (
         f"line 2 has a value that does not fit the schema {topic}-value: count: '2' is not of type" in wrong
     )
-    assert "give --key-schema" in cli("produce", topic, "-i", "json", *schema, stdin=decoded, code=1).err
+    assert "Pass --key-schema" in cli("produce", topic, "-i", "json", *schema, stdin=decoded, code=1).err
     assert "add --value-schema" in cli("produce", topic, "--schema-registry", "a", code=2).err
     assert 1 == len(broker.records(topic))
 
@@ -260,16 +260,16 @@ def test_a_copy_of_decoded_lines_keeps_keys_that_are_numbers_or_binary(cli, app,
     cli("produce", copy, "-i", "json", "--value-schema", f"{topic}-value", stdin=lines.encode())
 
     assert [None, *keys] == [each.key for each in broker.records(copy)]
-    assert "give --value-schema" in cli("produce", copy, "-i", "json", stdin=lines.encode(), code=1).err
+    assert "Pass --value-schema" in cli("produce", copy, "-i", "json", stdin=lines.encode(), code=1).err
 
 
 def test_indented_json_is_refused_as_lines_with_the_option_that_sends_it(cli, app, broker, topic):
     app.send(topic, {"count": 1}, schema=COUNTED)
     command, indented = ("produce", topic, "--value-schema", f"{topic}-value"), b'{\n  "count": 2\n}\n'
 
-    assert "--input whole makes one record" in cli(*command, stdin=indented, code=1).err
+    assert "--input whole to send stdin as one record" in cli(*command, stdin=indented, code=1).err
     assert "jq -c '.[]'" in cli(*command, stdin=b"[\n%s]" % indented, code=1).err
-    assert "leave out the comma" in cli(*command, stdin=b'{"count": 2,}', code=1).err
+    assert "remove the comma" in cli(*command, stdin=b'{"count": 2,}', code=1).err
     cli(*command, "--input", "whole", stdin=indented)
     assert 2 == len(broker.records(topic))
 
@@ -314,7 +314,7 @@ def test_hex_behind_a_schema_id_names_the_option_of_the_registry_once(cli, broke
     monkeypatch.delenv("KBROKER_SCHEMA_REGISTRY")
     broker.produce(topic, *[b"\0\0\0\0\7\x54"] * 2)
 
-    assert 1 == cli("consume", topic, "-e", "--value-as", "auto").err.count("id 7, so give --schema-registry")
+    assert 1 == cli("consume", topic, "-e", "--value-as", "auto").err.count("id 7. Pass --schema-registry")
 
 
 def test_the_floor_of_ids_rises_and_never_falls(cli, topic, file):
@@ -331,7 +331,7 @@ def test_the_floor_of_ids_rises_and_never_falls(cli, topic, file):
             "id"
         ]
     )
-    assert "so that an id is left" in cli("schema", "id-floor", 2**31, code=1).err
+    assert "so that at least one id remains available" in cli("schema", "id-floor", 2**31, code=1).err
 
 
 def test_a_version_and_a_subject_are_deleted_softly_and_then_for_good(cli, topic, file):
@@ -344,7 +344,7 @@ def test_a_version_and_a_subject_are_deleted_softly_and_then_for_good(cli, topic
         f"deleted version 2 of {topic}; old records stay readable\n"
         == cli("schema", "delete", f"{topic}@latest").out
     )
-    assert "--permanent also removes" in cli("schema", "delete", f"{topic}@2", code=1).err
+    assert "--permanent to also remove" in cli("schema", "delete", f"{topic}@2", code=1).err
     assert [1] == cli("schema", "delete", topic, "-o", "json").json["versions"]
     assert topic in cli("schema", "show", first).out
     assert f"deleted versions 1, 2 of {topic} for good\n" == cli("schema", "delete", topic, "--permanent").out

@@ -83,7 +83,7 @@ def test_the_status_names_a_held_partition_with_its_broker(broker, cli, tmp_path
     leader = str(status_of(cli)["controller"])
     assert ["tiering-hold", "held", "0", leader] in [row[:4] for row in cli("cluster", "status").rows]
     with console(broker.bootstrap_servers) as running:
-        assert f"Broker {leader} holds back the offloading" in Visitor.with_link(running.link).get("/").text
+        assert f"Broker {leader} is delaying the offloading" in Visitor.with_link(running.link).get("/").text
 
 
 def test_the_status_names_a_former_prefix_until_its_records_are_copied(cli, tmp_path, monkeypatch):

@@ -67,7 +67,7 @@ def test_only_the_pages_that_make_changes_accept_a_post_and_each_needs_the_form_
 
 
 def test_a_stranger_cannot_send_a_large_form(running):
-    assert "at most 64 KiB" in Visitor(running.origin).post("/login", user="x" * 66_000).text
+    assert "cannot exceed 64 KiB" in Visitor(running.origin).post("/login", user="x" * 66_000).text
 
 
 def test_the_token_becomes_a_cookie_and_leaves_the_address(running):
@@ -194,16 +194,16 @@ def test_logins_end_with_their_time_and_one_user_pushes_out_only_their_own(monke
 @pytest.mark.parametrize(
     "options, fix",
     [
-        ("--listen 0.0.0.0", "give --https-cert FILE, or --behind-proxy"),
+        ("--listen 0.0.0.0", "Pass --https-cert FILE, or --behind-proxy"),
         ("--url https://kafka.example.com", "or --behind-proxy"),
-        ("--listen 0.0.0.0 --behind-proxy", "as --url"),
-        ("--behind-proxy --url http://kafka.example.com", "write https://kafka.example.com"),
+        ("--listen 0.0.0.0 --behind-proxy", "with --url"),
+        ("--behind-proxy --url http://kafka.example.com", "Use https://kafka.example.com"),
         ("--behind-proxy --url kafka.example.com", "not of the form"),
         ("--behind-proxy --url https://example.com/kafka", "has a path"),
         ("--listen 0.0.0.0:80", "--port"),
         (f"--https-cert {shlex.quote(__file__)}", "a PEM certificate chain"),
         (f"--https-key {shlex.quote(__file__)}", "needs --https-cert"),
-        (f"{' '.join(PROXIED)} --sasl-user anne", "each person logs in"),
+        (f"{' '.join(PROXIED)} --sasl-user anne", "each user logs in"),
     ],
 )
 def test_options_that_would_expose_the_console_are_refused_with_their_fix(options, fix):

@@ -47,7 +47,7 @@ def test_a_broker_that_is_down_shows_its_partitions_and_why_it_has_no_configs():
             )
             configs = visitor.get(f"/brokers/{down}/configs")
 
-    assert (503, True) == (configs.status, f"Only broker {down} knows its configs" in configs.text)
+    assert (503, True) == (configs.status, f"Only broker {down} can report its configs" in configs.text)
 
 
 def test_the_overview_says_what_keeps_the_backup_from_a_whole_point(tmp_path):
@@ -60,7 +60,7 @@ def test_the_overview_says_what_keeps_the_backup_from_a_whole_point(tmp_path):
         eventually(lambda: b"000000000009.point is damaged" in visitor.get("/").body, "the cause")
 
         body = visitor.get("/").body
-        assert b"there is no whole restore point yet" in body
+        assert b"there is no complete restore point yet" in body
         assert (True, False) == (b"&lt;b&gt;</code>" in body, b"<b>" in body)
 
 

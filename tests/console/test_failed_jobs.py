@@ -61,7 +61,7 @@ def test_a_copy_is_sent_only_after_a_preview_that_shows_one_and_the_result_names
         deleted.result(LIMIT_S)
 
     page = visitor.follow(visitor.post(path, **form, confirmed=1))
-    assert "Sent 0 jobs again. The preview shows those that are left." in page.text
+    assert "Sent 0 jobs again. The preview shows the remaining jobs." in page.text
     page = visitor.follow(visitor.post(path, **hidden_in(page), confirmed=1))
 
     assert f"Sent 1 job again. {queue.name}:0:0: the original is gone" in page.text
@@ -160,7 +160,7 @@ def test_wrong_fields_and_a_form_without_a_preview_get_a_sentence(visitor, queue
     assert "is not a valid time" in visitor.get(path, until="soon").text
     assert "no cause" in visitor.get(path, cause="boredom").text
     assert "names no record" in visitor.get(path, record="17").text
-    assert "press Preview first" in visitor.submit(path, confirmed=1).text
+    assert "Press Preview first" in visitor.submit(path, confirmed=1).text
     assert [b"a"] == queue.values()
 
 
@@ -187,5 +187,5 @@ def test_jobs_beyond_the_time_of_one_request_are_left_for_the_next_preview(broke
 
         page = visitor.follow(visitor.post(path, **hidden_in(visitor.get(path)), confirmed=1))
 
-    assert "Sent 2 jobs again. The preview shows those that are left." in page.text
+    assert "Sent 2 jobs again. The preview shows the remaining jobs." in page.text
     assert "Send 1 job" in page.text

@@ -101,4 +101,4 @@ def test_the_limit_of_a_page_ends_the_wait_for_a_broker_that_answers_only_metada
 
         pages = every_page(Visitor.with_link(running.link))
 
-    assert set(PATHS) - WITHOUT_OTHER_REQUESTS <= failed_with("did not answer within 1 s", pages)
+    assert set(PATHS) - WITHOUT_OTHER_REQUESTS <= failed_with("did not respond within 1 s", pages)

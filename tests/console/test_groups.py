@@ -138,8 +138,8 @@ def test_the_command_of_a_preview_does_what_it_shows(visitor, topic, send, stand
     [
         ({"to": "end", "by": "1"}, "not both"),
         ({"to": "soon"}, "'soon' is none of"),
-        ({"by": "1.5"}, "by is a whole number"),
-        ({"to": "end", "partition": "0"}, "needs its topic"),
+        ({"by": "1.5"}, "by must be a whole number"),
+        ({"to": "end", "partition": "0"}, "requires a topic"),
         ({"to": "end", "topic": "missing"}, "There is no topic 'missing'"),
         ({"to": "99"}, "99 is outside the log"),
     ],
@@ -170,7 +170,7 @@ def test_a_share_group_shows_why_its_dead_letters_wait_and_then_the_newest_of_it
         worker = queue.worker()
         worker.take()
         worker.acknowledge((0, 11, REJECT))
-        waiting = "12 dead letters from offset 0 on cannot be written: the topic dlq.mail does not exist"
+        waiting = "12 dead letters from offset 0 onward cannot be written: the topic dlq.mail does not exist"
         eventually(lambda: waiting in visitor.get("/groups/mail").text, "the page names the cause")
         assert "get no dead letters" in visitor.get("/groups/mail/reset", to="end").text
 

@@ -56,7 +56,7 @@ def test_a_search_goes_on_by_its_link(visitor, topic, send):
     send(*[b"needle", b"hay"] * 60)
 
     pages = [visitor.get(f"/topics/{topic}", q="NEEDLE")]
-    while more := pages[-1].link("Search on"):
+    while more := pages[-1].link("Continue searching"):
         pages.append(visitor.get(more))
 
     assert list(range(118, -1, -2)) == [offset for page in pages for offset in page.offsets]
@@ -182,7 +182,7 @@ def test_a_long_header_is_whole_on_the_page_of_its_record_and_marked_as_cut_in_a
 def test_deleting_an_internal_topic_says_what_it_holds(broker, visitor, topic):
     commit(broker.bootstrap_servers, topic, topic, 0)
 
-    assert "offsets of groups" in visitor.get("/topics/__consumer_offsets/delete").text
+    assert "group offsets" in visitor.get("/topics/__consumer_offsets/delete").text
 
 
 def test_a_shorter_retention_is_confirmed_with_both_durations_and_the_records_that_go(broker, visitor, topic):
@@ -243,7 +243,7 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
         ("/topics/missing/download", 404, "There is no topic 'missing'"),
         ("/topics/a%20%FF", 400, "cannot be the name of a topic"),
         ("/nothing", 404, "no page at this address"),
-        ("/topics?page=x", 400, "page is a whole number"),
+        ("/topics?page=x", 400, "page must be a whole number"),
         ("/topics/{}?partition=1", 400, "from 0 to 0"),
         ("/topics/{}?from=soon", 400, "'soon' is none of"),
         ("/topics/{}?from=@99999999999999999999.1", 200, "No records"),
@@ -253,10 +253,10 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
         ("/topics/{}?q=a+%3E+1&by=jmespath", 400, "backticks"),
         ("/topics/{}?q=%22%5Cud800%22&by=jmespath", 400, "has no field"),
         ("/topics/{}?q=xyz&by=key-hex", 400, "is not hex"),
-        ("/topics/{}?q=a&by=regex", 400, "no search by 'regex'"),
+        ("/topics/{}?q=a&by=regex", 400, "Cannot search by 'regex'"),
         ("/topics/{}/records/0/9223372036854775807", 404, "no record at offset 9223372036854775807"),
-        ("/topics/{}/records/1/0", 404, "has no offset 0 in a partition 1"),
-        ("/topics/{}/configure?config=nothing", 404, "no config 'nothing'"),
+        ("/topics/{}/records/1/0", 404, "has no offset 0 in partition 1"),
+        ("/topics/{}/configure?config=nothing", 404, "Unknown topic config 'nothing'"),
         ("/topics/{}/add-partitions?partitions=1", 400, "from 2 to"),
     ],
 )
@@ -276,7 +276,7 @@ def test_a_wrong_address_gives_a_page_that_names_the_cause(broker, visitor, topi
         ("/new-topic", {"topic": "typed", "configs": "retention.ms=7GB"}, "or a duration such as 7d"),
         ("/new-topic", {"topic": "typed", "configs": "compact"}, "is not NAME=VALUE"),
         ("/topics/{}/produce", {"value": "typed", "value_as": "hex"}, "The value is not hex"),
-        ("/topics/{}/produce", {"value": "typed", "value_as": "null"}, "A tombstone has no value"),
+        ("/topics/{}/produce", {"value": "typed", "value_as": "null"}, "A tombstone cannot have a value"),
         (
             "/topics/{}/configure",
             {"config": "segment.bytes", "value": "10 GB", "confirmed": 1},
@@ -315,7 +315,7 @@ def test_a_page_says_that_the_broker_hangs():
     ):
         page = Visitor.with_link(running.link).get("/topics")
 
-    assert (503, True) == (page.status, "did not answer within" in page.text)
+    assert (503, True) == (page.status, "did not respond within" in page.text)
 
 
 @pytest.mark.slow

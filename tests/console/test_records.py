@@ -25,7 +25,7 @@ def hidden_fields(page):
 
 def all_steps(visitor, page):
     pages = [page]
-    while more := pages[-1].link("Search on"):
+    while more := pages[-1].link("Continue searching"):
         pages.append(visitor.get(more))
     return pages
 
@@ -70,7 +70,7 @@ def test_a_search_counts_the_records_that_it_could_not_judge_over_all_its_steps(
 
     pages = all_steps(visitor, visitor.get(f"/topics/{topic}", by="jmespath", q="value.n"))
 
-    assert "60 records could not be judged" in pages[-1].text
+    assert "60 records could not be searched" in pages[-1].text
 
 
 def test_the_history_of_a_key_has_the_record_that_it_was_opened_from_in_any_partition(broker, visitor):
@@ -178,7 +178,7 @@ def test_an_edited_record_keeps_its_frame_and_the_bytes_of_what_was_not_changed(
 def test_a_record_that_is_too_large_for_the_form_is_not_edited(visitor, topic, send):
     send(b"x" * 2_000_000)
 
-    assert "up to 1 MiB" in visitor.get(f"/topics/{topic}/records/0/0/edit").text
+    assert "larger than 1 MiB" in visitor.get(f"/topics/{topic}/records/0/0/edit").text
 
 
 def test_the_results_of_a_search_are_sent_as_the_preview_has_them(broker, visitor, topic, send):
@@ -191,7 +191,7 @@ def test_the_results_of_a_search_are_sent_as_the_preview_has_them(broker, visito
     done = visitor.follow(visitor.post(f"/topics/{topic}/send", **hidden_fields(mistyped), topic=target))
 
     assert [0, 2] == preview.offsets
-    assert "There is no topic 'mistyped': correct its name, or create it" in mistyped.text
+    assert "There is no topic 'mistyped'. Correct its name, or create it" in mistyped.text
     assert f"Sent 2 records to {target}." in done.text
     assert parts_of(broker.records(topic)[0:3:2]) == parts_of(broker.records(target))
 
@@ -263,7 +263,7 @@ def test_a_tombstone_by_the_other_hash_is_asked_about_and_then_reaches_its_key(b
     assert 12 == len(broker.records(name))
     visitor.follow(visitor.post(path, **hidden_fields(confirming), confirmed=1))
 
-    assert "explains the partitions of 12 of the topic's 12 newest keys" in asked.text
+    assert "matches the placement of 12 of the topic's 12 newest keys" in asked.text
     assert (13, placed) == (len(broker.records(name)), partitions_of_keys(broker, name))
 
 

@@ -179,7 +179,7 @@ def test_an_unknown_id_is_hex_with_the_reason_and_is_not_judged(reader, registry
         f"Not decoded: the schema registry at {registry.url} has no schema 66051."
         in reader.get(f"/topics/{topic}").text
     )
-    assert "1 record could not be judged" in reader.get(f"/topics/{topic}", q="customer").text
+    assert "1 record could not be searched" in reader.get(f"/topics/{topic}", q="customer").text
 
 
 def test_a_silent_registry_holds_up_no_page_and_no_download_lacks_records_for_it(broker, app, topic):

@@ -100,7 +100,10 @@ def test_each_heading_leads_to_its_order_and_then_to_the_opposite(clerk, address
 def test_an_unknown_order_is_refused_with_the_known_ones(clerk):
     page = clerk.get("/groups", sort="<i>")
 
-    assert (400, True) == (page.status, "cannot sort by '<i>': choose among name, state, lag" in page.text)
+    assert (400, True) == (
+        page.status,
+        "cannot be sorted by '<i>'. Choose from name, state, lag" in page.text,
+    )
 
 
 def test_the_groups_of_a_topic_have_their_lag_in_it_alone(clerk):
@@ -150,7 +153,7 @@ def test_emptying_a_mirrors_copy_names_the_promotion(broker, visitor):
     page = visitor.submit("/topics/copied/empty", confirmed=1)
 
     broker.delete_topic("copied")
-    assert (400, True) == (page.status, "read-only copy: empty it after the promotion" in page.text)
+    assert (400, True) == (page.status, "read-only copy. Promote it before you empty it" in page.text)
 
 
 def test_emptying_a_compacted_topic_names_the_fix(broker, visitor, topic, send):
@@ -159,7 +162,7 @@ def test_emptying_a_compacted_topic_names_the_fix(broker, visitor, topic, send):
 
     page = visitor.submit(f"/topics/{topic}/empty", confirmed=1)
 
-    assert (400, True) == (page.status, "add delete to its cleanup.policy" in page.text)
+    assert (400, True) == (page.status, "Add delete to its cleanup.policy" in page.text)
     assert 1 == len(broker.records(topic))
 
 

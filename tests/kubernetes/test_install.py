@@ -123,7 +123,7 @@ def test_declared_topics_are_created_and_updated_but_never_shrunk(release, tmp_p
 
     with pytest.raises(CommandFailed, match="kbroker-provisioning"):
         release.upgrade(declared(1, {}))
-    assert "topic orders has 4 partitions, and cannot have fewer" in release.kubectl(
+    assert "topic orders has 4 partitions, and partitions cannot be removed" in release.kubectl(
         "logs", "job/kbroker-provisioning"
     )
     assert (4, pod) == (orders()[0], release.get("pod", POD)["metadata"]["uid"])

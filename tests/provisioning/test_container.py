@@ -73,4 +73,4 @@ def test_a_refused_file_ends_a_single_broker_before_it_is_ready(container, tmp_p
     out, err = process.communicate(timeout=LIMIT_S)
 
     assert (1, b"", False) == (process.returncode, out, (tmp_path / "health").exists())
-    assert b"line 1: topic my orders is refused" in err
+    assert b"line 1: topic my orders was rejected" in err

@@ -106,16 +106,16 @@ acls:
     [
         ("    partitions: 3", "\tpartitions: 3", 6, "spaces, not tabs"),
         ("    partitions: 3", "\xa0\xa0\xa0\xa0partitions: 3", 6, "invisible character '\\xa0'"),
-        ("    partitions: 3", "    partitions: 3\n    partitions: 4", 7, "twice, first in line 6"),
-        ("    partitions: 3", "     partitions: 3", 6, "check the indentation"),
+        ("    partitions: 3", "    partitions: 3\n    partitions: 4", 7, "twice, first on line 6"),
+        ("    partitions: 3", "     partitions: 3", 6, "Check the indentation"),
         ("partitions: 3", "partition: 3", 6, "did you mean partitions?"),
         ("partitions: 3", "partitions: 010", 6, "octal"),
-        ("partitions: 3", "partitions: 1:30", 6, "write a number from 1"),
-        ("partitions: 3", "partitions: -1", 6, "leave it out for the default"),
-        ("partitions: 3", "partitions: ${PARTITIONS}", 6, "variables are not replaced"),
+        ("partitions: 3", "partitions: 1:30", 6, "Use a number from 1"),
+        ("partitions: 3", "partitions: -1", 6, "omit it to use the default"),
+        ("partitions: 3", "partitions: ${PARTITIONS}", 6, "variables are not expanded"),
         ("partitions: 3", "partitions: {{ count }}", 6, "render it first"),
         ("partitions: 3", "partitions: !ENV COUNT", 6, "tags are not supported"),
-        ("partitions: 3", "partitions: *count", 6, "no complete anchor"),
+        ("partitions: 3", "partitions: *count", 6, "does not refer to a complete anchor"),
         ("partitions: 3", "partitions: 3\x07", 6, "character '\\x07'"),
         ("retention.ms: 7d", "retention.ms: 0700", 8, "octal"),
         ("retention.ms: 7d", "- retention.ms=7d", 7, "NAME: VALUE"),
@@ -126,18 +126,18 @@ acls:
         ("\ngroups:", "---\ngroups:", 14, "second document"),
         ("\ngroups:", "\ngroup:", 14, "did you mean groups?"),
         ("name: shop.billing", "name: \u201cshop.billing\u201d", 15, "typographic quotes"),
-        ("[shop.]", "[shop.*]", 2, "has *"),
+        ("[shop.]", "[shop.*]", 2, "contains *"),
         ("[shop.]", '[""]', 2, "is empty"),
         ("[shop.]", "[_]", 2, "internal topics"),
         ("topic: shop.orders", "topic: *", 26, "quotes around *"),
         ("topic: shop.orders", "topic: shop.*", 26, "prefixed: true"),
         ("topic: shop.orders", "topic:", 26, "is empty"),
-        ("[consume]", "[produce]", 25, "operations of a group are read"),
+        ("[consume]", "[produce]", 25, "operations for a group are read"),
         ("[consume]", "[consume]\n    deny: maybe", 26, "true or false"),
         ("{user: shop.billing}", "{user: }", 33, "is empty"),
         ("1MiB", "1.000", 34, "ambiguous"),
         ("order.avsc", "absent.avsc", 37, "absent.avsc cannot be read"),
-        ("backward", "back", 39, "choose among NONE"),
+        ("backward", "back", 39, "Choose from NONE"),
     ],
 )
 def test_a_fault_is_named_with_its_line_and_its_fix(right, wrong, line, words):
@@ -149,7 +149,7 @@ def test_a_fault_is_named_with_its_line_and_its_fix(right, wrong, line, words):
 @pytest.mark.parametrize("section", SECTIONS)
 @pytest.mark.parametrize("rest", ["", "\n#  - name: a\n", " null", ' ""'])
 def test_a_section_without_entries_is_refused(section, rest):
-    assert f"line 2: `{section}` has no entries: write `{section}: []`" in refusal(
+    assert f"line 2: `{section}` has no entries. Use `{section}: []`" in refusal(
         f"prefixes: [a.]\n{section}:{rest}"
     )
 
@@ -163,7 +163,7 @@ def test_a_section_without_entries_is_refused(section, rest):
     ],
 )
 def test_bare_configs_and_limits_are_refused_in_a_file_that_can_prune_them(entry):
-    assert ": {}` if there shall be none" in refusal(f"prefixes: [a.]\n{entry}")
+    assert ": {}` to leave it empty" in refusal(f"prefixes: [a.]\n{entry}")
     assert read(f"{entry} {{}}") == read(entry)
 
 
@@ -189,8 +189,8 @@ def test_a_password_in_the_file_is_refused_and_not_repeated(line):
 def test_aliases_that_multiply_and_deep_nesting_are_refused():
     levels = "".join(f"x-{n + 1}: &a{n + 1} [{f'*a{n}, ' * 10}]\n" for n in range(30))
 
-    assert "aliases stand for more than" in refusal(f"x-0: &a0 [x]\n{levels}")
-    assert "no complete anchor" in refusal("topics: &a [*a]")
+    assert "aliases expand to more than" in refusal(f"x-0: &a0 [x]\n{levels}")
+    assert "does not refer to a complete anchor" in refusal("topics: &a [*a]")
     assert "levels deep" in refusal("topics: " + "[" * 100)
 
 
@@ -200,7 +200,7 @@ def test_schemas_come_behind_those_that_they_refer_to_and_a_circle_is_refused():
         return f"schemas: [{', '.join(entry.format(*link) for link in links)}]"
 
     assert ["b", "a"] == [each.name for each in read(text("ab", "bc")).schemas]
-    assert "form a circle" in refusal(text("ab", "ba"))
+    assert "form a cycle" in refusal(text("ab", "ba"))
 
 
 def test_passwords_come_from_variables_and_from_files_beside_the_file(tmp_path):
@@ -224,14 +224,14 @@ def test_a_newline_at_the_end_of_a_variable_is_dropped_with_a_warning():
 @pytest.mark.parametrize(
     "text, fix",
     [
-        ("topics:\n- name: a\n  configs:\n  retention.ms: 7d", "`retention.ms`: indent it below `configs:`"),
-        ("quotas:\n- entity: {user: a}\n  producer_byte_rate: 1", "indent it below `limits:`"),
-        ("topics:\n- name: a\nretention.ms: 7d", "indent it below `configs:`"),
-        ("principals:\ntopics: []", "write `principals: []` for none"),
-        ("principals: [ann]", "write User:ann"),
-        ("principals: [user:ann]", "write User:ann"),
-        ("principals: ['User:*']", "would claim every team's ACLs"),
-        ("principals: User:a, User:b", "write a list"),
+        ("topics:\n- name: a\n  configs:\n  retention.ms: 7d", "`retention.ms`. Indent it below `configs:`"),
+        ("quotas:\n- entity: {user: a}\n  producer_byte_rate: 1", "Indent it below `limits:`"),
+        ("topics:\n- name: a\nretention.ms: 7d", "Indent it below `configs:`"),
+        ("principals:\ntopics: []", "Use `principals: []` to match no principals"),
+        ("principals: [ann]", "Use User:ann"),
+        ("principals: [user:ann]", "Use User:ann"),
+        ("principals: ['User:*']", "would match every team's ACLs"),
+        ("principals: User:a, User:b", "Use a list"),
     ],
 )
 def test_a_misplaced_key_and_a_wrong_principal_are_refused_with_their_fix(text, fix):

@@ -221,7 +221,7 @@ async def test_a_file_needs_no_rights_meets_no_fault_and_may_be_applied_inside_a
 
         assert (["orders"], []) == (broker.topics(), broker.requests())
         file.write_text("topics:\n- name: my orders")
-        with pytest.raises(ValueError, match=r"kafka\.yaml: line 2: topic my orders is refused"):
+        with pytest.raises(ValueError, match=r"kafka\.yaml: line 2: topic my orders was rejected"):
             broker.apply(file)
 
 

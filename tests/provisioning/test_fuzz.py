@@ -108,12 +108,12 @@ def test_no_error_about_a_mutated_schema_quotes_it(kind):
     ("kind", "right", "wrong", "words"),
     [
         (AVRO, '"null",', '"nul",', "line 5, column 3: it uses a type that is not defined"),
-        (AVRO, '"null",', '"secret_R",', "line 5, column 3: a union has a branch twice"),
-        (AVRO, '"default": null', '"default": 1', "line 5, column 3: the field's default is no value"),
-        (AVRO, '"secret_y"', '"secret_x"', "line 16, column 12: the enum has a symbol twice"),
+        (AVRO, '"null",', '"secret_R",', "line 5, column 3: a union has a duplicate branch"),
+        (AVRO, '"default": null', '"default": 1', "line 5, column 3: the field's default does not match"),
+        (AVRO, '"secret_y"', '"secret_x"', "line 16, column 12: the enum has a duplicate symbol"),
         (AVRO, '"secret_b"', '"secret_a"', "line 14, column 3: an earlier field has the same name"),
-        (JSON, '"string"', '"strng"', 'line 6, column 15: "type" must be one or several of'),
-        (JSON, "#/$defs", "#/$def", "line 3, column 15: the $ref leads nowhere"),
+        (JSON, '"string"', '"strng"', 'line 6, column 15: "type" must be one or more of'),
+        (JSON, "#/$defs", "#/$def", "line 3, column 15: the $ref cannot be resolved"),
         pytest.param(
             PROTOBUF, "= 2", "= 1", "line 4: a field's number is used twice", marks=pytest.mark.slow
         ),

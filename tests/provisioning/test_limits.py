@@ -10,7 +10,7 @@ from kbroker.provisioning.definitions import Definitions, WrongDefinition
 from kbroker.provisioning.files import Files, Source
 
 LONG = "a" * 10_000
-TOO_MUCH = "more than 1 MiB with their aliases, ACLs, schemas and passwords written out"
+TOO_MUCH = "exceed 1 MiB after their aliases, ACLs, schemas and passwords are expanded"
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ def test_the_files_of_passwords_count_also_if_they_hold_none(read, path):
 def test_aliases_of_a_long_text_are_refused_at_their_line():
     text = f"x-a: &a {10 * LONG}\nx-b: &b {listed('*a', 100)}\nx-c: {listed('*b', 100)}"
 
-    with pytest.raises(WrongDefinition, match="line 3: the aliases stand for more than 64 MiB"):
+    with pytest.raises(WrongDefinition, match="line 3: the aliases expand to more than 64 MiB"):
         Files(Source(text.encode()))
 
 
@@ -75,7 +75,7 @@ def test_aliases_of_a_long_text_are_refused_at_their_line():
 def test_a_file_with_too_many_values_is_refused(read, monkeypatch, text):
     monkeypatch.setattr(document, "VALUES_MAX", 100)
 
-    with pytest.raises(WrongDefinition, match="values: split it"):
+    with pytest.raises(WrongDefinition, match=r"values\. Split it"):
         read(text)
 
 

@@ -91,7 +91,7 @@ def test_a_later_entry_of_a_schema_replaces_the_fields_that_it_has(merged, field
             "base/k.yaml: line 8: schema s",
         ),
         ("topics:\n- name: shop.b\n  configs:", BASE, "prod/k.yaml: line 3: .* has no values"),
-        ("topics: []", "topics: [", "base/k.yaml: line 1: this is not YAML"),
+        ("topics: []", "topics: [", "base/k.yaml: line 1: invalid YAML"),
         ("", BASE, "prod/k.yaml: it is empty"),
     ],
     ids=lambda each: each[:24],

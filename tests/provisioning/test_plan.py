@@ -145,7 +145,7 @@ def test_no_warning_advises_removing_another_teams_acl_from_a_reader_that_the_fi
     [warning] = planned(present, acls=PAYS[:1]).warnings
     [of_own_user] = planned(present, acls=PAYS[:1], users=[User("pay.x")]).warnings
 
-    assert ("may be another team's" in warning, "acl remove" in warning) == (True, False)
+    assert ("may belong to another team" in warning, "acl remove" in warning) == (True, False)
     assert "kbroker acl remove User:pay.x read --group pay.x" in of_own_user
     assert [] == planned(present, acls=PAYS[:1], principals=("User:shop.*",)).warnings
 
@@ -157,7 +157,7 @@ def test_no_warning_advises_removing_a_shared_logins_right_on_the_cluster_or_on_
 
     [warning] = planned(present, acls=[on_prefix]).warnings
 
-    assert ("may be another team's" in warning, "acl remove" in warning) == (True, False)
+    assert ("may belong to another team" in warning, "acl remove" in warning) == (True, False)
 
 
 def test_a_right_that_a_wider_acl_keeps_is_not_lost():
@@ -169,7 +169,7 @@ def test_a_right_that_a_wider_acl_keeps_is_not_lost():
 def test_a_new_acl_of_a_principal_that_the_file_does_not_manage_gets_a_warning():
     [warning] = planned(Definitions(), acls=[PAYS[0], WEB], principals=("User:shop.*",)).warnings
 
-    assert warning.startswith("`principals` lacks User:pay.x,")
+    assert warning.startswith("`principals` does not list User:pay.x,")
 
 
 def test_a_deploying_users_acls_get_no_warning_in_its_own_run_and_one_in_anothers():
@@ -178,7 +178,7 @@ def test_a_deploying_users_acls_get_no_warning_in_its_own_run_and_one_in_another
 
     assert [] == planned(present, login=Login("User:shop.ci", is_restricted=True)).warnings
     [warning] = planned(present).warnings
-    assert "lacks 4 ACLs of User:shop.ci" in warning
+    assert "4 ACLs of User:shop.ci are not in the file" in warning
 
 
 def test_a_denial_locks_out_no_login_that_only_reads():
@@ -246,7 +246,7 @@ def test_a_denial_of_the_files_prefix_is_refused_also_if_the_file_has_no_topics(
 def test_a_topic_that_stays_for_its_name_is_named():
     [warning] = planned(Definitions([Topic("shop.price-changelog", 1, 1)])).warnings
 
-    assert "Kafka Streams: shop.price-changelog;" in warning
+    assert "Kafka Streams: shop.price-changelog. If" in warning
 
 
 def test_where_resources_are_open_the_login_is_allowed_before_anybody_is_denied():
@@ -266,7 +266,7 @@ def test_a_topic_without_numbers_keeps_its_own_and_one_with_numbers_only_grows()
     assert ([], []) == (plan_for().changes, plan_for().remaining)
     assert [Step.ADD_PARTITIONS, Step.ADD_REPLICAS] == [change.step for change in plan_for(5, 3).changes]
     assert "keeps replication_factor=2" in plan_for(4, 1).remaining[0]
-    with pytest.raises(WrongDefinition, match="write partitions: 4"):
+    with pytest.raises(WrongDefinition, match="Set partitions: 4"):
         plan_for(3)
 
 
@@ -282,7 +282,7 @@ def test_changes_outside_the_prefixes_get_one_warning():
 
     [warning] = warnings(Definitions(), "pay.a")
 
-    assert ": ACLs on topic pay.a, group pay.a, topic pay.a, quota of user pay.a;" in warning
+    assert ": ACLs on topic pay.a, group pay.a, topic pay.a, quota of user pay.a. Move" in warning
     assert [] == warnings(Definitions(), "shop.a")
 
 
@@ -308,7 +308,7 @@ def test_a_plan_says_why_it_needs_wider_access():
 
     denial, last = planned(present).warnings
 
-    assert ("shop.b" in denial, "to keep a DENY" in denial) == (True, True)
+    assert ("shop.b" in denial, "To keep a DENY" in denial) == (True, True)
     assert last.endswith("run `kbroker acl remove User:anne read --group shop.a --host '*'`")
 
 
@@ -323,4 +323,4 @@ def test_a_plan_names_unmatched_entries_of_principals_and_the_principals_that_th
 
 def test_pruning_warns_only_of_missing_sections_that_grant_access():
     assert [] == planned(Definitions(), sections=["topics", "users", "acls"]).warnings
-    assert "not pruned: acls;" in planned(Definitions(), sections=["topics", "users"]).warnings[0]
+    assert "not pruned: acls." in planned(Definitions(), sections=["topics", "users"]).warnings[0]

@@ -47,31 +47,31 @@ def test_a_schema_anywhere_in_the_work_tree_is_read(path):
 @pytest.mark.parametrize(
     ("path", "where"),
     [
-        ("~/secret.avsc", "out of the git work tree"),
-        ("../../secret.avsc", "out of the git work tree"),
-        ("../../project-other/secret.avsc", "out of the git work tree"),
-        ("../out.avsc", "out of the git work tree"),
-        ("../up/secret.avsc", "out of the git work tree"),
+        ("~/secret.avsc", "outside the git work tree"),
+        ("../../secret.avsc", "outside the git work tree"),
+        ("../../project-other/secret.avsc", "outside the git work tree"),
+        ("../out.avsc", "outside the git work tree"),
+        ("../up/secret.avsc", "outside the git work tree"),
         ("../.git/secret.avsc", "into .git"),
         ("../git/secret.avsc", "into .git"),
         ("../sub/.GIT/secret.avsc", "into .git"),
     ],
 )
 def test_any_other_schema_is_refused_with_the_flag_that_allows_it(path, where):
-    with pytest.raises(WrongDefinition, match=f"line 2: .* leads {where}.* --allow-outside-schemas"):
+    with pytest.raises(WrongDefinition, match=f"line 2: .* points {where}.* --allow-outside-schemas"):
         schema_at(path)
     assert SCHEMA == schema_at(path, within_work_trees=False)
 
 
 def test_a_refusal_does_not_tell_whether_a_file_outside_exists():
-    with pytest.raises(WrongDefinition, match="leads out of"):
+    with pytest.raises(WrongDefinition, match="points outside"):
         schema_at("~/absent.avsc")
     with pytest.raises(WrongDefinition, match="cannot be read"):
         schema_at("absent.avsc")
 
 
 def test_a_loop_of_links_does_not_hide_the_link_behind_it():
-    with pytest.raises(WrongDefinition, match=r"cannot be read|leads out of"):
+    with pytest.raises(WrongDefinition, match=r"cannot be read|points outside"):
         schema_at("../loop/../out.avsc")
 
 
@@ -82,7 +82,7 @@ def test_a_file_outside_any_work_tree_names_any_schema():
 def test_a_link_to_a_file_in_a_work_tree_does_not_lift_the_limit():
     Path("../kafka.yaml").symlink_to("project/kafka.yaml")
 
-    with pytest.raises(WrongDefinition, match="leads out of"):
+    with pytest.raises(WrongDefinition, match="points outside"):
         schema_at("secret.avsc", "../kafka.yaml")
 
 

@@ -91,7 +91,7 @@ def test_an_insecure_registry_asks_for_no_login_and_answers_to_the_names_that_it
     ("options", "fix"),
     [
         (("--listen", "0.0.0.0"), "--https-cert"),
-        (("--behind-proxy",), "a listener with SCRAM or PLAIN"),
+        (("--behind-proxy",), "a listener with SCRAM, PLAIN or OAUTHBEARER"),
         pytest.param(("--host-name", "http://schemas"), "without a scheme", marks=pytest.mark.long),
         pytest.param(("--topic", "no spaces"), "cannot be the name of a topic", marks=pytest.mark.long),
     ],
@@ -185,10 +185,10 @@ def test_lists_leave_out_what_a_user_may_not_read_and_a_refusal_names_the_right(
         == [each["subject"] for each in reader.get("/schemas")]
     )
     assert (
-        "the right Write on the topic orders"
+        "the Write permission on the topic orders"
         in reader.refusal("POST", "/subjects/orders-key/versions", SCHEMA)[1]
     )
-    assert "the right AlterConfigs on the cluster, and Describe" in reader.refusal("PUT", "/mode", {})[1]
+    assert "the AlterConfigs permission on the cluster, and Describe" in reader.refusal("PUT", "/mode", {})[1]
 
 
 def test_a_producer_adds_the_first_version_of_an_import_and_nothing_else_that_is_shared(as_user):

@@ -496,4 +496,4 @@ def test_health_and_metrics_show_the_state(api):
 def test_a_schema_that_is_posted_bare_is_refused_with_the_form_of_a_request(api):
     code, message = api.refusal("POST", "/subjects/a/versions", {"type": "record", "name": "A", "fields": []})
 
-    assert (42201, True) == (code, 'has no field "schema": send {"schema": "..."}' in message)
+    assert (42201, True) == (code, 'has no field "schema". Send {"schema": "..."}' in message)

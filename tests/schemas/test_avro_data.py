@@ -186,18 +186,18 @@ ORDER = record(
         ('{"total": 1e999999999, "items": []}', "total: 1E+999999999 is not a number"),
         (
             '{"total": 1, "items": [null, {"count": 2147483648}]}',
-            "items[1].count: 2147483648 is not a whole number of 32 bits",
+            "items[1].count: 2147483648 is not a 32-bit integer",
         ),
         (
             '{"total": 1, "items": [{"count": 1e-999999999}]}',
-            "items[0].count: 1E-999999999 is not a whole number",
+            "items[0].count: 1E-999999999 is not a 32-bit integer",
         ),
-        ('{"total": 1, "items": [{"count": true}]}', "items[0].count: true is not a whole number"),
+        ('{"total": 1, "items": [{"count": true}]}', "items[0].count: true is not a 32-bit integer"),
         (
             '{"total": 1, "items": [{"count": 1, "state": "new"}]}',
             'items[0].state: "new" is not one of NEW, PAID',
         ),
-        ('{"total": 1, "items": [7]}', "items[0]: 7 is none of null, Item"),
+        ('{"total": 1, "items": [7]}', "items[0]: 7 does not match any of null, Item"),
         ('{"total": 1, "total": 2}', "an object has the field 'total' twice"),
         ("{total: 1}", "it is not JSON: expecting property name enclosed in double quotes (column 2)"),
         pytest.param("[" * 100_000, "it is nested too deeply", id="deep"),
@@ -227,9 +227,9 @@ def doubling(levels):
 @pytest.mark.parametrize(
     ("schema", "data", "reason"),
     [
-        ({"type": "array", "items": "null"}, zigzag(2**60), "more values than are decoded"),
-        ({"type": "array", "items": "null"}, zigzag(9000) * 100, "more values than are decoded"),
-        (doubling(30), b"", "more values than are decoded"),
+        ({"type": "array", "items": "null"}, zigzag(2**60), "more values than the decoder allows"),
+        ({"type": "array", "items": "null"}, zigzag(9000) * 100, "more values than the decoder allows"),
+        (doubling(30), b"", "more values than the decoder allows"),
         ("string", zigzag(2**40) + b"x", "ends before its last field"),
         ("string", zigzag(-1), "a length is negative"),
         ("long", b"\xff" * 100, "more than 64 bits"),
@@ -238,11 +238,11 @@ def doubling(levels):
         (
             {"type": "array", "items": record("A", **{"n" * 2000: "null"})},
             zigzag(4900) + b"\0",
-            "more than 8 MiB",
+            "larger than 8 MiB",
         ),
         ("string", bytes(2 << 20), "decoded up to 1 MiB"),
-        ("int", b"\2\2", "1 of its bytes follow its last field"),
-        (STATE, b"\1", "the enum State has no choice -1"),
+        ("int", b"\2\2", "1 extra bytes after its last field"),
+        (STATE, b"\1", "the enum State has no entry at index -1"),
     ],
     ids=lambda each: each if isinstance(each, str) else "",
 )
@@ -262,7 +262,7 @@ def test_forged_bytes_are_refused_in_little_memory(schema, data, reason):
 def test_unions_inside_unions_end_after_a_number_of_attempts():
     schema = record("A", next=["null", "A", record("B", next=["null", "A", "B"])])
 
-    with pytest.raises(BadData, match="name the branches of its unions"):
+    with pytest.raises(BadData, match="Specify the union branches"):
         codec(schema).encode('{"next":' * 40 + "7" + "}" * 40)
 
 

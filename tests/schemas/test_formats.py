@@ -57,7 +57,7 @@ def test_a_comparison_stops_at_its_limit_of_steps():
 
 
 def test_an_unknown_schema_type_is_invalid():
-    with pytest.raises(InvalidSchema, match="use one of AVRO, JSON, PROTOBUF"):
+    with pytest.raises(InvalidSchema, match="Use one of AVRO, JSON, PROTOBUF"):
         parse("XML", "<a/>")
 
 

@@ -63,7 +63,7 @@ def test_a_reference_is_found_by_its_name_and_compared_and_used_to_validate(root
     old, new = order(NUMBER), order(INTEGER)
 
     assert [
-        "#/properties/price/properties/cents: the writer allows number, and the reader only integer (TYPE_NARROWED)"
+        "#/properties/price/properties/cents: the writer allows number, but the reader allows only integer (TYPE_NARROWED)"
     ] == [str(each) for each in incompatibilities(reader=new, writer=old)]
     assert [True, False] == [each.native().is_valid({"price": {"cents": 0.5}}) for each in (old, new)]
 
@@ -76,7 +76,7 @@ def test_a_ref_is_neither_downloaded_nor_read_from_a_file(tmp_path):
             f"http://127.0.0.1:{server.getsockname()[1]}/money.json",
             (tmp_path / "money.json").as_uri(),
         ):
-            with pytest.raises(InvalidSchema, match="leads nowhere"):
+            with pytest.raises(InvalidSchema, match="cannot be resolved"):
                 schema({"$ref": address})
 
         with pytest.raises(BlockingIOError):
@@ -86,15 +86,15 @@ def test_a_ref_is_neither_downloaded_nor_read_from_a_file(tmp_path):
 @pytest.mark.parametrize(
     "value, message",
     [
-        ("string", "a schema is an object, true or false"),
-        ({"type": "record"}, '#/type is "record", but must be one or several of array'),
+        ("string", "a schema must be an object, true or false"),
+        ({"type": "record"}, '#/type is "record", but must be one or more of array'),
         (opened(a={"required": True}), "#/properties/a/required is true, but must be an array of names"),
-        (opened(a="string"), '#/properties/a is "string", but a schema is an object'),
+        (opened(a="string"), '#/properties/a is "string", but a schema must be an object'),
         ({"properties": []}, "#/properties is .., but must be an object"),
-        ({"minLength": -1}, "must be a count"),
+        ({"minLength": -1}, "must be a non-negative integer"),
         ({"multipleOf": 0}, "must be a number above 0"),
-        ({"$id": 7}, "id, or the name of a reference, is no address"),
-        ({"$ref": "#/definitions/missing"}, "leads nowhere"),
+        ({"$id": 7}, "id, or the name of a reference, is not a valid URI"),
+        ({"$ref": "#/definitions/missing"}, "cannot be resolved"),
         ({"anyOf": [STRING, {"$ref": "#"}]}, "leads back to itself"),
     ],
 )
@@ -244,7 +244,8 @@ def test_a_long_search_for_matching_branches_is_refused_early():
     events = [closed(n={**INTEGER, "minimum": number, "maximum": number}) for number in range(200)]
 
     with pytest.raises(
-        SchemaTooLarge, match=r"matching branches .* more than 100,000 steps: keep their order"
+        SchemaTooLarge,
+        match=r"matching branches .* more than 100,000 steps\. Keep the branches in the same order",
     ):
         reasons({"oneOf": events[::-1]}, {"oneOf": events})
 
@@ -275,7 +276,7 @@ def test_refs_that_each_search_a_whole_reference_end_at_the_time_limit(monkeypat
 def test_a_schema_that_grows_beyond_the_limit_when_it_is_printed_is_refused():
     text = f'{{"title":"{"x" * 999_000}","examples":[{",".join(["1e15"] * 100)}]}}'
 
-    with pytest.raises(SchemaTooLarge, match="printed anew"):
+    with pytest.raises(SchemaTooLarge, match="after reformatting"):
         parse("JSON", text)
 
 

@@ -139,7 +139,7 @@ def test_an_import_is_never_read_from_a_file(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
     for name in ("money.proto", tmp_path / "money.proto", "google/type/../type/money.proto"):
-        with pytest.raises(InvalidSchema, match="is not built in: add it as a reference"):
+        with pytest.raises(InvalidSchema, match=r"is not built in\. Add it as a reference"):
             proto(f'import "{name}";')
 
 
@@ -153,7 +153,7 @@ def test_an_import_is_never_read_from_a_file(tmp_path, monkeypatch):
         ("message A { optional int32 a = 1; optional int32 b = 1; }", "Field number 1 has already been used"),
         ('import "bad";', 'line 1 of the reference "bad": Expected'),
         ('import "circle";', "recursively imports itself"),
-        ("// \ud800\n;", "half of a surrogate pair"),
+        ("// \ud800\n;", "an unpaired surrogate"),
         (
             encoded(FileDescriptorProto(message_type=[{"name": "A {} message B"}])),
             "Invalid symbol name|not a valid identifier",
@@ -168,7 +168,7 @@ def test_an_invalid_schema_is_refused_with_its_cause(text, message):
 
 def test_messages_that_are_nested_without_end_are_refused():
     # Old versions of protoc have no limit, and crash in their own process.
-    with pytest.raises((InvalidSchema, SchemaTooLarge), match=r"line 1 of the schema|protoc crashes"):
+    with pytest.raises((InvalidSchema, SchemaTooLarge), match=r"line 1 of the schema|protoc crashed"):
         parse("PROTOBUF", "message A {" * 5000)
 
 
@@ -202,7 +202,7 @@ def test_a_parser_that_takes_too_long_is_ended(tmp_path):
     os.mkfifo(tmp_path / "slow.proto")
     job = f'["{tmp_path}", 1, ["protoc", "-I.", "--descriptor_set_out=out", "slow.proto"]]\n'
 
-    with pytest.raises(SchemaTooLarge, match="protoc needs more than 1 s"):
+    with pytest.raises(SchemaTooLarge, match="protoc took more than 1 s"):
         Protoc(seconds_max=1)._run(job.encode())
 
 
@@ -295,7 +295,7 @@ def test_another_package_is_the_only_reason():
         reader=proto("package b; message A {}"), writer=proto("package a; message A {}")
     )
 
-    assert ["""package: the reader's package is "b", the writer's "a" (PACKAGE_CHANGED)"""] == list(
+    assert ["""package: the reader's package is "b", but the writer's is "a" (PACKAGE_CHANGED)"""] == list(
         map(str, reasons)
     )
 

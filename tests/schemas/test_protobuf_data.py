@@ -86,11 +86,11 @@ def test_fields_that_the_schema_lacks_are_counted(shop):
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (b"", "does not begin with the indexes"),
-        (b"\xfe\xff\xff\xff\x0f", "does not begin with the indexes"),
+        (b"", "does not begin with valid message indexes"),
+        (b"\xfe\xff\xff\xff\x0f", "does not begin with valid message indexes"),
         (b"\2\x10", r"no message with the indexes \[8\]"),
-        (b"\0\x0a\xff\xff\xff\xff\x07x", "it is no shop.Ping"),
-        pytest.param(b"\2\2" + b"\x1a\0" * 400_000, "more values than are decoded", id="many"),
+        (b"\0\x0a\xff\xff\xff\xff\x07x", "it is not a valid shop.Ping"),
+        pytest.param(b"\2\2" + b"\x1a\0" * 400_000, "more values than the decoder allows", id="many"),
     ],
 )
 def test_forged_bytes_are_refused(shop, data, reason):
@@ -104,7 +104,7 @@ def test_many_empty_messages_of_a_wide_type_are_not_parsed():
         parse("PROTOBUF", f'syntax = "proto3"; message A {{ repeated B b = 1; }} message B {{ {fields} }}')
     )
 
-    with pytest.raises(BadData, match="may have more fields than are decoded"):
+    with pytest.raises(BadData, match="may have more fields than the decoder allows"):
         wide.decode(b"\0" + b"\x0a\0" * 500_000)
 
 
@@ -113,8 +113,8 @@ def test_many_empty_messages_of_a_wide_type_are_not_parsed():
     [
         ('{"cont": 1}', "", 'no field named "cont"'),
         ('{"count": 1.5}', "", "Ping.count"),
-        ("[]", "", "no object of the fields of shop.Ping"),
-        ("{}", "Pong", "no message Pong: choose among shop.Ping, shop.Order, shop.Order.Item"),
+        ("[]", "", "not an object with the fields of shop.Ping"),
+        ("{}", "Pong", "no message Pong. Choose from shop.Ping, shop.Order, shop.Order.Item"),
     ],
 )
 def test_json_that_does_not_fit_a_message_is_refused(shop, text, message, reason):
@@ -138,5 +138,5 @@ def test_json_is_validated_with_its_references_and_sent_as_it_was_written():
     assert b'{"items": [1.50]}' == codec.encode('{"items": [1.50]}\n').data
     with pytest.raises(BadData, match=r"^items\[1\]: 0 is less than the minimum of 1$"):
         codec.encode('{"items": [1, 0]}')
-    with pytest.raises(BadData, match="JSON has no NaN"):
+    with pytest.raises(BadData, match="JSON does not support NaN"):
         codec.encode('{"items": [NaN]}')

@@ -72,11 +72,11 @@ class Decoding:
         reason = decoded.reason
         if self._catalog is None and decoded.form is Form.HEX and not self._has_hinted and decoded.is_framed:
             self._has_hinted = True
-            reason = f"it has the schema id {decoded.schema_id}, so give --schema-registry URL"
+            reason = f"it has schema id {decoded.schema_id}. Pass --schema-registry URL to decode it"
         if not reason or self._notices == NOTICES_MAX:
             return
         self._notices += 1
-        last = "; further ones are not named" * (self._notices == NOTICES_MAX)
+        last = "; further cases are not reported" * (self._notices == NOTICES_MAX)
         words = f"the {name} at offset {record.offset} is printed as {decoded.form}: {reason}"
         click.echo(printable(f"{name_of(place)}: {words}{last}"), err=True)
 

@@ -56,7 +56,7 @@ def parse_format(text: str, show: Callable[[bytes], bytes] = bytes) -> list[byte
             found.append(OTHERS[token])
         else:
             cure = " (a line ends with \\n)" if token == "n" else ""
-            raise ValueError(f"%{token} is no token{cure}; there are {HELP}")
+            raise ValueError(f"unknown format token %{token}{cure}. Valid tokens: {HELP}")
     return found
 
 

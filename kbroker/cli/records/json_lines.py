@@ -96,15 +96,16 @@ class JsonSource:
             key, value, headers, timestamp, partition = self._fields(nesting.checked(text), number)
         except RecursionError:
             raise BadLine(
-                number, f"is nested deeper than {nesting.LEVELS_MAX} levels: give the value as a string"
+                number, f"is nested deeper than {nesting.LEVELS_MAX} levels. Pass the value as a string"
             ) from None
         except (msgspec.DecodeError, NotBase64, TextAndBase64, UnicodeError, kcat_lines.NotStored) as error:
-            raise BadLine(number, f"is not a record in JSON: {why_not(text, error)}") from None
+            raise BadLine(number, f"is not a valid JSON record: {why_not(text, error)}") from None
         if timestamp is None:
             timestamp = now
         if timestamp in LIKE_SECONDS and not self.notice:
             self.notice = (
-                f"line {number}: timestamp {timestamp} is in the 1970s: it counts milliseconds, not seconds"
+                f"line {number}: timestamp {timestamp} is in the 1970s. Timestamps are in milliseconds, not "
+                "seconds"
             )
         if self._repartition or self._partition is not None:
             partition = self._partition
@@ -118,7 +119,7 @@ class JsonSource:
             if not kcat_lines.is_of_kcat(text):
                 raise
             if not self.notice and not kcat_lines.is_utf8(text):
-                self.notice = f"line {number} is not in UTF-8: its bytes are sent as they are"
+                self.notice = f"line {number} is not valid UTF-8, so its bytes are sent unchanged"
             return kcat_lines.read(text)
         headers = [(name, None if each is None else each.encode()) for name, each in pairs(line.headers)]
         headers += [(name, decoded(each)) for name, each in pairs(line.headers_base64)]
@@ -139,15 +140,15 @@ class JsonSource:
         if has_encoder:
             raise BadLine(
                 number,
-                f"has a {part} that consume has printed as hex: leave --{part}-schema and --{part}-as out, "
-                "so that its bytes are copied",
+                f"has a {part} that consume printed as hex. Omit --{part}-schema and --{part}-as to copy "
+                "its bytes",
             )
         format = "hex" if formats[-1] == "hex" and "gzip" not in formats else plain.format_among(formats[:-1])
         if format is None:
             raise BadLine(
                 number,
-                f"has a {part} that consume has decoded: give --{part}-schema SCHEMA, or copy its bytes by giving "
-                f"consume --{part}-as hex",
+                f"has a {part} that consume decoded. Pass --{part}-schema SCHEMA, or run consume with "
+                f"--{part}-as hex to copy the original bytes",
             )
         try:
             return plain.bytes_of(text.decode(errors="replace"), format, part)
@@ -163,48 +164,58 @@ def why_not(text: bytes, error: Exception) -> str:
         text.decode()
     except UnicodeDecodeError as wrong:
         byte = f"0x{text[wrong.start]:02x}"
-        return f"it is not in UTF-8 (byte {byte}; Latin-1 or Windows-1252?): save the file as UTF-8"
+        return (
+            f"it is not valid UTF-8 (byte {byte}), and may be Latin-1 or Windows-1252. Save the file as UTF-8"
+        )
     text = text.strip()
     if text.startswith(b"["):
-        return "an array begins here; `jq -c '.[]' FILE` writes each of its objects in one line"
+        return "it starts an array. To put each object on its own line, run `jq -c '.[]' FILE`"
     if not text.startswith(b"{"):
-        return 'it is no object, as in {"value": "x"}; where lines are values, leave out --input json'
+        return 'expected an object such as {"value": "x"}. If each line is a plain value, omit --input json'
     unknown = re.fullmatch(r"Object contains unknown field `(.*)`", str(error), re.DOTALL)
     if unknown is not None:
         if unknown[1] == "tstype":
             return (
-                'a line of kcat -J needs its payload, and no value beside it; a tombstone has "payload": null'
+                "a line from kcat -J must have a payload field and no value field. For a tombstone, use "
+                '"payload": null'
             )
         if b'"tstype"' in text:
-            return f"kcat -J writes no field {unknown[1]!r}: leave it out"
+            return f"the kcat -J format has no field {unknown[1]!r}. Remove the field"
         if unknown[1] in ("key_format", "value_format"):
             return (
-                f"its {unknown[1]} says that consume has decoded it: give --value-schema or --key-as to encode it again, "
-                "or copy the bytes by consume without --schema-registry, --key-as and --value-as"
+                f"its {unknown[1]} field shows that consume decoded it. Pass --value-schema or --key-as to "
+                "encode it again, or run consume without --schema-registry, --key-as and --value-as to copy "
+                "the original bytes"
             )
         if unknown[1] in ELSEWHERE:
-            return f"there is no field {unknown[1]!r}: it is called {ELSEWHERE[unknown[1]]} here"
+            return f"there is no field {unknown[1]!r}. Use {ELSEWHERE[unknown[1]]} instead"
         names = Line.__struct_fields__
         near = did_you_mean(unknown[1], names, otherwise=", ".join(names))
         return f"there is no field {unknown[1]!r}{near}"
     if isinstance(error, NotBase64):
-        return f"what stands in a field of base64 is none ({error})"
+        return f"a base64 field contains invalid base64 ({error})"
     if re.search(rb"[:,\[]\s*-?(NaN|Infinity)\b", text):
-        return "JSON has no NaN and no Infinity: write null, or a string"
+        return "JSON does not support NaN or Infinity. Use null or a string"
     if "$.headers" in str(error):
-        return 'a header is a name and a string, as in {"headers": {"name": "1"}}, or [["name", "1"]]'
+        return (
+            'each header must have a name and a string value, as in {"headers": {"name": "1"}}, or '
+            '[["name", "1"]]'
+        )
     if "truncated" in str(error) and _is_json(text):
-        return r"half a character stands in a string: an escape such as \ud83d needs its other half behind it"
+        return (
+            "a string contains an unpaired surrogate. An escape such as \\ud83d must be followed by the "
+            "second half of its pair"
+        )
     if "truncated" in str(error):
-        return "the object goes on in the next line; `jq -c . FILE` writes each in one line"
+        return "the object continues on the next line. To put each object on one line, run `jq -c . FILE`"
     if "trailing characters" in str(error):
         if text.endswith(b","):
-            return "a comma stands behind the object: leave it out"
-        return "more stands behind the object; `jq -c . FILE` writes each in a line of its own"
+            return "the object is followed by a comma. Remove the comma"
+        return "there is extra text after the object. To put each object on its own line, run `jq -c . FILE`"
     if "$.timestamp" in str(error) or "$.ts`" in str(error):
-        return "timestamp is a number of milliseconds since 1970, without a fraction"
+        return "timestamp must be a whole number of milliseconds since 1970"
     if re.match(rb"\{\s*('|\xe2\x80\x9c)", text):
-        return 'names and texts stand in straight double quotes, as in {"value": "x"}'
+        return 'names and strings must be in straight double quotes, as in {"value": "x"}'
     return str(error)
 
 
@@ -228,7 +239,7 @@ def bytes_of(raw: msgspec.Raw, base64: str | None, name: str) -> bytes | None:
     text = bytes(raw)
     if base64 is not None:
         if text != b"null":
-            raise TextAndBase64(f"it has {name} and {name}_base64: leave one out")
+            raise TextAndBase64(f"it has both {name} and {name}_base64. Remove one of them")
         return decoded(base64)
     if text == b"null":
         return None

@@ -64,7 +64,9 @@ def read(text: bytes) -> Fields:
     """Return the record of a line."""
     line = _decode(text)
     if {line.key_error, line.payload_error, line.key_schema_id, line.value_schema_id} != {None}:
-        raise NotStored("it has what kcat's -s made of the record, not its bytes: run kcat without -s")
+        raise NotStored(
+            "it contains data decoded by kcat's -s option instead of the original bytes. Run kcat without -s"
+        )
     return _bytes_of(line.key), _bytes_of(line.payload), _headers_of(line.headers), line.ts, line.partition
 
 
@@ -72,7 +74,10 @@ def _headers_of(given: list[msgspec.Raw] | dict[str, msgspec.Raw]) -> list[tuple
     if isinstance(given, dict):
         return [(name, _bytes_of(value)) for name, value in given.items()]
     if len(given) % 2 or any(bytes(name)[:1] != b'"' for name in given[::2]):
-        raise NotStored('beside a payload, headers are names and values in turn, as in ["name", "1"]')
+        raise NotStored(
+            "in a line with a payload field, headers must be a list of alternating names and values, as in "
+            '["name", "1"]'
+        )
     names = [msgspec.json.decode(name, type=str) for name in given[::2]]
     return list(zip(names, map(_bytes_of, given[1::2]), strict=True))
 

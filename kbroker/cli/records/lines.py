@@ -27,7 +27,7 @@ class LineTooLong(ClientError):
     """A line that fits into no request."""
 
     def __init__(self, line: int) -> None:
-        super().__init__(f"line {line} is longer than any request may be ({LINE_BYTES_MAX >> 20} MB)")
+        super().__init__(f"line {line} is longer than the maximum request size ({LINE_BYTES_MAX >> 20} MB)")
         self.line = line
 
 
@@ -75,7 +75,7 @@ async def read_whole(fd: int) -> bytes:
 def check_size(size_bytes: int) -> None:
     """Raise OSError for a file that is too large for one record."""
     if size_bytes > LINE_BYTES_MAX:
-        raise OSError(errno.EFBIG, f"it is larger than any request may be ({LINE_BYTES_MAX >> 20} MB)")
+        raise OSError(errno.EFBIG, f"it is larger than the maximum request size ({LINE_BYTES_MAX >> 20} MB)")
 
 
 def split(data: bytes, *, raw: bool) -> list[bytes]:

@@ -39,7 +39,7 @@ def searching(
         nonlocal unjudged
         unjudged += 1
         if unjudged == 1:
-            words = f"the record at offset {record.offset} is left out, because the filter cannot decode it"
+            words = f"the record at offset {record.offset} was skipped, because the filter cannot decode it"
             hint = "" if catalog else "; Avro and Protobuf need --schema-registry URL"
             click.echo(printable(f"{name_of(place)}: {words}{hint}"), err=True)
 
@@ -52,6 +52,6 @@ def searching(
     finally:
         if unjudged > 1:
             click.echo(
-                f"{counted(unjudged, 'record')} were left out, because the filter cannot decode them",
+                f"{counted(unjudged, 'record')} were skipped, because the filter cannot decode them",
                 err=True,
             )

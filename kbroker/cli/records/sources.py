@@ -136,14 +136,14 @@ class RecordSource:
             ):
                 raise
         cure = (
-            "`jq -c . FILE` writes each object"
+            "object on one line with `jq -c . FILE`"
             if value[:1] == b"{"
-            else "`jq -c '.[]' FILE` writes each item"
+            else "item on one line with `jq -c '.[]' FILE`"
         )
         raise BadLine(
             number,
-            "has JSON that does not end in that line, and each line is a record: --input whole makes one record of "
-            f"stdin, and {cure} in one line",
+            "has JSON that does not end on that line, but each line is a separate record. Pass --input "
+            f"whole to send stdin as one record, or put each {cure}",
         )
 
     def _record(self, line: bytes, number: int, now: int) -> Record:

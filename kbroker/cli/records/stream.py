@@ -21,10 +21,10 @@ LOOKED_AT_BYTES = 64
 _UTF32 = (BOM_UTF32_LE, BOM_UTF32_BE)
 _UTF16 = {BOM_UTF16_LE: "utf-16-le", BOM_UTF16_BE: "utf-16-be"}
 _COMPRESSED = {
-    b"\x1f\x8b\x08": "compressed: `gzip -dc FILE` prints what is in it",
-    b"\x28\xb5\x2f\xfd": "compressed: `zstd -dc FILE` prints what is in it",
-    b"\xfd7zXZ\0": "compressed: `xz -dc FILE` prints what is in it",
-    b"PK\x03\x04": "a ZIP archive or a workbook: save as text what is in it",
+    b"\x1f\x8b\x08": "compressed. Decompress it with `gzip -dc FILE`",
+    b"\x28\xb5\x2f\xfd": "compressed. Decompress it with `zstd -dc FILE`",
+    b"\xfd7zXZ\0": "compressed. Decompress it with `xz -dc FILE`",
+    b"PK\x03\x04": "a ZIP archive or a workbook. Save its contents as text",
 }
 
 
@@ -32,7 +32,7 @@ class NotText(ClientError):
     """The input is not lines of text."""
 
     def __init__(self, what: str) -> None:
-        others = "--input whole sends it as one record, --input raw cuts any bytes into lines"
+        others = "--input whole sends it as one record, and --input raw splits the raw bytes into lines"
         super().__init__(f"stdin is {what} ({others})")
 
 
@@ -66,7 +66,7 @@ class Utf8:
     def _begin(self, piece: bytes) -> bytes:
         """Learn the encoding; what is left without the mark."""
         if piece.startswith(_UTF32):
-            raise NotText("in UTF-32: save it as UTF-8")
+            raise NotText("in UTF-32. Save it as UTF-8")
         for start, what in _COMPRESSED.items():
             if piece.startswith(start):
                 raise NotText(what)
@@ -75,7 +75,7 @@ class Utf8:
                 self._decoder, self._taken = getincrementaldecoder(codec)(), len(mark)
                 return piece[len(mark) :]
         if _looks_like_utf16(piece[:LOOKED_AT_BYTES]):
-            raise NotText("in UTF-16 without a byte-order mark: save it as UTF-8")
+            raise NotText("in UTF-16 without a byte-order mark. Save it as UTF-8")
         return piece
 
 

@@ -66,7 +66,7 @@ async def configs(page: Page) -> Response:
     broker, described = _named(page, Health(found)), []
     with page.attempt():
         if not _answers(broker):
-            raise Unreachable(f"only broker {broker.id} knows its configs, and it is {broker.state}")
+            raise Unreachable(f"only broker {broker.id} can report its configs, but it is {broker.state}")
         described = await admin.describe_configs(page.cluster, admin.BROKER, str(broker.id))
     return page.render(
         "broker_configs.html",
@@ -82,7 +82,7 @@ def _named(page: Page, health: Health) -> BrokerHealth:
     for broker in health.brokers:
         if str(broker.id) == page.name:
             return broker
-    raise Missing(f"there is no broker {page.name!r}: the overview lists them")
+    raise Missing(f"there is no broker {page.name!r}. See the overview for a list of brokers")
 
 
 def _answers(broker: BrokerHealth) -> bool:

@@ -70,7 +70,7 @@ def _seen(report: Report) -> dict[str, str]:
 async def _send(page: Page, choice: Choice, command: str) -> Response:
     ends = cursor_of(page, "end", dict.fromkeys(range(page.text("end").count(".") + 1), 0))
     if ends is None:
-        raise ClientError("the form has no preview: press Preview first")
+        raise ClientError("the form has not been previewed. Press Preview first")
     originals_only = choice.originals_only or not page.text("copies")
     seen = choice._replace(ends=ends, letter_topic=page.text("letter_topic"), originals_only=originals_only)
     async with _limited(page, seen) as run:
@@ -81,7 +81,7 @@ async def _send(page: Page, choice: Choice, command: str) -> Response:
     sentence += "".join(f" {row.notice}." for row in (*report.copies, *refused))
     if report.is_complete and not report.left_out:
         return page.done(address("groups", page.name), sentence, command)
-    sentence += " The preview shows those that are left."
+    sentence += " The preview shows the remaining jobs."
     return page.done(address("groups", page.name, "resend", **_fields(choice)), sentence, command)
 
 
@@ -93,15 +93,15 @@ async def _limited(page: Page, choice: Choice) -> AsyncIterator[Run]:
             yield Run(page.cluster, page.name, choice, now_ms=lambda: time.time_ns() // 1_000_000)
     except TimeoutError:
         raise ClientError(
-            f"the dead letters take more than {WORK_SECONDS_MAX:g} s, which is too long for a page: use the command "
-            "below, which sends no job twice"
+            f"processing the dead letters takes more than {WORK_SECONDS_MAX:g} s, which is too long for the "
+            "console. Use the command below, which never sends a job twice"
         ) from None
 
 
 def _choice(page: Page) -> Choice:
     cause, record = page.text("cause"), page.text("record")
     if cause and cause not in CAUSES:
-        raise ClientError(f"there is no cause {cause!r}: choose among {', '.join(CAUSES)}")
+        raise ClientError(f"there is no cause {cause!r}. Choose from {', '.join(CAUSES)}")
     try:
         from_ms, until_ms = (
             parse_time(page.text(name), page.now_ms) if page.text(name) else None

@@ -63,7 +63,7 @@ async def send(page: Page) -> Response:
     selection = await selection_of(page, partitions, is_whole=True)
     if selection.silent:
         raise Unreachable(
-            f"{page.name}-{selection.silent[0]} has no leader that answers: choose another partition"
+            f"{page.name}-{selection.silent[0]} has no reachable leader. Choose another partition"
         )
     # Records that come later are not sent, so no round sends what an earlier one has written.
     stables = {partition: bounds.stable for partition, bounds in selection.reader.bounds.items()}
@@ -105,7 +105,9 @@ async def _send_round(page: Page, selection: Selection, start: Cursor) -> Respon
     entries = await _entries_between(selection, start, stop)
     _refuse_damage(page, entries)
     if len(entries) != page.integer("count", 0, INT64_MAX):
-        raise ClientError("the records have changed since the preview, and none was sent: look at them again")
+        raise ClientError(
+            "the records have changed since the preview, so nothing was sent. Preview them again"
+        )
     producer = Producer(page.cluster, topic, partitioner=partitioner_of(page))
     placing = _Placing(producer, by_key=topic != page.name)
     if placing.by_key and any(entry.record.key is not None for entry in entries):
@@ -165,7 +167,9 @@ async def _entries_between(selection: Selection, start: Cursor, stop: Cursor) ->
         ) as entries:
             async for entry in entries:
                 if count == ROUND_RECORDS_MAX or size >= 2 * PAGE_BYTES_MAX:
-                    raise ClientError("the form names more records than a preview has: open its page anew")
+                    raise ClientError(
+                        "the form lists more records than a preview can contain. Reload the page"
+                    )
                 found[partition].append(entry)
                 count, size = count + 1, size + entry.key_bytes + entry.value_bytes
     return list(heapq.merge(*found.values(), key=lambda entry: entry.record.timestamp))
@@ -235,5 +239,5 @@ def _refuse_damage(page: Page, entries: list[Entry]) -> None:
     for entry in entries:
         if entry.note:
             raise ClientError(
-                f"nothing is sent, since {page.name}-{entry.partition} cannot be read: {entry.note}"
+                f"nothing was sent, because {page.name}-{entry.partition} cannot be read: {entry.note}"
             )

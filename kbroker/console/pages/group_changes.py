@@ -52,14 +52,14 @@ async def _plan(page: Page) -> Reset:
     try:
         return await plan_reset(page.cluster, page.name, await _chosen(page), where or shift or 0)
     except NothingCommitted as error:
-        raise ClientError(f"{error}: name a topic and a position") from None
+        raise ClientError(f"{error}. Specify a topic and a position") from None
 
 
 async def _chosen(page: Page) -> list[Place] | None:
     topic = page.text("topic")
     if not topic:
         if page.text("partition"):
-            raise ClientError("a partition needs its topic: name that too")
+            raise ClientError("a partition requires a topic. Specify the topic too")
         return None
     count = len((await page.cluster.topic(topic)).partitions)
     one = page.integer("partition", 0, count - 1)
@@ -70,7 +70,7 @@ async def _execute(page: Page) -> Response:
     try:
         previewed = msgspec.json.decode(page.fields.get("previewed", ""), type=_Previewed)
     except msgspec.DecodeError:
-        raise ClientError("the form has no preview: press Preview first") from None
+        raise ClientError("the form has not been previewed. Press Preview first") from None
     if obstacle := await obstacle_to_reset(page.cluster, page.name):
         raise ClientError(obstacle)
     command = _command(page)
@@ -103,7 +103,8 @@ async def delete(page: Page) -> Response:
         return page.done(address("groups"), f"Deleted {page.name}.", command)
     return page.confirm(
         question=f"Delete the group {page.name}?",
-        consequence="Its offsets are deleted for good. A consumer that comes back begins as a new one does.",
+        consequence="The group's offsets will be permanently deleted. A consumer that rejoins will start like a new "
+        "consumer.",
         button="Delete the group",
         command=command,
         back=address("groups", page.name),

@@ -58,13 +58,13 @@ async def log_in(page: Page) -> Response:
     mechanism = page.text("mechanism") if page.text("mechanism") in mechanisms else mechanisms[0]
     login = Credentials(mechanism, page.text("user"), page.fields.get("password", ""))
     if not (login.user and login.password):
-        return form(400, "Give a name and a password.")
+        return form(400, "Enter a user name and a password.")
     if not visitors.may_attempt(login.user):
         return form(429, f"Too many logins have failed. Try again in {ATTEMPT_SECONDS} seconds.")
     try:
         await page.console.clusters.check(login)
     except LoginRefused:
-        return form(401, f"The broker refuses this name and password with {mechanism}.")
+        return form(401, f"The broker rejected this user name and password with {mechanism}.")
     return page.redirect(target, login=visitors.log_in(login).cookie)
 
 

@@ -18,7 +18,7 @@ def partitioner_of(page: Page) -> str:
     """Return the partitioner that a form names."""
     name = page.text("partitioner") or MURMUR2
     if name not in PARTITIONERS:
-        raise ClientError(f"the partitioner is {' or '.join(PARTITIONERS)}, not {name!r}")
+        raise ClientError(f"the partitioner must be {' or '.join(PARTITIONERS)}, not {name!r}")
     return name
 
 

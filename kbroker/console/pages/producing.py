@@ -148,8 +148,14 @@ async def _send(
 
 
 def _tombstone_effect(key: bytes | None, partition: int, count: int) -> str:
-    effect = f"In a compacted topic it deletes all earlier records of its key in partition {partition}."
+    effect = (
+        "In a compacted topic, a tombstone deletes all earlier records with the same key in partition "
+        f"{partition}."
+    )
     others = sorted(ByKey(key).usual_partitions(count) - {partition}) if key else []
     if not others:
         return effect
-    return f"{effect} Some producers put this key into partition {' or '.join(map(str, others))}: see its history."
+    return (
+        f"{effect} Some producers put this key into partition {' or '.join(map(str, others))}. Check the "
+        "key's history."
+    )

@@ -176,11 +176,11 @@ async def entry_of(page: Page) -> Entry:
         not all(word.isdecimal() and len(word) <= OFFSET_DIGITS_MAX for word in words)
         or int(words[0]) >= count
     ):
-        raise Missing(f"{page.name} has no offset {words[1]} in a partition {words[0]}")
+        raise Missing(f"{page.name} has no offset {words[1]} in partition {words[0]}")
     partition, offset = map(int, words)
     reader = await LogReader.open(page.cluster, page.name, [partition])
     if partition not in reader.bounds:
-        raise Unreachable(f"{page.name}-{partition} has no leader that answers: see the overview")
+        raise Unreachable(f"{page.name}-{partition} has no reachable leader. See the overview")
     entry = await first_entry(reader, partition, range(offset, offset + 1), as_stored=True)
     if entry is None:
         start, _, end = reader.bounds[partition]
@@ -198,7 +198,7 @@ async def download(page: Page) -> Response:
     selection = await selection_of(page, len((await page.cluster.topic(page.name)).partitions), is_whole=True)
     if selection.silent:
         raise Unreachable(
-            f"{page.name}-{selection.silent[0]} has no leader that answers: choose another partition"
+            f"{page.name}-{selection.silent[0]} has no reachable leader. Choose another partition"
         )
     start = selection.start or dict.fromkeys(selection.partitions, 0)
     # A refusal must come before the first byte, while it can still be a page.
@@ -223,7 +223,9 @@ async def _json_lines(page: Page, selection: Selection, start: Cursor) -> AsyncI
             async with aclosing(browser.whole(partition, offsets)) as entries:
                 async for entry in entries:
                     if entry.note:
-                        raise ClientError(f"the download of {page.name}-{partition} has ended: {entry.note}")
+                        raise ClientError(
+                            f"the download of {page.name}-{partition} was aborted: {entry.note}"
+                        )
                     chunk += encode(document((page.name, partition), entry.record)) + b"\n"
                     if len(chunk) >= DOWNLOAD_CHUNK_BYTES:
                         yield bytes(chunk)

@@ -83,7 +83,7 @@ async def show_id(page: Page) -> Response:
     """Show the schema of a record's id or GUID, with the versions that have it."""
     registry, id = _registry(page), id_in(page.name)
     if id is None:
-        raise Missing("this address has no schema id: an id is a number or a GUID")
+        raise Missing("this URL has no valid schema id. An id must be a number or a GUID")
     stored, uses = await registry.by_id(id), []
     with suppress(ClientError):  # not every registry has these routes, or allows them
         uses = await registry.uses_of(stored.id or id)

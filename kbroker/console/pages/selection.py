@@ -134,7 +134,7 @@ def position_of(page: Page, field: str) -> Position | None:
 def _filter_of(page: Page, decoder: RecordDecoder) -> Filter | None:
     by, text = page.text("by") or "text", page.text("q")
     if by not in SEARCHES:
-        raise ClientError(f"there is no search by {by!r}: choose among {', '.join(SEARCHES)}")
+        raise ClientError(f"cannot search by {by!r}. Choose from {', '.join(SEARCHES)}")
     if by == "key" and page.fields.get("q"):
         return ByShownKey(page.fields["q"], decoder)  # with its spaces
     if not text:
@@ -164,5 +164,5 @@ def cursor_of(page: Page, field: str, origin: Cursor) -> Cursor | None:
 def _offsets_in(text: str) -> Cursor:
     words = text.split(".")
     if not all(len(word) <= OFFSET_DIGITS_MAX and (word or "0").isdecimal() for word in words):
-        raise ClientError("the address is damaged in its offsets: was it copied whole?")
+        raise ClientError("the offsets in this URL are invalid. Check that you copied the complete URL")
     return {partition: int(word) for partition, word in enumerate(words) if word}

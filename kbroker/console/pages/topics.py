@@ -143,7 +143,7 @@ async def _create(page: Page) -> Response:
             configs=configs,
         )
     except KafkaError as error:
-        raise with_cure(error, configs, clearing="leave {} out, and it has the broker's default") from None
+        raise with_cure(error, configs, clearing="omit {} to use the broker's default") from None
     options = ["--partitions", str(count)] if count else []
     options += ["--replication-factor", str(replicas)] if replicas else []
     options += [word for key, value in configs.items() for word in ("--config", f"{key}={value}")]
@@ -157,9 +157,9 @@ def _configs_in(text: str) -> dict[str, str]:
     for line in filter(str.strip, text.splitlines()):
         key, equals, value = (part.strip() for part in line.partition("="))
         if not (key and equals):
-            raise ClientError(f"{line!r} is not NAME=VALUE: write for example retention.ms=7d")
+            raise ClientError(f"{line!r} is not NAME=VALUE. Enter a setting such as retention.ms=7d")
         if key in configs:
-            raise ClientError(f"{key} is given twice: leave one of them out")
+            raise ClientError(f"{key} is set twice. Remove one of the two settings")
         configs[key] = value
     return without_units(configs)
 
@@ -192,8 +192,9 @@ async def add_partitions(page: Page) -> Response:
         await admin.add_partitions(page.cluster, name, count)
         return page.done(back, f"{name} has {count} partitions now.", command)
     return page.confirm(
-        question=f"Grow {name} from {before} to {count} partitions?",
-        consequence="Partitions cannot be removed. New records of a key may go to another partition than its old ones.",
+        question=f"Expand {name} from {before} to {count} partitions?",
+        consequence="Partitions cannot be removed. New records may go to a different partition than earlier records "
+        "with the same key.",
         warnings=await _warnings(page, ProposedChange(admin.TOPIC, name, adds_partitions=True)),
         button="Add partitions",
         command=command,
@@ -215,7 +216,7 @@ async def configure(page: Page) -> Response:
     found = await admin.describe_configs(page.cluster, admin.TOPIC, name)
     config = next((each for each in found if each.name == key), None)
     if config is None:
-        raise Missing(f"a topic has no config {key!r}")
+        raise Missing(f"unknown topic config {key!r}")
     setting = {} if "unset" in page.fields else without_units({key: page.text("value")})
     options = ["--config", f"{key}={setting[key]}"] if setting else ["--unset", key]
     command, back = page.commands.of("topic alter", name, *options), address("topics", name, "configs")
@@ -228,7 +229,7 @@ async def configure(page: Page) -> Response:
             present = "hidden" if config.is_sensitive else with_amount(key, config.value or "empty")
             return page.confirm(
                 question=f"Set {key} of {name} to {new}?" if new else f"Reset {key} of {name}?",
-                consequence=f"It is {present} now. The change takes effect immediately.",
+                consequence=f"The current value is {present}. The change takes effect immediately.",
                 warnings=await _warnings(page, ProposedChange(admin.TOPIC, name, {key: setting.get(key)})),
                 button="Change the config",
                 command=command,
@@ -255,7 +256,7 @@ async def _alter(page: Page, setting: dict[str, str], deleting: list[str], *, va
             validate_only=validate_only,
         )
     except KafkaError as error:
-        raise with_cure(error, setting, clearing="give {} a value, or reset it to the default") from None
+        raise with_cure(error, setting, clearing="enter a value for {}, or reset it to the default") from None
 
 
 async def empty(page: Page) -> Response:
@@ -264,15 +265,15 @@ async def empty(page: Page) -> Response:
     command, back = page.commands.of("topic delete-records", name, "--before", "end"), address("topics", name)
     if topic.is_internal:
         raise ClientError(
-            f"{name} cannot be emptied: the brokers keep the state of groups or transactions in it"
+            f"{name} cannot be emptied, because the brokers store group or transaction state in it"
         )
     if (await topic_state(page.cluster, name)).is_mirrored:
-        words = f"{name} is a mirror's read-only copy: empty it after the promotion"
+        words = f"{name} is a mirror's read-only copy. Promote it before you empty it"
         raise KafkaError(ErrorCode.POLICY_VIOLATION, words)
     places = [(name, part.partition_index) for part in topic.partitions]
     ends = await admin.known_offsets(page.cluster, places, admin.LATEST)
     if missing := sorted(index for _, index in set(places) - ends.keys()):
-        words = f"no record was deleted: partition {missing[0]} of {name} has no leader that answers"
+        words = f"no record was deleted: partition {missing[0]} of {name} has no reachable leader"
         raise Unreachable(f"{words}. Try again when the overview shows it as healthy")
     if page.is_confirmed:
         results = await maintenance.delete_records(
@@ -282,8 +283,9 @@ async def empty(page: Page) -> Response:
         return page.done(back, f"Emptied {name}.", command)
     return page.confirm(
         question=f"Empty {name}?",
-        consequence=f"All records in its {counted(len(places), 'partition')} are deleted for good, also those that a "
-        "group has not read. The topic keeps its configs, and new records go on from its end offsets.",
+        consequence=f"All records in its {counted(len(places), 'partition')} will be permanently deleted, including "
+        "unread records. The topic keeps its configs, and new records continue from its current end "
+        "offsets.",
         button="Delete all records",
         command=command,
         back=back,
@@ -297,8 +299,10 @@ def _raise_refusal(name: str, results: Mapping[int, int | KafkaError]) -> None:
         return
     code, words = errors[0].code, errors[0].message
     if code == ErrorCode.POLICY_VIOLATION:
-        words = f"{name} is only compacted: add delete to its cleanup.policy under Configs, and empty it then"
-        words += ". Or a mirror or a restore still fills it"
+        words = (
+            f"{name} is a compact-only topic. Add delete to its cleanup.policy under Configs, and try again"
+        )
+        words += ". It is also possible that a mirror or a restore is still writing to the topic"
     if len(errors) < len(results):
         words = f"only {len(results) - len(errors)} of {len(results)} partitions were emptied: {words}"
     raise KafkaError(code, words)
@@ -313,8 +317,8 @@ async def delete(page: Page) -> Response:
         return page.done(address("topics"), f"Deleted {name}.", command)
     return page.confirm(
         question=f"Delete {name}?",
-        consequence=f"All records in its {counted(len(topic.partitions), 'partition')} are deleted for good."
-        + " The brokers keep the offsets of groups or the state of transactions in it." * topic.is_internal,
+        consequence=f"All records in its {counted(len(topic.partitions), 'partition')} will be permanently deleted."
+        + " The brokers store group offsets or transaction state in this topic." * topic.is_internal,
         button="Delete the topic",
         command=command,
         back=address("topics", name),

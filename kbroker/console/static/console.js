@@ -24,7 +24,7 @@ async function load(address, signal) {
     problem = page.querySelector(".message")?.textContent ?? "Reload it to log in again.";
   } catch {
     if (signal?.aborted) return null;
-    problem = "The console does not answer.";
+    problem = "The console is not responding.";
   }
   byId("stale").textContent = `This page is not up to date. ${problem}`;
   byId("stale").hidden = false;

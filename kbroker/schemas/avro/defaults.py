@@ -15,15 +15,16 @@ _NO_NUMBERS = ("NaN", "Infinity", "-Infinity")  # JSON has none of them, so they
 
 
 def check_defaults(named: Iterable[Type]) -> None:
-    steps = Steps("the check of the defaults")
+    steps = Steps("checking the defaults")
     for record in named:
         for field in record.fields.values():
             if field.default is not NO_DEFAULT and not _has_valid_default(field, steps):
-                fix = ': make the type a union with "null"' if field.default is None else ""
+                fix = '. Make the type a union with "null"' if field.default is None else ""
                 raise InvalidSchema(
-                    f"the default {shown(field.default)} of the field {shown(f'{record.name}.{field.name}')} "
-                    f"is no value of its type {shown(field.type.label)}{fix}",
-                    f"the field's default is no value of its type{fix}",
+                    f"the default {shown(field.default)} of the field "
+                    f"{shown(f'{record.name}.{field.name}')} does not match its type "
+                    f"{shown(field.type.label)}{fix}",
+                    f"the field's default does not match its type{fix}",
                     field,
                 )
 

@@ -50,7 +50,7 @@ class Reader:
             if _definition(again) != _definition(self.named[again.label]):
                 raise InvalidSchema(
                     f"the type {shown(again.label)} has two different definitions",
-                    "this type has another definition before",
+                    "this type was already defined differently",
                     again,
                 )
         return self._resolved(root)
@@ -62,7 +62,7 @@ class Reader:
         found = self.named.get(used.label) or self.named.get(used.name)
         if found is None:
             raise InvalidSchema(
-                f"the type {shown(used.label)} is not defined: {self._advice(used.name)}", UNDEFINED, used
+                f"the type {shown(used.label)} is not defined. {self._advice(used.name)}", UNDEFINED, used
             )
         return found
 
@@ -71,12 +71,12 @@ class Reader:
         by_lower = {each.lower()[:100]: each for each in (*known, *NAMED, "array", "map")}
         near = [by_lower[each] for each in get_close_matches(name.lower()[:100], by_lower, n=1)]
         if near and near[0] in known:
-            return f"write {shown(near[0])}, or define it, or add it as a reference"
+            return f"Use {shown(near[0])}, define the type, or add it as a reference"
         if near == [name]:
-            return f'write an object of its own, as in "type": {{"type": "{name}", ...}}'
+            return f'Use a nested object, as in "type": {{"type": "{name}", ...}}'
         if near:
-            return f"write {shown(near[0])}"
-        return f"define it, add it as a reference, or use one of {', '.join(sorted(PRIMITIVES))}"
+            return f"Use {shown(near[0])}"
+        return f"Define it, add it as a reference, or use one of {', '.join(sorted(PRIMITIVES))}"
 
     def _type(self, value: Any, namespace: str, around: Any) -> Type:
         """Read a type. `around` is the innermost JSON object that holds it."""
@@ -100,7 +100,7 @@ class Reader:
             )
         if not isinstance(value, dict):
             raise InvalidSchema(
-                f"{shown(value)} is no type: write a name, an object or an array",
+                f"{shown(value)} is not a valid type. Use a name, an object or an array",
                 "a type must be a name, an object or an array",
             )
         kind = _text(value, "type")
@@ -138,7 +138,7 @@ class Reader:
         self._check_name(name)
         if label in PRIMITIVES:
             raise InvalidSchema(
-                f"a named type cannot be called {shown(label)}, as a primitive type is",
+                f"a named type cannot be called {shown(label)}, which is the name of a primitive type",
                 "a named type cannot have a primitive type's name",
             )
         made = Type(
@@ -160,8 +160,8 @@ class Reader:
             made.size = _required(value, "size")
             if type(made.size) is not int or not 0 <= made.size < 2**31:
                 raise InvalidSchema(
-                    f"the size of {shown(label)} is {shown(made.size)}, which is no count of bytes",
-                    '"size" must be a count of bytes',
+                    f"the size of {shown(label)} is {shown(made.size)}, which is not a valid number of bytes",
+                    '"size" must be a number of bytes',
                 )
         else:
             self._read_fields(self._container(made), value)
@@ -173,14 +173,14 @@ class Reader:
             if symbol in enum.symbols:
                 raise InvalidSchema(
                     f"the enum {shown(enum.label)} has the symbol {shown(symbol)} twice",
-                    "the enum has a symbol twice",
+                    "the enum has a duplicate symbol",
                 )
             enum.symbols[symbol] = None
         enum.default_symbol = _optional_text(value, "default")
         if enum.default_symbol is not None and enum.default_symbol not in enum.symbols:
             raise InvalidSchema(
-                f"the default of the enum {shown(enum.label)} is none of its symbols",
-                "the enum's default is none of its symbols",
+                f"the default of the enum {shown(enum.label)} is not one of its symbols",
+                "the enum's default is not one of its symbols",
             )
 
     def _read_fields(self, record: Type, value: dict[str, Any]) -> None:
@@ -225,8 +225,9 @@ class Reader:
         letters = name.replace("_", "a")
         if not name or (self._checks_names and not (letters.isalnum() and letters[0].isalpha())):
             raise InvalidSchema(
-                f"{shown(name)} is no valid name: use letters, digits and underscores, and no digit first",
-                "a name may have only letters, digits and underscores, and no digit first",
+                f"{shown(name)} is not a valid name. Use only letters, digits and underscores, and do not "
+                "start with a digit",
+                "a name may have only letters, digits and underscores, and must not start with a digit",
             )
 
 
@@ -238,7 +239,7 @@ def _check_union(union: Type) -> None:
         label = (branch.kind in NAMED, branch.label)
         if label in labels:
             raise InvalidSchema(
-                f"a union has the branch {shown(branch.label)} twice", "a union has a branch twice", union
+                f"a union has the branch {shown(branch.label)} twice", "a union has a duplicate branch", union
             )
         labels.add(label)
 

@@ -87,7 +87,7 @@ class _Resolution:
             elif written:
                 yield from self.reasons(field.type, writer.fields[written[0]].type, place)
             elif field.default is NO_DEFAULT:
-                reason = "the writer lacks this field, and the reader has no default for it"
+                reason = "the writer does not have this field, and the reader has no default for it"
                 yield Incompatibility("READER_FIELD_MISSING_DEFAULT_VALUE", place, reason)
 
 
@@ -99,11 +99,11 @@ def _names(reader: Type, writer: Type, path: str) -> Iterator[Incompatibility]:
 
 def _values(reader: Type, writer: Type, path: str) -> Iterator[Incompatibility]:
     if reader.size != writer.size:
-        reason = f"the reader's fixed has {reader.size} bytes, the writer's {writer.size}"
+        reason = f"the reader's fixed has {reader.size} bytes, but the writer's has {writer.size}"
         yield Incompatibility("FIXED_SIZE_MISMATCH", path, reason)
     missing = [symbol for symbol in writer.symbols if symbol not in reader.symbols]
     if missing and reader.default_symbol is None:
-        reason = f"the reader's enum has no default, and lacks the writer's symbols {shown(missing)}"
+        reason = f"the reader's enum has no default, and is missing the writer's symbols {shown(missing)}"
         yield Incompatibility("MISSING_ENUM_SYMBOLS", path, reason)
 
 
@@ -118,7 +118,7 @@ def _decimals(reader: Type, writer: Type, path: str) -> Iterator[Incompatibility
         and isinstance(written, int)
         and read != written
     ):
-        reason = f"the reader's decimal has the scale {shown(read)}, the writer's {shown(written)}"
+        reason = f"the reader's decimal has the scale {shown(read)}, but the writer's has {shown(written)}"
         yield Incompatibility("DECIMAL_SCALE_MISMATCH", path, reason)
 
 

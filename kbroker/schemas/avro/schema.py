@@ -27,7 +27,8 @@ class AvroSchema(Schema):
                 reader.read(json_text.read(without_comments(referenced)), checks_names=False)
             except InvalidSchema as error:
                 raise InvalidSchema(
-                    f"the reference {json_text.shown(name)} is no Avro schema: {error}", INVALID_REFERENCE
+                    f"the reference {json_text.shown(name)} is not a valid Avro schema: {error}",
+                    INVALID_REFERENCE,
                 ) from None
         self._referenced = frozenset(reader.named)
         value = json_text.read(without_comments(text))

@@ -90,7 +90,7 @@ class AvroReader:
         except RecursionError:
             raise BadData(TOO_DEEP) from None
         if source.at < len(data):
-            raise BadData(f"{len(data) - source.at:,} of its bytes follow its last field")
+            raise BadData(f"it has {len(data) - source.at:,} extra bytes after its last field")
         return joined(source.pieces)
 
     def _reader_of(self, schema: Type) -> Read:
@@ -190,7 +190,7 @@ def _choice(choices: list[Read], name: str) -> Read:
     def read(source: _Input) -> None:
         index = source.long()
         if not 0 <= index < len(choices):
-            raise BadData(f"{name} has no choice {index}")
+            raise BadData(f"{name} has no entry at index {index}")
         choices[index](source)
 
     return read
@@ -203,7 +203,7 @@ def _constant(text: str) -> Read:
 def _boolean(source: _Input) -> None:
     (byte,) = source.take(1)
     if byte > 1:
-        raise BadData(f"a boolean is {byte}")
+        raise BadData(f"a boolean has the invalid value {byte}")
     source.write("true" if byte else "false")
 
 

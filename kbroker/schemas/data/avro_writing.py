@@ -62,7 +62,8 @@ class _Writer:
         self._steps_left -= 1
         if self._steps_left < 0:
             raise BadData(
-                'it takes too many attempts: name the branches of its unions, as in {"shop.Order": {...}}'
+                "matching it to the schema takes too many attempts. Specify the union branches, as in "
+                '{"shop.Order": {...}}'
             )
         kind = schema.kind
         if kind == "union":
@@ -125,7 +126,7 @@ class _Writer:
         try:
             self.write(field.type, field.default)
         except _Mismatch:
-            raise _Mismatch(f"the default of the field {field.name!r} is invalid: give a value") from None
+            raise _Mismatch(f"the default of the field {field.name!r} is invalid. Specify a value") from None
         finally:
             self._is_default = before
 
@@ -142,7 +143,7 @@ class _Writer:
         try:
             self._sized(key.encode())
         except UnicodeError:
-            raise _Mismatch(f"the key {short(key)!a} has half a character") from None
+            raise _Mismatch(f"the key {short(key)!a} contains an unpaired surrogate") from None
 
     def _inside(self, step: str, schema: Type, value: Any) -> None:
         try:
@@ -165,7 +166,8 @@ class _Writer:
         if errors:
             raise max(errors, key=lambda error: len(error.path))
         raise _Mismatch(
-            f"{_shown(value)} is none of {short(', '.join(each.label for each in schema.inner), 200)}"
+            f"{_shown(value)} does not match any of "
+            f"{short(', '.join(each.label for each in schema.inner), 200)}"
         )
 
     def _attempts(self, branches: list[Type], value: Any) -> list[tuple[int, Any, bool]]:
@@ -218,7 +220,7 @@ def _expected(schema: Type) -> str:
     if logical := logical_of(schema):
         return logical.example
     if schema.kind in _BITS:
-        return f"a whole number of {_BITS[schema.kind]} bits"
+        return f"a {_BITS[schema.kind]}-bit integer"
     if schema.kind == "enum":
         return f"one of {short(', '.join(schema.symbols), SYMBOLS_SHOWN_MAX)}"
     if schema.kind in ("bytes", "fixed"):

@@ -19,7 +19,7 @@ VALUES_MIN, VALUES_PER_BYTE, VALUES_MAX = 10_000, 32, 300_000
 JSON_CHARACTERS_MAX = 8 << 20
 SHOWN_CHARACTERS_MAX = 60  # of a value in a message
 TOO_DEEP = "it is nested too deeply"
-TOO_MANY_VALUES = "it has more values than are decoded for its size"
+TOO_MANY_VALUES = "it has more values than the decoder allows for its size"
 
 FLOAT, DOUBLE = struct.Struct("<f"), struct.Struct("<d")
 NOT_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
@@ -59,14 +59,14 @@ class Codec(Protocol):
 def values_allowed(data: bytes) -> int:
     """Return the number of values that bytes may decode to."""
     if len(data) > DATA_BYTES_MAX:
-        raise BadData(f"this format is decoded up to {DATA_BYTES_MAX >> 20} MiB")
+        raise BadData(f"this format can only be decoded up to {DATA_BYTES_MAX >> 20} MiB")
     return min(VALUES_MIN + VALUES_PER_BYTE * len(data), VALUES_MAX)
 
 
 def joined(pieces: list[str]) -> bytes:
     """Return pieces of JSON as UTF-8."""
     if sum(map(len, pieces)) > JSON_CHARACTERS_MAX:
-        raise BadData(f"its JSON has more than {JSON_CHARACTERS_MAX >> 20} MiB")
+        raise BadData(f"its JSON is larger than {JSON_CHARACTERS_MAX >> 20} MiB")
     return "".join(pieces).encode(errors="backslashreplace")
 
 
@@ -129,6 +129,6 @@ def _object_of(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, value in pairs:
         if name in found:
-            raise BadData(f"an object has the field {short(name)!r} twice: leave one out")
+            raise BadData(f"an object has the field {short(name)!r} twice. Remove one of them")
         found[name] = value
     return found

@@ -44,4 +44,4 @@ class JsonCodec:
 
 
 def _refuse(constant: str) -> None:
-    raise BadData(f"JSON has no {constant}: write null, or a string")
+    raise BadData(f"JSON does not support {constant}. Use null or a string")

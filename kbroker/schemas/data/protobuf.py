@@ -53,7 +53,9 @@ class ProtobufCodec:
             message = message_factory.GetMessageClass(descriptor).FromString(data[start:])
             text = json_of(message, values, self._check_room)
         except (DecodeError, UnicodeDecodeError):
-            raise BadData(f"it is no {descriptor.full_name}, or is nested more than 100 deep") from None
+            raise BadData(
+                f"it is not a valid {descriptor.full_name}, or is nested more than 100 levels deep"
+            ) from None
         except RecursionError:
             raise BadData(TOO_DEEP) from None
         size = len(message.SerializePartialToString())
@@ -67,7 +69,7 @@ class ProtobufCodec:
         indexes = self._indexes_of(message)
         descriptor, value = self._by_indexes[indexes], parsed(text, ExactFloat)
         if not isinstance(value, dict):
-            raise BadData(f"it is no object of the fields of {descriptor.full_name}")
+            raise BadData(f"it is not an object with the fields of {descriptor.full_name}")
         built = message_factory.GetMessageClass(descriptor)()
         try:
             json_format.ParseDict(value, built, descriptor_pool=self._file.pool)
@@ -94,14 +96,14 @@ class ProtobufCodec:
             raise BadData("the schema has no message")
         if message:
             names = short(", ".join(self._indexes), MESSAGE_CHARACTERS_MAX)
-            raise BadData(f"the schema has no message {short(message)}: choose among {names}")
+            raise BadData(f"the schema has no message {short(message)}. Choose from {names}")
         return (0,)
 
     def _check_room(self, data: bytes) -> None:
         if len(data) // 2 * self._widest <= FIELDS_MAX:
             return
         if sum(data.count(tag) * width for tag, width in self._widths.items()) > FIELDS_MAX:
-            raise BadData("it may have more fields than are decoded")
+            raise BadData("it may have more fields than the decoder allows")
 
 
 def _messages(
@@ -140,7 +142,7 @@ def _indexes_in(data: bytes) -> tuple[tuple[int, ...], int]:
     """Return the message indexes, and the position after them."""
     count, at = _varint_at(data, 0)
     if not 0 <= count <= INDEXES_MAX:
-        raise BadData("it does not begin with the indexes of a message")
+        raise BadData("it does not begin with valid message indexes")
     indexes = []
     for _ in range(count):
         index, at = _varint_at(data, at)
@@ -154,4 +156,4 @@ def _varint_at(data: bytes, at: int) -> tuple[int, int]:
         number |= (byte & 0x7F) << 7 * count
         if byte < 0x80:
             return (number >> 1) ^ -(number & 1), at + count + 1
-    raise BadData("it does not begin with the indexes of a message")
+    raise BadData("it does not begin with valid message indexes")

@@ -52,7 +52,7 @@ def registry_of(root: Any, references: Mapping[str, Any]) -> tuple[Registry[Any]
         joined = [(urljoin(base, name), each) for name, each in resources.items()]
     except MALFORMED:
         raise InvalidSchema(
-            fault := "the schema's id, or the name of a reference, is no address", fault
+            fault := "the schema's id, or the name of a reference, is not a valid URI", fault
         ) from None
     registry: Registry[Any] = Registry(retrieve=retrieve)  # type: ignore[call-arg]
     registry = registry.with_resources([*joined, *resources.items(), (base, own)])

@@ -123,8 +123,9 @@ class _Inclusion:
         self._steps_in_vain = steps
         if steps > BRANCH_SEARCH_STEPS_MAX:
             raise SchemaTooLarge(
-                f"the search for matching branches of anyOf and oneOf needs more than {BRANCH_SEARCH_STEPS_MAX:,} "
-                "steps: keep their order, or give each a property with a const"
+                "the search for matching branches of anyOf and oneOf needs more than "
+                f"{BRANCH_SEARCH_STEPS_MAX:,} steps. Keep the branches in the same order, or give each "
+                "branch a property with a const"
             )
 
     def _own(self, reader: Node, writer: Writer, path: str) -> Found:
@@ -160,7 +161,7 @@ class _Inclusion:
             self._contains_enough(reader, each) for each in (ANYTHING, *writer.plain)
         ):
             yield Incompatibility(
-                "CONTAINS_NARROWED", path, "the writer's arrays need not meet the reader's \"contains\""
+                "CONTAINS_NARROWED", path, "the writer's arrays may not satisfy the reader's \"contains\""
             )
 
     def _contains_enough(self, reader: Node, written: Node) -> bool:
@@ -211,16 +212,16 @@ class _Inclusion:
             reasons = self._reasons(reader.properties[name], written, path)
             if reasons and not written.nodes and not is_listed:
                 reason = (
-                    "only the reader lists this property, and the writer allows any value for it: "
-                    'an object can gain properties only if it has had "additionalProperties": false, '
-                    "or with the compatibilityPolicy LENIENT"
+                    "only the reader lists this property, and the writer allows any value for it. "
+                    'Properties can be added to an object only if it already had "additionalProperties": '
+                    "false, or with the compatibilityPolicy LENIENT"
                 )
                 reasons = [Incompatibility("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path, reason)]
             yield from reasons
         elif reader.additional and not any(answers.values()):
             reasons = self._reasons(reader.additional, writer.property(name, unmatched=answers), path)
             if reasons and not reader.additional.kinds:
-                reason = "only the writer lists this property, and the reader allows no others than its own"
+                reason = "only the writer lists this property, and the reader allows no additional properties"
                 reasons = [Incompatibility("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", path, reason)]
             yield from reasons
 
@@ -238,7 +239,7 @@ class _Inclusion:
             given = [name, *(other for each in writer.plain for other in each.dependent_names.get(name, ()))]
             self._steps.take(len(needed) + len(given))
             if writer.property(name).kinds and (missing := sorted(set(needed).difference(given) - required)):
-                reason = f"only the reader requires {shown(missing)} beside this property"
+                reason = f"only the reader requires {shown(missing)} together with this property"
                 yield Incompatibility(
                     "DEPENDENCY_ARRAY_EXTENDED", below(path, f"/dependencies/{name}"), reason
                 )

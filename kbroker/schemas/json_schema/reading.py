@@ -83,8 +83,8 @@ class _Graph:
             return ANYTHING if value else NOTHING
         if not isinstance(value, dict):
             raise InvalidSchema(
-                f"{path} is {shown(value)}, but a schema is an object, true or false",
-                "it has a schema that is no object, true or false",
+                f"{path} is {shown(value)}, but a schema must be an object, true or false",
+                "it has a schema that is not an object, true or false",
             )
         if not value:
             return ANYTHING
@@ -194,7 +194,7 @@ class _Keywords:
         if "type" in value:
             names = value["type"] if isinstance(value["type"], list) else [value["type"]]
             if not all(isinstance(name, str) and name in _TYPES for name in names):
-                raise self._wrong("type", f"one or several of {', '.join(sorted(_TYPES))}")
+                raise self._wrong("type", f"one or more of {', '.join(sorted(_TYPES))}")
             node.kinds = _shared(frozenset().union(*(_TYPES[name] for name in names)))
         if "enum" in value:
             node.values = {key_of(each): each for each in self._typed("enum", list, "an array")}
@@ -270,9 +270,9 @@ class _Keywords:
             found = self._resolver.lookup(address)
         except (Unresolvable, *MALFORMED):
             raise InvalidSchema(
-                f"the {key} {shown(address)} at {self._path} leads nowhere: "
-                "correct it, or add a reference of that name. Nothing is downloaded",
-                f"the {key} leads nowhere: correct it, or add a reference of that name",
+                f"the {key} {shown(address)} at {self._path} cannot be resolved. Correct it, or add a "
+                "reference with that name. Remote schemas are never downloaded",
+                f"the {key} cannot be resolved. Correct it, or add a reference with that name",
             ) from None
         return self._graph.node(found.contents, found.resolver, self._draft, below("", address))
 
@@ -295,11 +295,15 @@ class _Keywords:
             try:
                 resolver = resolver.in_subresource(SPECIFICATIONS[self._draft].create_resource(value))
             except MALFORMED:
-                raise InvalidSchema(f"the id at {path} is no address", "an id is no address") from None
+                raise InvalidSchema(
+                    f"the id at {path} is not a valid URI", "an id is not a valid URI"
+                ) from None
         return self._graph.node(value, resolver, self._draft, path)
 
     def _count(self, key: str) -> int | None:
-        count = self._checked(key, lambda each: _is_number(each) and each >= 0 and each % 1 == 0, "a count")
+        count = self._checked(
+            key, lambda each: _is_number(each) and each >= 0 and each % 1 == 0, "a non-negative integer"
+        )
         return None if count is None else int(count)
 
     def _typed(self, key: str, expected: type, in_words: str) -> Any:

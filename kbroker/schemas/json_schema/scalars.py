@@ -18,13 +18,13 @@ Found = Iterator[tuple[str, str]]
 def reasons(reader: Node, writer: Writer) -> Found:
     if missing := writer.kinds - reader.kinds:
         allowed = f"only {kinds_in_words(reader.kinds)}" if reader.kinds else "no value"
-        yield "TYPE_NARROWED", f"the writer allows {kinds_in_words(missing)}, and the reader {allowed}"
+        yield "TYPE_NARROWED", f"the writer allows {kinds_in_words(missing)}, but the reader allows {allowed}"
     kinds = writer.kinds & reader.kinds
     if reader.values is not None and kinds:
         if writer.values is None:
             yield "ENUM_ADDED", "only the reader limits the values to an enum or a const"
         elif lacking := [value for key, value in writer.values.items() if key not in reader.values]:
-            yield "ENUM_ARRAY_NARROWED", f"the reader lacks the writer's values {shown(lacking)}"
+            yield "ENUM_ARRAY_NARROWED", f"the reader does not allow the writer's values {shown(lacking)}"
     for bounds, side, sign in ((reader.lower, "lower", 1), (reader.upper, "upper", -1)):
         for kind, bound in bounds.items():
             if kinds & (NUMBERS if kind == "number" else {kind}):
@@ -37,7 +37,7 @@ def reasons(reader: Node, writer: Writer) -> Found:
         ):
             yield (
                 "MULTIPLE_OF_CHANGED",
-                "the writer's numbers need not be multiples of the reader's multipleOf",
+                "the writer's numbers are not necessarily multiples of the reader's multipleOf",
             )
     if (
         reader.pattern is not None
@@ -63,9 +63,9 @@ def _bound(read: Bound, written: list[Bound], sign: int, *, is_count: bool) -> F
     kind = re.sub("(?=[A-Z])", "_", read.keyword).upper()
     has = f"the reader has {read.keyword} {shown(read.value)}"
     if tightest is None:
-        yield f"{kind}_ADDED", f"{has}, and the writer no such limit"
+        yield f"{kind}_ADDED", f"{has}, but the writer has no such limit"
     elif tightest.tightness(sign) < read.tightness(sign):
         yield (
             f"{kind}_{'INCREASED' if sign > 0 else 'DECREASED'}",
-            f"{has}, and the writer {tightest.keyword} {shown(tightest.value)}",
+            f"{has}, but the writer has {tightest.keyword} {shown(tightest.value)}",
         )

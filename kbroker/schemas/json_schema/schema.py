@@ -19,7 +19,7 @@ class JsonSchema(Schema):
         self._value = json_text.read(text, is_exact=True)
         if not isinstance(self._value, dict | bool):
             raise InvalidSchema(
-                f"the text is {json_text.shown(self._value)}, but a schema is an object, true or false",
+                f"the text is {json_text.shown(self._value)}, but a schema must be an object, true or false",
                 "a schema must be an object, true or false",
             )
         self._referenced = {}
@@ -28,7 +28,8 @@ class JsonSchema(Schema):
                 self._referenced[name] = json_text.read(each, is_exact=True)
             except InvalidSchema as error:
                 raise InvalidSchema(
-                    f"the reference {json_text.shown(name)} is no JSON Schema: {error}", INVALID_REFERENCE
+                    f"the reference {json_text.shown(name)} is not a valid JSON Schema: {error}",
+                    INVALID_REFERENCE,
                 ) from None
         self.text = json_text.write(self._value, is_exact=True)
         self._registry, address = documents.registry_of(self._value, self._referenced)

@@ -77,7 +77,7 @@ class _Compilation:
         except InvalidSchema as error:
             raise _refusal(str(error), names) from None
         except DecodeError:
-            raise SchemaTooLarge("the schema's messages are nested too deep") from None
+            raise SchemaTooLarge("the schema's messages are nested too deeply") from None
         names[_MAIN] = "default"  # as other registries call it
         while names[_MAIN] in self._paths:
             names[_MAIN] += "_"
@@ -116,7 +116,7 @@ class _Compilation:
         try:
             self._texts[path] = text.encode()
         except UnicodeEncodeError:
-            raise InvalidSchema("the text holds half of a surrogate pair") from None
+            raise InvalidSchema("the text contains an unpaired surrogate") from None
 
     def _path_of(self, name: str) -> str:
         """Return the path that protoc knows an import by. A new import joins the files to compile."""
@@ -128,8 +128,8 @@ class _Compilation:
             path, text = f"reference-{len(self._paths)}.proto", self._references[name]
         if text is None:
             raise InvalidSchema(
-                f"the import {shown(str(name))} is not built in: add it as a reference",
-                "an import is not built in: add it as a reference",
+                f"the import {shown(str(name))} is not built in. Add it as a reference",
+                "an import is not built in. Add it as a reference",
             )
         self._paths[name] = path
         self._waiting.append((path, text))
@@ -171,7 +171,7 @@ def _refusal(errors: str, names: Mapping[str, str]) -> InvalidSchema:
     """Return the errors of protoc with the files' own names. The first one gives the line and the rule."""
     first = _NUMBERED.search(errors)
     words = errors[first.end() :].partition(".proto:")[0] if first else ""
-    rule = next((rule for sign, rule in _RULES.items() if sign in words), "protoc refuses it")
+    rule = next((rule for sign, rule in _RULES.items() if sign in words), "protoc rejected it")
     is_own = first is None or first[1] == "schema"
     error = InvalidSchema(
         _NUMBERED.sub(lambda found: _place(found, names), errors), rule if is_own else INVALID_REFERENCE

@@ -56,7 +56,9 @@ class Outline:
 
 def compare(reader: Outline, writer: Outline) -> Reasons:
     if reader.package != writer.package:
-        reason = f"the reader's package is {shown(reader.package)}, the writer's {shown(writer.package)}"
+        reason = (
+            f"the reader's package is {shown(reader.package)}, but the writer's is {shown(writer.package)}"
+        )
         return [Incompatibility("PACKAGE_CHANGED", "package", reason)]
     return list(islice(_Evolution(reader, writer).reasons(), REASONS_MAX))
 
@@ -86,7 +88,7 @@ class _Evolution:
                 self._meet(name, name)
             else:
                 yield Incompatibility(
-                    "MESSAGE_REMOVED", below("", message.name), "the reader lacks this message"
+                    "MESSAGE_REMOVED", below("", message.name), "the reader does not have this message"
                 )
         while self._waiting:
             reader, writer = self._waiting.popleft()
@@ -111,7 +113,10 @@ class _Evolution:
         for number, written in writer.fields.items():
             if written.label == "required" and number not in reader.fields:
                 yield _reason(
-                    "REQUIRED_FIELD_REMOVED", writer, written, f"the reader lacks the required field {number}"
+                    "REQUIRED_FIELD_REMOVED",
+                    writer,
+                    written,
+                    f"the reader does not have the required field {number}",
                 )
 
     def _change(self, read: Field, written: Field) -> tuple[str, str] | None:
@@ -143,7 +148,7 @@ def _oneofs(reader: Message, writer: Message) -> Iterator[Incompatibility]:
         if oneof:
             members[oneof].append(written)
         if written.oneof in members and oneof != written.oneof:
-            reason = f"the reader's oneof {shown(written.oneof)} lacks the field {number}"
+            reason = f"the reader's oneof {shown(written.oneof)} does not have the field {number}"
             yield _reason("ONEOF_FIELD_REMOVED", writer, written, reason)
     for oneof, fields in members.items():
         if len({each.oneof or each for each in fields}) > 1:
@@ -151,7 +156,8 @@ def _oneofs(reader: Message, writer: Message) -> Iterator[Incompatibility]:
             yield Incompatibility(
                 "FIELD_MOVED_TO_EXISTING_ONEOF" if existed else "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
                 below(reader.name, f".{oneof}"),
-                f"the reader's oneof keeps one of {shown([each.name for each in fields])}, and the writer can set several",
+                f"the reader's oneof keeps only one of {shown([each.name for each in fields])}, but the "
+                "writer can set several",
             )
 
 

@@ -58,7 +58,7 @@ class Protoc:
                     raise InvalidSchema(_first_errors(errors.read(_ERROR_BYTES_MAX)))
         except OSError as error:
             raise ParserFailed(
-                f"protoc needs a process and a temporary folder (set TMPDIR): {error}"
+                f"cannot run protoc, which needs a subprocess and a temporary directory (set TMPDIR): {error}"
             ) from None
 
     def close(self) -> None:
@@ -83,12 +83,12 @@ class Protoc:
             return answer == b"0\n"
         status = _end(process)
         if status == -signal.SIGALRM:
-            raise SchemaTooLarge(f"protoc needs more than {self._seconds_max} s for the schema")
+            raise SchemaTooLarge(f"protoc took more than {self._seconds_max} s to compile the schema")
         if status in (OUT_OF_MEMORY, -signal.SIGABRT, -signal.SIGSEGV):
             raise SchemaTooLarge(
-                f"protoc crashes on the schema, or needs more than {MEMORY_BYTES_MAX >> 20} MiB for it"
+                f"protoc crashed on the schema, or needed more than {MEMORY_BYTES_MAX >> 20} MiB for it"
             )
-        raise ParserFailed(f"the process of protoc ended with the status {status}")
+        raise ParserFailed(f"protoc exited with status {status}")
 
     def _exchange(self, process: Process | None) -> Process | None:
         with self._lock:
@@ -140,7 +140,7 @@ def _first_errors(output: bytes) -> str:
         and "No edition or" not in line
     ]
     logged = [line.partition("] ")[2][:300] for line in lines if line.startswith("E")]  # about a descriptor
-    return " ".join((errors or logged)[:ERRORS_SHOWN_MAX]) or "protoc refuses the schema"
+    return " ".join((errors or logged)[:ERRORS_SHOWN_MAX]) or "protoc rejected the schema"
 
 
 # One for the whole program: a start costs a tenth of a second, and a small file a few milliseconds.

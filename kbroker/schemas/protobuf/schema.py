@@ -155,7 +155,7 @@ class ProtobufSchema(Schema):
             for file in self._files:
                 self._pool.AddSerializedFile(file.SerializeToString())
         except (TypeError, ValueError) as error:
-            raise InvalidSchema(f"the library protobuf cannot use the schema: {error}") from None
+            raise InvalidSchema(f"the protobuf library cannot use the schema: {error}") from None
         self.text = printed(self._files[-1], self._pool, normalize=False)
         if len(self.text) > TEXT_CHARACTERS_MAX:
             raise SchemaTooLarge(

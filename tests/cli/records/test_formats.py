@@ -60,11 +60,15 @@ def test_escapes_mean_what_they_mean_in_kcat(form, expected):
 
 @pytest.mark.parametrize(
     ("form", "said"),
-    [("%", "% is no token"), ("5% %s", "%  is no token"), ("%n", r"%n is no token (a line ends with \n)")],
+    [
+        ("%", "unknown format token %"),
+        ("5% %s", "unknown format token % "),
+        ("%n", r"unknown format token %n (a line ends with \n)"),
+    ],
 )
 def test_what_is_no_token_is_named(cli, topic, form, said):
     assert (
-        f"Error: --format {form!r}: {said}; there are %s value, %k key"
+        f"Error: --format {form!r}: {said}. Valid tokens: %s value, %k key"
         in cli("consume", topic, "-f", form, code=2).err
     )
 

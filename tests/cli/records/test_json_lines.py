@@ -99,7 +99,10 @@ def test_a_time_in_seconds_is_sent_as_it_stands_and_told_of(cli, broker, topic):
 
     done = cli("produce", topic, "-p", 0, "-i", "json", stdin=lines)
 
-    assert "line 2: timestamp 1766069000 is in the 1970s: it counts milliseconds, not seconds\n" == done.err
+    assert (
+        "line 2: timestamp 1766069000 is in the 1970s. Timestamps are in milliseconds, not seconds\n"
+        == done.err
+    )
     assert [5, 1_766_069_000, 1_766_069_001] == [record.timestamp for record in broker.records(topic, 0)]
 
 
@@ -119,39 +122,57 @@ def test_json_is_read_as_editors_save_it(cli, broker, topic, encoding):
 @pytest.mark.parametrize(
     ("stdin", "said"),
     [
-        (b'{"value": "x"}\n{"value": \n', "line 2 is not a record in JSON"),
+        (b'{"value": "x"}\n{"value": \n', "line 2 is not a valid JSON record"),
         pytest.param(b'{"value": ' + b"[" * 800 + b"]" * 800 + b"}", "nested deeper than 800", id="deep"),
-        (b'{"value_base64": "!"}\n', "line 1 is not a record in JSON"),
+        (b'{"value_base64": "!"}\n', "line 1 is not a valid JSON record"),
         (b'{"key": "k", "valeu": "x"}\n', "there is no field 'valeu': did you mean value?"),
-        (b'{"\x1b[2J": "x"}\n', "is not a record in JSON"),
+        (b'{"\x1b[2J": "x"}\n', "is not a valid JSON record"),
         (b'{"magic": "x"}\n', "there is no field 'magic'. Choose from value, key, value_base64, "),
-        (b'{"body": "x"}\n', "there is no field 'body': it is called value here"),
-        (b'{"value": "x", "value_base64": "eA=="}\n', "it has value and value_base64: leave one out"),
-        (b'{"value_base64": "eA"}\n', "what stands in a field of base64 is none (Incorrect padding)"),
-        (b'{"value": {"n": NaN}}\n', "JSON has no NaN and no Infinity: write null, or a string"),
-        (b'{"value": "\\ud83d"}\n', "half a character stands in a string"),
-        (b'{"headers": {"n": 1}}\n', 'a header is a name and a string, as in {"headers": {"name": "1"}}'),
-        (b'{"headers": [{"key": "n", "value": "1"}]}\n', "a header is a name and a string"),
+        (b'{"body": "x"}\n', "there is no field 'body'. Use value instead"),
+        (
+            b'{"value": "x", "value_base64": "eA=="}\n',
+            "it has both value and value_base64. Remove one of them",
+        ),
+        (b'{"value_base64": "eA"}\n', "a base64 field contains invalid base64 (Incorrect padding)"),
+        (b'{"value": {"n": NaN}}\n', "JSON does not support NaN or Infinity. Use null or a string"),
+        (b'{"value": "\\ud83d"}\n', "a string contains an unpaired surrogate"),
+        (
+            b'{"headers": {"n": 1}}\n',
+            'each header must have a name and a string value, as in {"headers": {"name": "1"}}',
+        ),
+        (b'{"headers": [{"key": "n", "value": "1"}]}\n', "each header must have a name and a string value"),
         (b'{"value": "x", "partition": 9}\n', "line 1 cannot be sent: topic {} has no partition 9: it has 3"),
         (
             b'{\n  "value": "x"\n}\n',
-            "the object goes on in the next line; `jq -c . FILE` writes each in one line",
+            "the object continues on the next line. To put each object on one line, run `jq -c . FILE`",
         ),
         (
             b'[\n  {"value": "x"}\n]\n',
-            "an array begins here; `jq -c '.[]' FILE` writes each of its objects in one line",
+            "it starts an array. To put each object on its own line, run `jq -c '.[]' FILE`",
         ),
-        (b'[{"value": "x"}]\n', "an array begins here; `jq -c '.[]' FILE`"),
-        (b'{"value": "x"}{"value": "y"}\n', "more stands behind the object; `jq -c . FILE`"),
-        (b'{"value": "x"},\n', "a comma stands behind the object: leave it out"),
-        (b"hello\n", 'it is no object, as in {"value": "x"}; where lines are values, leave out --input json'),
-        (b"{'value': 'x'}\n", "names and texts stand in straight double quotes"),
-        ("{\u201cvalue\u201d: 1}\n".encode(), "names and texts stand in straight double quotes"),
+        (
+            b'[{"value": "x"}]\n',
+            "it starts an array. To put each object on its own line, run `jq -c '.[]' FILE`",
+        ),
+        (
+            b'{"value": "x"}{"value": "y"}\n',
+            "extra text after the object. To put each object on its own line, run `jq -c . FILE`",
+        ),
+        (b'{"value": "x"},\n', "the object is followed by a comma. Remove the comma"),
+        (
+            b"hello\n",
+            'expected an object such as {"value": "x"}. If each line is a plain value, omit --input json',
+        ),
+        (b"{'value': 'x'}\n", "names and strings must be in straight double quotes"),
+        ("{\u201cvalue\u201d: 1}\n".encode(), "names and strings must be in straight double quotes"),
         (
             b'{"key": "k", "value": {"drink": "Caf\xe9"}}\n',
-            "it is not in UTF-8 (byte 0xe9; Latin-1 or Windows-1252?)",
+            "it is not valid UTF-8 (byte 0xe9), and may be Latin-1 or Windows-1252",
         ),
-        (b'{"key": "k", "value": "Caf\xe9"}\n', "it is not in UTF-8 (byte 0xe9; Latin-1 or Windows-1252?)"),
+        (
+            b'{"key": "k", "value": "Caf\xe9"}\n',
+            "it is not valid UTF-8 (byte 0xe9), and may be Latin-1 or Windows-1252",
+        ),
     ],
 )
 def test_a_line_that_is_no_record_is_named_with_what_helps(cli, broker, topic, stdin, said):

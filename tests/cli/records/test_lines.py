@@ -148,5 +148,5 @@ def test_raw_lines_are_their_bytes(values, cuts):
 def test_a_line_beyond_any_request_is_named(monkeypatch):
     monkeypatch.setattr(lines, "LINE_BYTES_MAX", 10)
 
-    with pytest.raises(lines.LineTooLong, match=r"^line 3 is longer than any request may be"):
+    with pytest.raises(lines.LineTooLong, match=r"^line 3 is longer than the maximum request size"):
         read_pieces(monkeypatch, [b"a\nb\nccc", b"c" * 8, b"\n"])
