@@ -51,7 +51,9 @@ VERBS = {
         "kbroker.cli.console", "console", "Serve web pages of a cluster's topics, records and groups."
     ),
     "registry": Verb(
-        "kbroker.cli.registry", "registry", "Serve Avro, Protobuf and JSON schemas by Confluent's REST API."
+        "kbroker.cli.registry",
+        "registry",
+        "Serve Avro, Protobuf and JSON schemas by Confluent's REST API.",
     ),
     "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics, brokers and groups."),
     "cluster": Verb(
@@ -159,7 +161,10 @@ class LazyVerbs(click.Group):
         except click.NoSuchOption as error:
             if error.possibilities:
                 raise
-            words = f"{error.format_message()} Put options after the subcommand: kbroker COMMAND --help lists them."
+            words = (
+                f"{error.format_message()} Put options after the subcommand. Run `kbroker COMMAND --help` "
+                "to list them."
+            )
             raise click.UsageError(words, ctx) from None
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -180,7 +185,7 @@ class LazyVerbs(click.Group):
         if word not in VERBS and not word.startswith("-") and not ctx.resilient_parsing:
             from kbroker.cli.habits import hint_for_verb
 
-            raise click.UsageError(f"No such command {word!r}: {hint_for_verb(word, list(VERBS))}", ctx)
+            raise click.UsageError(f"No such command {word!r}. {hint_for_verb(word, list(VERBS))}", ctx)
         return super().resolve_command(ctx, args)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
@@ -212,7 +217,7 @@ class GivenPath(click.Path):
         """The path; a usage error that names the option where there is none."""
         if not os.fspath(value):
             flag = param.opts[0] if param is not None else "the path"
-            words = f"{flag} is empty: give a path, or leave {flag} out (is a shell's variable not set?)"
+            words = f"{flag} is empty, possibly because a shell variable is not set. Specify a path, or omit {flag}"
             raise click.UsageError(words, ctx)
         # Shells do not expand the tilde in --dir=~/x. A path that exists as typed is kept, because it may hold data.
         if not os.path.lexists(value):

@@ -58,7 +58,9 @@ def _principal(ctx: click.Context, param: click.Parameter, name: str | None) -> 
     refuse_dashes(ctx, param, name)
     name = re.sub("(?i)^user:", "", name)
     if not name or name != name.strip() or not name.isprintable():
-        raise click.BadParameter(f"{name!r} is empty, or has an invisible character or a space at one end")
+        raise click.BadParameter(
+            f"{name!r} is empty, contains an invisible character, or starts or ends with a space"
+        )
     return f"User:{name}"
 
 
@@ -70,7 +72,7 @@ def _operations(ctx: click.Context, param: click.Parameter, given: tuple[str, ..
         operation = known.get(re.sub("[-_]", "", word.lower()))
         if operation is None:
             raise click.BadParameter(
-                f"{word!r} is no operation{did_you_mean(word, WORDS, otherwise=', '.join(WORDS))}"
+                f"{word!r} is not a valid operation{did_you_mean(word, WORDS, otherwise=', '.join(WORDS))}"
             )
         found.append(operation)
     return found
@@ -190,15 +192,15 @@ def _add_command(permission: Permission, help: str) -> None:
             line = session.commands.line(
                 "acl allow", user.removeprefix("User:"), "consume", options=["--group", "NAME"]
             )
-            click.echo(f"a consumer in a group also needs: {line}", err=True)
+            click.echo(f"a consumer in a group also needs: `{line}`", err=True)
 
 
 _add_command(
     Permission.ALLOW,
-    """Allow a user operations on resources.
+    """Allow a user to perform operations on resources.
 
-    A consumer needs consume on its topics and on its group. `kbroker acl --help` lists the operations. An
-    unknown user or topic gets its ACLs, and a warning.
+    A consumer needs the consume operation on its topics and on its group. `kbroker acl --help` lists the
+    operations. If the user or topic is unknown, the ACLs are still created, with a warning.
 
     \b
     Examples:
@@ -208,7 +210,7 @@ _add_command(
 )
 _add_command(
     Permission.DENY,
-    """Deny a user operations on resources.
+    """Prevent a user from performing operations on resources.
 
     A DENY ACL overrides all ALLOW ACLs, and applies to open connections at once.
 
@@ -223,7 +225,9 @@ _add_command(
 def _pairs(resources: list[Named], operations: list[Operation]) -> list[tuple[Named, Operation]]:
     """Pair each resource with the operations that it has. Refuse what would give an ACL that never applies."""
     if not resources:
-        raise click.UsageError("name a resource: --topic, --group, --transactional-id or --cluster")
+        raise click.UsageError(
+            "no resource was specified. Use --topic, --group, --transactional-id or --cluster"
+        )
     pairs = [
         (named, each)
         for named in resources
@@ -234,11 +238,12 @@ def _pairs(resources: list[Named], operations: list[Operation]) -> list[tuple[Na
         _check_name(*named)
         if all(named != paired for paired, _ in pairs):
             has = ", ".join(word for word, each in WORDS.items() if OPERATIONS_OF[named[0]] >> each & 1)
-            raise click.UsageError(f"the operations of a {named[0].name.lower()} are {has}")
+            raise click.UsageError(f"the valid operations for a {named[0].name.lower()} are {has}")
     for operation in operations:
         if all(operation is not paired for _, paired in pairs):
             raise click.UsageError(
-                f"{operation.name.lower()} is no operation of these resources: leave it out"
+                f"the operation {operation.name.lower()} does not apply to these resources. Remove it "
+                "from the command"
             )
     return pairs
 
@@ -248,11 +253,12 @@ def _check_name(resource: Resource, name: str, pattern: Pattern) -> None:
         return
     if WILDCARD in name:
         raise click.UsageError(
-            f"{name!r}: write '*' alone and without --prefixed for all names, or a prefix without * and --prefixed"
+            f"invalid wildcard in {name!r}. To match all names, use '*' without --prefixed. To match a "
+            "prefix, omit the * and use --prefixed"
         )
     if not name or (resource is Resource.TOPIC and not re.fullmatch(r"[A-Za-z0-9._-]+", name)):
         raise click.UsageError(
-            f"no {resource.name.lower()} can have the name {name!r}: give each name by an option of its own"
+            f"invalid {resource.name.lower()} name {name!r}. To specify several names, repeat the option"
         )
 
 
@@ -331,7 +337,8 @@ async def remove(
         ]
         if not found and not if_exists:
             raise Failure(
-                f"no {permission.name} ACL of {printable(user)} matches: kbroker acl list shows them all"
+                f"no matching {permission.name} ACL was found for {printable(user)}. Run `kbroker acl "
+                "list` to see all ACLs"
             )
         if found:
             session.confirm(f"remove {len(found)} ACL{'s' * (len(found) != 1)} of {user}?")

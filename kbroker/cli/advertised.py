@@ -19,7 +19,7 @@ logger = logs.get_logger("start")
 # resolver gives up after 10 s and more, in which a supervisor may end the broker.
 ANSWER_SECONDS_MAX = 1.0
 
-CURE = "advertised.listeners=PLAINTEXT://HOST:PORT with a host that clients reach"
+CURE = "set advertised.listeners=PLAINTEXT://HOST:PORT with a host that clients can reach"
 
 
 class NameService(Protocol):
@@ -47,7 +47,7 @@ def canonical_host_name(names: NameService = socket, seconds_max: float = ANSWER
     asking = threading.Thread(target=ask, name="host-name", daemon=True)  # may hang for longer than the start
     asking.start()
     asking.join(seconds_max)
-    answer = found[0] if found else TimeoutError(f"no answer within {seconds_max:g} s")
+    answer = found[0] if found else TimeoutError(f"no response within {seconds_max:g} s")
     if isinstance(answer, str):
         if answer.partition(".")[0] == "localhost" != own.partition(".")[0]:
             logger.warning(
@@ -88,7 +88,7 @@ def check_ports(
         logger.warning(
             "clients are told a port at which this broker does not listen",
             told=address,
-            cure=right if at.port else "leave advertised.listeners out",
+            cure=right if at.port else "remove advertised.listeners",
         )
 
 

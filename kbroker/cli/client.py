@@ -32,14 +32,21 @@ CLIENT_ID = "kbroker-client-list"
 WIDE_COLUMNS = 150
 
 CLIENTS = Table(
-    "One row for each client, the busiest first. JSON also has `gaps`: a sentence for each broker whose clients are "
-    "not all listed; `topic_gaps`: the reasons why topics or groups may be missing; and `window_seconds`: for how long "
-    "those are listed after their use.",
+    "One row for each client, busiest first. The JSON document also has `gaps` (a message for each "
+    "broker whose client list is incomplete), `topic_gaps` (why topics or groups may be missing) and "
+    "`window_seconds` (how long topics and groups stay listed after their last use).",
     Column("client_id", "client id", "The client id of the latest request.", forms=(TERMINAL,)),
-    Column("user", "user", "The user, as a quota names it. None before the login."),
-    Column("client_id", "client id", "The client id, which a terminal shows first.", forms=(PIPE, JSON)),
-    Column("software", "software", "The client library, if it tells its name. A narrow terminal omits it."),
-    Column("version", "version", "The version of that library."),
+    Column("user", "user", "The user name, as used in quotas. Not set until the client has logged in."),
+    Column(
+        "client_id",
+        "client id",
+        "The client id. On a terminal, this is the first column.",
+        forms=(PIPE, JSON),
+    ),
+    Column(
+        "software", "software", "The client library, if the client reports it. Omitted on a narrow terminal."
+    ),
+    Column("version", "version", "The version of the client library."),
     Column("address", "address", "The IP address."),
     Column("connections", "conns", "The open connections to all brokers.", NUMBER),
     Column("bytes_in_per_second", "in/s", "Bytes of requests per second.", SIZE),
@@ -51,16 +58,38 @@ CLIENTS = Table(
         "The percentage of the interval in which a quota paused the most throttled connection.",
         Format(is_right=True, on_terminal=lambda percent, _: f"{percent}%"),
     ),
-    Column("brokers", "brokers", "The brokers that it is connected to.", forms=(PIPE, JSON)),
-    Column("quota_command", "quota", "The `quota set` that halves its load.", forms=(PIPE, JSON)),
-    Column("quota_note", "note", "A warning about that command, or why there is none.", forms=(PIPE, JSON)),
-    Column("uses", "uses", "The first three names of each of the next three lists.", PROSE, (TERMINAL,)),
-    Column("written_topics", "writes", "The topics that it has recently written.", forms=(PIPE, JSON)),
-    Column("read_topics", "reads", "The topics that it has recently fetched from.", forms=(PIPE, JSON)),
-    Column("groups", "groups", "The groups of its recent heartbeats and commits.", forms=(PIPE, JSON)),
-    json_field("has_unlisted_uses", "Whether a broker's limit has truncated these lists."),
-    json_field("limits", "Its present quota on each broker, by key."),
-    json_field("is_shortened", "Whether the user or the client id is only the beginning of the name."),
+    Column("brokers", "brokers", "The brokers that the client is connected to.", forms=(PIPE, JSON)),
+    Column(
+        "quota_command", "quota", "The `quota set` command that halves the client's load.", forms=(PIPE, JSON)
+    ),
+    Column(
+        "quota_note",
+        "note",
+        "A warning about the quota command, or the reason why no command is proposed.",
+        forms=(PIPE, JSON),
+    ),
+    Column(
+        "uses",
+        "uses",
+        "The client's written topics, read topics and groups, up to three of each.",
+        PROSE,
+        (TERMINAL,),
+    ),
+    Column(
+        "written_topics", "writes", "The topics that the client has recently produced to.", forms=(PIPE, JSON)
+    ),
+    Column(
+        "read_topics", "reads", "The topics that the client has recently fetched from.", forms=(PIPE, JSON)
+    ),
+    Column(
+        "groups",
+        "groups",
+        "The groups for which the client has recently sent heartbeats or committed offsets.",
+        forms=(PIPE, JSON),
+    ),
+    json_field("has_unlisted_uses", "Whether a broker truncated the client's topic or group lists."),
+    json_field("limits", "The client's current per-broker quotas, by quota name."),
+    json_field("is_shortened", "Whether the user name or client id is truncated."),
     under="clients",
 )
 
@@ -74,7 +103,9 @@ def client() -> None:
 @click.option("--user", metavar="NAME", help="Show only the clients of this user.")
 @click.option("--client-id", metavar="NAME", help="Show only the clients with this id.")
 @click.option(
-    "--topic", metavar="NAME", help="Show only the clients that have recently written or read this topic."
+    "--topic",
+    metavar="NAME",
+    help="Show only the clients that have recently written to or read from this topic.",
 )
 @click.option(
     "--interval",
@@ -91,9 +122,9 @@ async def list_(
 ) -> None:
     """List the clients that are connected to any broker, sorted by bytes per second.
 
-    Only open connections count, each with the topics and groups of its last 10 minutes. A terminal also gets the
-    `kbroker quota set` that halves the first row's load. Ends with 1 if a broker's clients are not all listed, and with
-    --topic also if a client's topics are not.
+    Only open connections are listed, with the topics and groups that they used in the last 10 minutes. On a
+    terminal, the output includes a `kbroker quota set` command that halves the first client's load. Exits with
+    status 1 if a broker's client list is incomplete or, with --topic, if a client's topic list is incomplete.
 
     \b
     Examples:
@@ -119,15 +150,17 @@ async def list_(
         click.echo(f"open connections only, measured for {interval} s", err=True)
         if window_seconds:
             click.echo(
-                f"topics and groups of the last {window_seconds // 60} minutes, if you may describe them",
+                f"topics and groups used in the last {window_seconds // 60} minutes, limited by your ACLs",
                 err=True,
             )
         if found and not rows:
-            click.echo("no client has exactly that name; omit --user and --client-id to see all", err=True)
+            click.echo(
+                "no client has exactly that name. Omit --user and --client-id to see all clients", err=True
+            )
     if rows and session.is_for_people:
         _print_quota(rows[0])
         if rows[1:]:
-            click.echo("--user, --client-id and --topic choose another client")
+            click.echo("use --user, --client-id or --topic to select another client")
     errors, warnings = (gaps, topic_gaps) if topic is None else (gaps + topic_gaps, [])
     for warning in warnings:
         click.echo(printable(f"warning: {warning}"), err=True)

@@ -36,7 +36,8 @@ _NO_SPACE_AFTER_EQUALS = {
 
 
 @click.command(
-    epilog="\b\nTo have it in every shell:\n" + "\n".join(f"  {line}" for line in INSTALL.values()),
+    epilog="\b\nTo enable completion in every new shell:\n"
+    + "\n".join(f"  {line}" for line in INSTALL.values()),
 )
 @click.argument("shell", type=click.Choice(list(INSTALL)))
 def completion(shell: str) -> None:

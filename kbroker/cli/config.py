@@ -52,7 +52,8 @@ CONFIGS = Table(
     Column(
         "value",
         "value",
-        "Its value. A sensitive one is hidden. A terminal adds the duration or size.",
+        "The config's value. Sensitive values are hidden. On a terminal, durations and sizes are also "
+        "shown with units.",
         CONFIG_VALUE,
         (TERMINAL, PIPE),
     ),
@@ -95,7 +96,7 @@ def pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -
         if not equals or not name:
             raise click.BadParameter(f"{value!r} is not NAME=VALUE", ctx, param)
         if name in found:
-            raise click.BadParameter(f"{name} is given twice: leave one of them out", ctx, param)
+            raise click.BadParameter(f"{name} is specified twice. Remove one of the values", ctx, param)
         found[name] = rest
     return found
 
@@ -110,7 +111,9 @@ def config_pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, 
         # The form of kafka-configs.sh, which Kafka's messages quote.
         if name in TOPIC_OPTIONS and any(f",{other}=" in value for other in TOPIC_OPTIONS):
             raise click.BadParameter(
-                f"{name}={value} has several configs: give each by itself, without commas", ctx, param
+                f"{name}={value} contains several configs. Pass each config separately, without commas",
+                ctx,
+                param,
             )
     return without_units(found)
 
@@ -119,7 +122,7 @@ def refuse_set_and_unset(configs: Iterable[str], unset: Iterable[str]) -> None:
     """A config cannot get a value and its default at once."""
     both = sorted({*configs} & {*unset})
     if both:
-        raise click.UsageError(f"{both[0]} is set and unset: leave one of them out")
+        raise click.UsageError(f"{both[0]} cannot be both set and unset. Remove one of the two arguments")
 
 
 @click.group()
@@ -143,7 +146,7 @@ async def get(
     """Show the configs of a topic, a broker or a group, with their sources.
 
     NAME is a topic, a group id or a broker id. An empty broker id ("") selects the cluster-wide defaults. With a
-    single KEY, a pipe gets only the value.
+    single KEY, piped output contains only the value.
 
     \b
     Examples:
@@ -196,9 +199,9 @@ async def set_(
     """Change dynamic configs of a topic, a broker or a group, without a restart.
 
     NAME is a topic, a group id or a broker id. An empty broker id ("") sets the cluster-wide default. Durations and
-    sizes take units, such as 7d and 10GiB.
+    sizes accept units, such as 7d and 10GiB.
 
-    Before a change that deletes records, the command shows about how many, and asks on a terminal.
+    Before a change that deletes records, the command estimates how many, and asks for confirmation on a terminal.
 
     \b
     Examples:
@@ -207,7 +210,7 @@ async def set_(
       kbroker config set topic orders --unset segment.bytes
     """
     if not assignments and not unset:
-        raise click.UsageError("nothing to change: give KEY=VALUE or --unset KEY")
+        raise click.UsageError("nothing to change. Specify KEY=VALUE or --unset KEY")
     refuse_set_and_unset(assignments, unset)
     async with session.cluster() as cluster:
         resource = await _resource(cluster, kind, name)
@@ -255,7 +258,7 @@ async def change(
         if values:
             await alter()
     except KafkaError as error:
-        raise with_cure(error, setting, clearing="to have its default say --unset {}") from None
+        raise with_cure(error, setting, clearing="to restore the default, use --unset {}") from None
 
 
 def _warn(messages: Iterable[str]) -> None:
@@ -272,7 +275,8 @@ def confirm_losses(session: Session, losses: Iterable[str]) -> None:
 def confirm_more_partitions(session: Session, topics: str) -> None:
     """Ask before partitions are added, since they cannot be removed."""
     session.confirm(
-        f"add partitions to {topics} for good, which sends keys to other partitions?", Question.WHEN_TYPED
+        f"permanently add partitions to {topics}, which changes how keys map to partitions?",
+        Question.WHEN_TYPED,
     )
 
 
@@ -309,9 +313,11 @@ def unknown_config(
     """For a key that is none of those."""
     # The default of all brokers has no name, and lists only the configs that are set.
     name = name or str(min(cluster.brokers, default="ID"))
-    listed = f"; {cluster.commands.line('config get', kind, name, options=['--all'])} has them all"
+    listed = (
+        f". Run `{cluster.commands.line('config get', kind, name, options=['--all'])}` to list all configs"
+    )
     near = did_you_mean(key, [each.name for each in known]) or listed
-    return Failure(f"there is no config {key!r} of a {kind}{near}")
+    return Failure(f"unknown {kind} config {key!r}{near}")
 
 
 async def _resource(cluster: Cluster, kind: str, name: str) -> int:
@@ -322,11 +328,11 @@ async def _resource(cluster: Cluster, kind: str, name: str) -> int:
         return admin.TOPIC
     if kind == "group":
         if not name:
-            raise click.UsageError("a group needs a name: the defaults of all groups are configs of brokers")
+            raise click.UsageError("a group name is required. The defaults for all groups are broker configs")
         return admin.GROUP
     if name and not name.isdecimal():
         raise click.UsageError(
-            f'a broker is named by its id, a number: {name!r} is none; "" names the default of all brokers'
+            f'invalid broker id {name!r}. Specify a number, or "" for the cluster-wide default'
         )
     return admin.BROKER
 

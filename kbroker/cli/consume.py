@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 def _not_blank(ctx: click.Context, param: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
     if not all(map(str.strip, texts)):
-        raise click.BadParameter("an empty text chooses nothing: is a shell's variable not set?")
+        raise click.BadParameter("the value is empty. Check for an unset shell variable")
     return texts
 
 
@@ -35,7 +35,10 @@ def _header_conditions(
     parts = [each.partition("=") for each in _not_blank(ctx, param, given)]
     for name, equals, _ in parts:
         if ":" in name and not equals:  # a header's name may have a colon
-            hint = f"-H {name} looks for a header of that name; for a value, write -H {name.replace(':', '=', 1)}"
+            hint = (
+                f"-H {name} matches a header with that name. To match a header value, use -H "
+                f"{name.replace(':', '=', 1)}"
+            )
             click.echo(printable(f"warning: {hint}"), err=True)
     return [(name, value if equals else None) for name, equals, value in parts]
 
@@ -57,7 +60,7 @@ def _header_conditions(
     "--until",
     metavar="WHERE",
     callback=positions.parsed_option,
-    help="Exit before this offset or time, written as for --from. Implies --stop-at-end.",
+    help="Exit before this offset or time, in the same format as --from. Implies --stop-at-end.",
 )
 @click.option(
     "-p",
@@ -96,7 +99,8 @@ def _header_conditions(
     "keys",
     multiple=True,
     metavar="KEY",
-    help="Print only records with exactly this key. 1003 finds the text and the integer. Repeatable, for any of several.",
+    help="Print only records with exactly this key. 1003 matches both the string and the integer. Repeat "
+    "the option to match any of several keys.",
 )
 @click.option(
     "-H",
@@ -113,7 +117,7 @@ def _header_conditions(
     multiple=True,
     metavar="TEXT",
     callback=_not_blank,
-    help="Print only records whose decoded value contains this text, in any case. Repeatable.",
+    help="Print only records whose decoded value contains this text, ignoring case. Repeatable.",
 )
 @click.option(
     "--search",
@@ -121,7 +125,7 @@ def _header_conditions(
     multiple=True,
     metavar="TEXT",
     callback=_not_blank,
-    help="Print only records that contain this text in the key, the value or a header, in any case. Repeatable.",
+    help="Print only records that contain this text in the key, the value or a header, ignoring case. Repeatable.",
 )
 @click.option(
     "--filter",
@@ -136,15 +140,15 @@ def _header_conditions(
     "-K",
     "--key-separator",
     metavar="TEXT",
-    help="Print the key, this text and the value, like print.key with key.separator.",
+    help="Print the key and the value separated by this text, like print.key with key.separator.",
 )
 @click.option(
     "-f",
     "--format",
     "form",
     metavar="FORMAT",
-    help="Print each record by a format string, as kcat -f does: %t topic, %p partition, %o offset, %k key, "
-    "%s value, %h headers, %T timestamp, \\n newline.",
+    help="Print each record using a format string, as kcat -f does: %t topic, %p partition, %o offset, %k "
+    "key, %s value, %h headers, %T timestamp, \\n newline.",
 )
 @click.option(
     "--value-as",
@@ -187,10 +191,10 @@ async def consume(
 ) -> None:
     """Consume records from topics and print them.
 
-    By default it prints each value as a line, from the earliest offset on, and waits for new records until Ctrl-C.
-    It commits offsets only with --group.
+    By default it prints each value as a line, starting at the earliest offset, and waits for new records until
+    Ctrl-C. It commits offsets only with --group.
 
-    A record is printed if it passes all filters. A group's offsets also move past the records that do not.
+    A record is printed if it passes all filters. A group's offsets also move past records that are filtered out.
 
     \b
     Examples:
@@ -208,20 +212,28 @@ async def consume(
     for topic in topics[1:]:
         if ":" in topic:
             raise click.UsageError(
-                f"{topic!r} is no topic: the cluster is given by -b HOST:PORT, a partition by -p"
+                f"{topic!r} is not a valid topic name. Use -b HOST:PORT to specify the cluster, or -p to "
+                "specify a partition"
             )
     if group == "":
-        raise click.UsageError("--group is empty: give the group's name")
+        raise click.UsageError("--group is empty. Specify a group name")
     if group is not None and partitions:
-        raise click.UsageError("--group divides the partitions itself: leave --partition out")
+        raise click.UsageError(
+            "--partition cannot be used with --group, because the group assigns the partitions. Remove "
+            "--partition"
+        )
     if key_separator is not None and session.json:
-        raise click.UsageError("--key-separator is for lines; JSON has the keys")
+        raise click.UsageError(
+            "--key-separator cannot be used with JSON output, which already includes the keys"
+        )
     if form is not None and (key_separator is not None or session.json):
-        raise click.UsageError("--format says all that is printed: leave --key-separator and --output out")
+        raise click.UsageError(
+            "--format cannot be used with --key-separator or --output, because it defines the entire output"
+        )
     has_keys = key_separator is not None or form is not None or session.json
     conditions = (keys, headers, values, texts, expressions)
     if key_as is not None and not has_keys and not any(conditions):
-        raise click.UsageError("--key-as needs keys in the output: add -K SEPARATOR, -f FORMAT or -o json")
+        raise click.UsageError("--key-as needs keys in the output. Add -K SEPARATOR, -f FORMAT or -o json")
     printing = sink(session, key_separator, form, raw)
     if is_typed():  # an address in the environment or in a file must not change the output of scripts
         key_as, value_as = key_as or (AUTO if has_keys else None), value_as or AUTO
@@ -277,7 +289,9 @@ async def _partitions_of(cluster: Cluster, topic: str, wanted: tuple[int, ...]) 
     known = sorted(part.partition_index for part in there.partitions)
     for partition in wanted:
         if partition not in known:
-            raise click.UsageError(f"topic {topic} has no partition {partition}: it has {len(known)}")
+            raise click.UsageError(
+                f"topic {topic} has no partition {partition}. Its partition count is {len(known)}"
+            )
     return [(topic, partition) for partition in wanted or known]
 
 

@@ -35,7 +35,7 @@ SHOWN_MAX = 10
 @click.option(
     "--verify",
     is_flag=True,
-    help="Print only damage, and check the records' lengths too. Add --deep-iteration to check their fields.",
+    help="Report only corruption, and also check record lengths. Add --deep-iteration to check record fields.",
 )
 def dump_log(files: tuple[str, ...], deep_iteration: bool, print_data_log: bool, verify: bool) -> None:
     """Print and check log segments and their indexes, like kafka-dump-log.
@@ -43,8 +43,8 @@ def dump_log(files: tuple[str, ...], deep_iteration: bool, print_data_log: bool,
     FILES are a partition's segments (.log), indexes (.index, .timeindex, .txnindex), producer snapshots (.snapshot)
     or checkpoints, or the journal of a data directory (flush-journal.0 and .1). No broker needs to run.
 
-    An index is compared with the segment beside it. Damage is reported with its byte position, and the exit code is
-    then 1. With --verify, files of other kinds are named and skipped.
+    An index is compared with its segment in the same directory. Damage is reported with its byte position, and the
+    exit code is then 1. With --verify, files of other kinds are reported and skipped.
 
     \b
     Examples:
@@ -79,12 +79,15 @@ def dumper(path: str) -> Dump | None:
 
 def _why_not(path: str) -> str:
     if not os.path.isdir(path):
-        return f"{path}: neither {', '.join(DUMPERS)} nor a checkpoint file"
+        return f"{path}: unsupported file type. Expected {', '.join(DUMPERS)} or a checkpoint file"
     logs = sorted(os.path.join(path, name) for name in os.listdir(path) if name.endswith(".log"))
     if not logs:
-        return f"{path} is a folder without segments (.log): name a partition's, for example {path}/TOPIC-0/*.log"
+        return (
+            f"{path} is a directory without segments (.log). Specify a partition's segments, for example "
+            f"{path}/TOPIC-0/*.log"
+        )
     more = f" and {len(logs) - SHOWN_MAX} more" if len(logs) > SHOWN_MAX else ""
-    return f"{path} is a folder: name files in it ({', '.join(logs[:SHOWN_MAX])}{more})"
+    return f"{path} is a directory. Specify files in it ({', '.join(logs[:SHOWN_MAX])}{more})"
 
 
 def _print(path: str, lines: Iterator[str], *, quiet: bool) -> int:

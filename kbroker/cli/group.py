@@ -17,21 +17,25 @@ from kbroker.sizes import counted
 GROUPS = Table(
     "One row for each group.",
     Column("group", "group", "The group id."),
-    Column("state", "state", "Its state, such as `Stable` or `Empty`."),
+    Column("state", "state", "The group's state, such as `Stable` or `Empty`."),
     Column("type", "type", "`classic`, `consumer`, `share` or `streams`."),
-    Column("protocol_type", "protocol", "The protocol type of its members, such as `consumer` or `connect`."),
-    Column("members", "members", "The number of its members.", NUMBER),
+    Column(
+        "protocol_type",
+        "protocol",
+        "The protocol type of the group's members, such as `consumer` or `connect`.",
+    ),
+    Column("members", "members", "The number of members in the group.", NUMBER),
     Column(
         "lag",
         "lag",
-        "Offsets that it has yet to consume, in the partitions whose lag is known. "
-        "A terminal shows `>=` if there are others.",
+        "The group's total lag across the partitions whose lag is known. A terminal shows `>=` if the "
+        "lag of some partitions is unknown.",
         Format(is_right=True, on_terminal=lambda lag, row: f">= {lag}" if row["unknown_partitions"] else lag),
     ),
     Column(
         "unknown_partitions",
         "unknown partitions",
-        "The number of its partitions whose lag is unknown, because nothing was committed or no leader responds.",
+        "The number of partitions whose lag is unknown, because nothing was committed or no leader responds.",
         NUMBER,
         (PIPE, JSON),
     ),
@@ -57,8 +61,8 @@ def group() -> None:
 async def list_(session: Session, state: str | None) -> None:
     """List consumer groups, share groups and streams groups, with their members and lag.
 
-    Members and lag are unknown for a group that you may not describe. The lag leaves out topics that you may not
-    describe.
+    Members and lag are unknown for a group that you are not authorized to describe. The lag excludes topics that
+    you are not authorized to describe.
 
     \b
     Examples:
@@ -86,7 +90,7 @@ async def list_(session: Session, state: str | None) -> None:
     session.show(GROUPS, rows)
     _name_unknown_lags(lags)
     if not is_complete:  # no row can show what is missing
-        raise Failure("the list is incomplete: see kbroker cluster status")
+        raise Failure("the list is incomplete. Check the brokers with `kbroker cluster status`")
 
 
 def _members_and_lag(group: str, lags: Lags) -> Row:

@@ -27,7 +27,7 @@ RESETS = Table(
     _PARTITION,
     Column("from", "from", "The committed offset before the reset.", NUMBER),
     Column("to", "to", "The new offset.", NUMBER),
-    json_field("asked", "The requested offset, which may lie outside the log."),
+    json_field("asked", "The requested offset, which may be outside the log."),
     under="offsets",
 )
 DELETED_OFFSETS = Table(
@@ -48,7 +48,8 @@ DELETED_OFFSETS = Table(
     multiple=True,
     metavar="TOPIC[:P,P]",
     shell_complete=complete_topics,
-    help="Reset only this topic, or these partitions of it [default: all with a committed offset]. Repeatable.",
+    help="Reset only this topic, or the listed partitions [default: all partitions with a committed "
+    "offset]. Repeatable.",
 )
 @positions.where_option("--to", help=f"The new position: {positions.HELP}.")
 @click.option("--by", "shift", type=int, metavar="N", help="Shift each offset by N. A negative N rewinds.")
@@ -78,7 +79,7 @@ async def reset_offsets(
     from kbroker.client.unknown_names import group_ids
 
     if (where is None) == (shift is None):
-        raise click.UsageError("say where to go: either --to WHERE or --by N")
+        raise click.UsageError("specify either --to WHERE or --by N")
     async with session.cluster() as cluster:
         wanted = await requested_partitions(cluster, topics) if topics else None
         try:
@@ -86,11 +87,13 @@ async def reset_offsets(
         except NoSuchGroup as error:
             hint = did_you_mean(group, await group_ids(cluster))
             raise Failure(
-                printable(f"{error}{hint or ': see kbroker group list, or create it with --topic and --to'}")
+                printable(
+                    f"{error}{hint or '. Create it with --topic and --to, or run `kbroker group list`'}"
+                )
             ) from None
         except NothingCommitted as error:
-            fix = "go there with --to" if topics else "name its topics with --topic"
-            raise Failure(printable(f"{error}: {fix}")) from None
+            fix = "Use --to to set an absolute position" if topics else "Specify the topics with --topic"
+            raise Failure(printable(f"{error}. {fix}")) from None
         old, new, asked, obstacle, notices, creates_group = plan
         if creates_group:
             hint = did_you_mean(group, await group_ids(cluster))
@@ -114,16 +117,19 @@ async def reset_offsets(
     if where is not None and where.offset is not None and where.offset >= LIKE_A_TIME_FROM:
         click.echo(AS_A_TIME, err=True)
     if obstacle is not None:
-        click.echo(printable(f"nothing is changed, and this cannot be executed now: {obstacle}"), err=True)
+        click.echo(
+            printable(f"nothing has been changed, and the reset cannot be executed now: {obstacle}"), err=True
+        )
     elif not execute:
-        click.echo("nothing is changed yet: add --execute", err=True)
+        click.echo("nothing has been changed yet. Add --execute to apply the reset", err=True)
 
 
 def notices_of_moved_offsets(asked: dict[Place, int], new: dict[Place, int]) -> list[str]:
     """Return a notice for each asked offset that its partition does not have, with the offset used instead."""
     return [
-        f"{topic}-{partition}: {offset} is {'after' if offset > (to := new[topic, partition]) else 'before'} "
-        f"what is there, it becomes {to}"
+        f"{topic}-{partition}: offset {offset} is "
+        f"{'after' if offset > (to := new[topic, partition]) else 'before'} the available range, so {to} "
+        "is used instead"
         for (topic, partition), offset in sorted(asked.items())
         if offset != new[topic, partition]
     ]
@@ -141,7 +147,9 @@ async def requested_partitions(cluster: Cluster, topics: tuple[str, ...]) -> lis
             continue
         for number in map(str.strip, listed.split(",")):
             if not number.isdecimal() or int(number) not in known:
-                raise click.UsageError(f"topic {name} has no partition {number!r}: it has {len(known)}")
+                raise click.UsageError(
+                    f"topic {name} has no partition {number!r}. Its partition count is {len(known)}"
+                )
             found.add((name, int(number)))
     return sorted(found)
 
@@ -156,7 +164,7 @@ async def requested_partitions(cluster: Cluster, topics: tuple[str, ...]) -> lis
     required=True,
     metavar="TOPIC[:P,P]",
     shell_complete=complete_topics,
-    help="Delete the offsets of this topic, or of these partitions of it. Repeatable.",
+    help="Delete the offsets of this topic, or of the listed partitions. Repeatable.",
 )
 @yes_option
 @remote
@@ -177,7 +185,12 @@ async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) 
         places = [place for place in wanted if place in old]
         if unread := sorted({topic for topic, _ in wanted} - {topic for topic, _ in places}):
             named = ", ".join(word for word in topics if word.partition(":")[0] in unread)
-            raise Failure(printable(f"group {group} has no offset in {named}: see kbroker group describe"))
+            raise Failure(
+                printable(
+                    f"group {group} has no committed offsets for {named}. Check its offsets with `kbroker "
+                    "group describe`"
+                )
+            )
         session.confirm(f"delete the offsets of {group} in {', '.join(topics)}?")
         errors = await groups.delete_offsets(cluster, group, places)
     rows = [_place_fields(place) | {"offset": old[place].offset} for place in places if errors[place] is None]

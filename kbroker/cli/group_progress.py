@@ -38,9 +38,10 @@ if TYPE_CHECKING:
     from kbroker.protocol.messages.own import PartitionExpiredLocks, WaitingRetries
 
 PROGRESS = Table(
-    "One row for each partition. Tables add a row for each member without partitions, and a pipe gets at least one row. "
-    "The JSON document also has `group`, `state`, `protocol`, `lag`, `members`, `missing_topics`, `type`, `epoch`, and "
-    "a share group's `dead_letters`, `retries` and `expired_locks`.",
+    "One row for each partition. Tables also have a row for each member without partitions, and piped "
+    "output always has at least one row. The JSON document also has `group`, `state`, `protocol`, `lag`, "
+    "`members`, `missing_topics`, `type`, `epoch`, and a share group's `dead_letters`, `retries` and "
+    "`expired_locks`.",
     Column("topic", "topic", "The topic's name."),
     Column("partition", "partition", "The partition's number.", NUMBER),
     Column("committed", "committed", "The group's committed offset.", NUMBER),
@@ -49,8 +50,8 @@ PROGRESS = Table(
         "lag", "lag", "Offsets that the group has yet to consume. Unknown if nothing was committed.", NUMBER
     ),
     Column("member", "member", "The id of the member that the partition is assigned to."),
-    Column("client", "client", "That member's client id."),
-    Column("host", "host", "That member's address."),
+    Column("client", "client", "The assigned member's client id."),
+    Column("host", "host", "The assigned member's address."),
     Column("state", "state", "The group's state.", forms=(PIPE,)),
     Column(
         "held_at",
@@ -61,7 +62,8 @@ PROGRESS = Table(
     Column(
         "held_by",
         "held by",
-        "That transaction's id. In JSON, an object with `offset`, `transactional_id`, `producer_id` and `status`.",
+        "The transactional id of the blocking transaction. In JSON, an object with `offset`, "
+        "`transactional_id`, `producer_id` and `status`.",
         Format(in_pipe=itemgetter("transactional_id")),
         (PIPE, JSON),
     ),
@@ -70,9 +72,15 @@ PROGRESS = Table(
 TASKS = Table(
     "For a streams group, one row for each member.",
     Column("client", "client", "The member's client id.", forms=(TERMINAL,)),
-    Column("active", "active tasks", "The tasks that it runs.", PROSE, (TERMINAL,)),
-    Column("standby", "standby tasks", "The tasks whose state it keeps a copy of.", PROSE, (TERMINAL,)),
-    Column("endpoint", "endpoint", "Its `application.server`.", forms=(TERMINAL,)),
+    Column("active", "active tasks", "The tasks that the member runs.", PROSE, (TERMINAL,)),
+    Column(
+        "standby",
+        "standby tasks",
+        "The tasks for which the member keeps a standby copy of the state.",
+        PROSE,
+        (TERMINAL,),
+    ),
+    Column("endpoint", "endpoint", "The member's `application.server`.", forms=(TERMINAL,)),
 )
 
 
@@ -83,8 +91,8 @@ TASKS = Table(
 async def describe(session: Session, group: str) -> None:
     """Show a group's members, committed offsets and lag.
 
-    The output also names open transactions, retries and dead letters that hold the group up. docs/stuck-group.md
-    has the steps for a group that makes no progress.
+    The output also shows open transactions, retries and dead letters that block the group. See docs/stuck-group.md
+    to troubleshoot a group that makes no progress.
 
     \b
     Examples:
@@ -170,12 +178,12 @@ def _place(row: Progress) -> Place:
 
 def _why_no_task_runs(described: Description) -> list[str]:
     if described.missing_topics and described.members:
-        return [f"the group waits for topics that are missing: {', '.join(described.missing_topics)}"]
+        return [f"the group is waiting for missing topics: {', '.join(described.missing_topics)}"]
     # A group whose last missing topic was just created stays NotReady until its next heartbeat.
     if described.group_state == "NotReady":
         return [
-            "no task runs: if that lasts, the topics' partitions do not fit the topology",
-            "the logs of the application and of its coordinator name the fix",
+            "no tasks are running. If this persists, the topics' partition counts do not match the topology",
+            "check the logs of the application and the group coordinator for the fix",
         ]
     return []
 
@@ -194,9 +202,9 @@ def _retries_in_words(each: WaitingRetries) -> str:
 
 def _expired_in_words(each: PartitionExpiredLocks) -> str:
     return (
-        f"{each.topic}-{each.partition}: {each.records} lock{_plural_s(each.records)} expired, the last "
-        f"{each.last_ago_ms // 1000} s ago: raise share.record.lock.duration.ms, or lower max.poll.records "
-        "with kbroker.share.record.limit.enable=true"
+        f"{each.topic}-{each.partition}: {each.records} lock{_plural_s(each.records)} expired, most "
+        f"recently {each.last_ago_ms // 1000} s ago. Increase share.record.lock.duration.ms, or lower "
+        "max.poll.records and set kbroker.share.record.limit.enable=true"
     )
 
 
@@ -241,7 +249,7 @@ def _hold_in_words(hold: Hold) -> str:
         return "an open transaction"
     owner = found.transactional_id or f"producer {found.producer_id}"
     if found.status == Status.HANGING:
-        return f"a hanging transaction of {owner}; see kbroker transaction find-hanging"
+        return f"a hanging transaction of {owner}. Run `kbroker transaction find-hanging`"
     return f"the transaction of {owner}"
 
 

@@ -10,18 +10,21 @@ import click
 
 from kbroker.spelling import may_propose
 
-_ADDRESS = "the cluster is given by -b HOST:PORT"
-_PROPERTIES = "options of clients go into a file for --command-config"
-_KEYS = "-K SEPARATOR is for keys"
+_ADDRESS = "Specify the cluster with -b HOST:PORT"
+_PROPERTIES = "Put client properties in a file, and pass it with --command-config"
+_KEYS = "Use -K SEPARATOR for keys"
 _LINES = (
-    "echo VALUE | kbroker produce TOPIC sends a value, kbroker produce TOPIC FILE a file as one record, "
-    "and kbroker produce TOPIC < FILE each of its lines"
+    "To send a value, run `echo VALUE | kbroker produce TOPIC`. To send a file as one record, run "
+    "`kbroker produce TOPIC FILE`. To send each line as a record, run `kbroker produce TOPIC < FILE`"
 )
-_ENDS = "consume goes on until Ctrl-C; -e stops at what is there now, -n N after N records"
-_TIMES = "--from takes a time, too: 1h, 10:30, 2026-11-24T10:00:00Z"
-_NEEDLESS = "leave it out"
-_LISTS = "say kbroker topic list, kbroker topic describe TOPIC, or kbroker cluster status"
-_OFFSETS = "kbroker consume TOPIC -p 0 --from @MILLISECONDS -e -n 1 -f '%o\\n' prints the offset at a time"
+_ENDS = "The command runs until Ctrl-C. Use -e to stop at the current end, or -n N to stop after N records"
+_TIMES = "Use --from with a time, such as 1h, 10:30 or 2026-11-24T10:00:00Z"
+_NEEDLESS = "This option is not needed, so you can omit it"
+_LISTS = "Use `kbroker topic list`, `kbroker topic describe TOPIC` or `kbroker cluster status`"
+_OFFSETS = (
+    "To print the offset for a timestamp, run `kbroker consume TOPIC -p 0 --from @MILLISECONDS -e -n 1 "
+    "-f '%o\\n'`"
+)
 
 # Of every verb that is a client.
 _OF_CLIENTS = {
@@ -33,17 +36,17 @@ _OF_CLIENTS = {
         ("--producer.config", "--consumer.config", "--producer-property", "--consumer-property", "-X", "-F"),
         _PROPERTIES,
     ),
-    **dict.fromkeys(("-J", "--json"), "-o json prints JSON"),
+    **dict.fromkeys(("-J", "--json"), "Use -o json to print JSON"),
 }
 # kcat's modes, and its options that change no record.
 _OF_KCAT = {
-    "-P": "say kbroker produce TOPIC, without -P",
-    "-C": "say kbroker consume TOPIC, without -C",
-    "-G": "say kbroker consume TOPIC -g GROUP",
+    "-P": "Omit -P, and use `kbroker produce TOPIC`",
+    "-C": "Omit -C, and use `kbroker consume TOPIC`",
+    "-G": "Use `kbroker consume TOPIC -g GROUP`",
     "-L": _LISTS,
     "-Q": _OFFSETS,
-    "-V": "say kbroker --version",
-    "-d": "kbroker doctor tests a connection step by step",
+    "-V": "Use `kbroker --version`",
+    "-d": "To test a connection step by step, run `kbroker doctor`",
     **dict.fromkeys(("-q", "-v", "-E", "-u"), _NEEDLESS),
 }
 # By the verb: a hint must name only options that the verb has, and be true of it.
@@ -53,78 +56,90 @@ ELSEWHERE = {
         **dict.fromkeys(("--value", "--message", "--file", "-m", "-f"), _LINES),
         **dict.fromkeys(("--property", "--reader-property"), _KEYS),
         **dict.fromkeys(
-            ("--tombstone", "--null"), "echo KEY: | kbroker produce TOPIC -K : -Z sends a tombstone"
+            ("--tombstone", "--null"), "To send a tombstone, run `echo KEY: | kbroker produce TOPIC -K : -Z`"
         ),
-        **dict.fromkeys(("-J", "--json"), "-i json reads lines of JSON, also those of kcat -J"),
-        **dict.fromkeys(("-c", "--max-messages"), "head -n N FILE | kbroker produce TOPIC sends N lines"),
-        "-l": "kbroker produce TOPIC < FILE sends each line of a file",
-        "-D": "a record is a line; one with line ends in it goes as a file: kbroker produce TOPIC FILE",
-        "-T": "tee COPY < FILE | kbroker produce TOPIC keeps a copy of the lines",
-        "-s": 'bytes are sent as they are: give them as a FILE, or with -i json as {"value_base64": "AAAD6w=="}',
+        **dict.fromkeys(("-J", "--json"), "Use -i json to read JSON lines, including the output of kcat -J"),
+        **dict.fromkeys(
+            ("-c", "--max-messages"), "To send N lines, run `head -n N FILE | kbroker produce TOPIC`"
+        ),
+        "-l": "To send each line of a file, run `kbroker produce TOPIC < FILE`",
+        "-D": (
+            "Each line is one record. To send a record that contains line breaks, run `kbroker produce "
+            "TOPIC FILE`"
+        ),
+        "-T": "To keep a copy of the lines, run `tee COPY < FILE | kbroker produce TOPIC`",
+        "-s": 'Bytes are sent unchanged. Pass them in a FILE, or with -i json as {"value_base64": "AAAD6w=="}',
         "-e": _NEEDLESS,
     },
     "consume": {
         **_OF_KCAT,
-        **dict.fromkeys(("--property", "--formatter-property"), f"{_KEYS}, and -f FORMAT for all else"),
-        **dict.fromkeys(("-c", "--max-messages"), "-n N stops after N records"),
+        **dict.fromkeys(("--property", "--formatter-property"), f"{_KEYS}, and -f FORMAT for other fields"),
+        **dict.fromkeys(("-c", "--max-messages"), "Use -n N to stop after N records"),
         **dict.fromkeys(("--follow", "--exit", "--timeout", "--timeout-ms"), _ENDS),
-        "--from-beginning": "consume begins there, unless --from says otherwise",
-        "--offset": "--from OFFSET says where to begin",
+        "--from-beginning": "The command starts at the beginning by default. Use --from to start elsewhere",
+        "--offset": "Use --from OFFSET to set the start position",
         "--print-key": _KEYS,
-        **dict.fromkeys(("--grep", "--regex"), "--search TEXT finds a text, and --filter takes JMESPath"),
+        **dict.fromkeys(
+            ("--grep", "--regex"), "Use --search TEXT to find text, or --filter with a JMESPath expression"
+        ),
         "--since": _TIMES,
-        "--offset-reset": "--from says where to begin",
-        "--tail": "--from -N begins N records before the end",
-        "--isolation-level": "say --isolation read_committed",
-        "-D": "-f '%s;' ends each record with ;",
-        "-O": "-f '%o %s\\n' prints offsets",
-        "-Z": "-o json prints null for a tombstone",
-        "-s": "--value-as int decodes values, and --key-as int keys; --help lists the other formats",
+        "--offset-reset": "Use --from to set the start position",
+        "--tail": "Use --from -N to start N records before the end",
+        "--isolation-level": "Use --isolation read_committed",
+        "-D": "Use -f '%s;' to end each record with a semicolon",
+        "-O": "Use -f '%o %s\\n' to print offsets",
+        "-Z": "Use -o json to print tombstones as null",
+        "-s": (
+            "Use --value-as int to decode values, or --key-as int to decode keys. See --help for the "
+            "other formats"
+        ),
         "-m": _NEEDLESS,
     },
-    **{verb: {"--retention": "say -c retention.ms=7d"} for verb in ("topic create", "topic alter")},
+    **{verb: {"--retention": "Use -c retention.ms=7d"} for verb in ("topic create", "topic alter")},
     "start": {
-        **dict.fromkeys(("--node-id", "--broker-id"), "say --set node.id=N"),
-        "--override": "say --set NAME=VALUE",
-        "--properties": "say --config FILE",
+        **dict.fromkeys(("--node-id", "--broker-id"), "Use --set node.id=N"),
+        "--override": "Use --set NAME=VALUE",
+        "--properties": "Use --config FILE",
     },
     "apply": dict.fromkeys(
         ("--plan", "--preview", "--diff", "--dryrun", "--validate"),
-        "--dry-run shows the plan, and --check also ends with 1 if it has changes",
+        "Use --dry-run to show the plan, or --check to also exit with status 1 if there are changes",
     ),
-    "dev": {"--override": "say --set NAME=VALUE"},
+    "dev": {"--override": "Use --set NAME=VALUE"},
     "group reset-offsets": {
-        "--all-topics": "leave --topic out, and all topics are meant",
-        "--to-earliest": "say --to beginning",
-        "--to-latest": "say --to end",
-        "--to-offset": "say --to OFFSET",
-        "--to-datetime": "say --to TIME",
-        "--by-duration": "say --to 1h for an hour ago",
-        "--shift-by": "say --by N",
+        "--all-topics": "Omit --topic to reset all topics",
+        "--to-earliest": "Use --to beginning",
+        "--to-latest": "Use --to end",
+        "--to-offset": "Use --to OFFSET",
+        "--to-datetime": "Use --to TIME",
+        "--by-duration": "Use --to 1h for an hour ago",
+        "--shift-by": "Use --by N",
     },
 }
 
 # Verbs of other tools, or in another order: `kbroker list topics`.
 _VERBS = {
-    **dict.fromkeys(("list", "ls"), "say kbroker topic list, or kbroker group list"),
-    **dict.fromkeys(("describe", "show", "info"), "say kbroker topic describe, or kbroker group describe"),
-    **dict.fromkeys(("create", "add"), "say kbroker topic create"),
-    **dict.fromkeys(("delete", "rm"), "say kbroker topic delete, or kbroker group delete"),
-    "alter": "say kbroker topic alter, or kbroker config set",
-    "get": "say kbroker config get",
-    "set": "say kbroker config set",
-    **dict.fromkeys(("run", "serve", "server", "up"), "say kbroker start"),
-    **dict.fromkeys(("broker", "brokers", "nodes"), "say kbroker cluster status, or kbroker start"),
-    **dict.fromkeys(("stop", "down"), "Ctrl-C or SIGTERM stops kbroker start"),
-    **dict.fromkeys(("status", "ping", "check", "health"), "say kbroker doctor, or kbroker cluster status"),
-    **dict.fromkeys(("cat", "tail", "read", "subscribe"), "say kbroker consume"),
-    **dict.fromkeys(("send", "publish", "write"), "say kbroker produce"),
-    "offsets": "say kbroker group describe",
-    "lag": "say kbroker group list, or kbroker group describe",
-    **dict.fromkeys(("top", "rates", "throughput"), "say kbroker topic rates"),
-    **dict.fromkeys(("txn", "transactions"), "say kbroker transaction"),
-    "help": "say kbroker --help",
-    "version": "say kbroker --version",
+    **dict.fromkeys(("list", "ls"), "Use `kbroker topic list` or `kbroker group list`"),
+    **dict.fromkeys(("describe", "show", "info"), "Use `kbroker topic describe` or `kbroker group describe`"),
+    **dict.fromkeys(("create", "add"), "Use `kbroker topic create`"),
+    **dict.fromkeys(("delete", "rm"), "Use `kbroker topic delete` or `kbroker group delete`"),
+    "alter": "Use `kbroker topic alter` or `kbroker config set`",
+    "get": "Use `kbroker config get`",
+    "set": "Use `kbroker config set`",
+    **dict.fromkeys(("run", "serve", "server", "up"), "Use `kbroker start`"),
+    **dict.fromkeys(("broker", "brokers", "nodes"), "Use `kbroker cluster status` or `kbroker start`"),
+    **dict.fromkeys(("stop", "down"), "To stop a broker, press Ctrl-C or send it SIGTERM"),
+    **dict.fromkeys(
+        ("status", "ping", "check", "health"), "Use `kbroker doctor` or `kbroker cluster status`"
+    ),
+    **dict.fromkeys(("cat", "tail", "read", "subscribe"), "Use `kbroker consume`"),
+    **dict.fromkeys(("send", "publish", "write"), "Use `kbroker produce`"),
+    "offsets": "Use `kbroker group describe`",
+    "lag": "Use `kbroker group list` or `kbroker group describe`",
+    **dict.fromkeys(("top", "rates", "throughput"), "Use `kbroker topic rates`"),
+    **dict.fromkeys(("txn", "transactions"), "Use `kbroker transaction`"),
+    "help": "Use `kbroker --help`",
+    "version": "Use `kbroker --version`",
 }
 # Within a group of verbs: each with those that it may mean, of which the group has one.
 _SUBVERBS = {
@@ -154,16 +169,19 @@ _OF_VALUES = {
     (
         "consume",
         "output",
-    ): "where to begin is said by --from, where to stop by --until, and a time as @MILLISECONDS",
-    ("consume", "partitions"): "several are given as -p 0 -p 1, and all without -p",
-    ("produce", "partition"): "without -p, keys choose the partitions",
-    ("produce", "partitioner"): "librdkafka's consistent_random is crc32, and its murmur2_random is murmur2",
+    ): "Use --from for the start position and --until for the end position. Write a timestamp as @MILLISECONDS",
+    ("consume", "partitions"): "Use -p 0 -p 1 for several partitions, or omit -p for all partitions",
+    ("produce", "partition"): "Omit -p to partition records by key",
+    ("produce", "partitioner"): "Use crc32 for librdkafka's consistent_random, or murmur2 for murmur2_random",
 }
 
 # By the verb: what a user may want who gives `--key`, the option for TLS, something that is no file.
 _OF_KEY = {
-    "produce": "the key of a record is given by -k KEY, or stands in its line: echo k1:value | kbroker produce TOPIC -K :",
-    "consume": "-k KEY prints only the records with this key, and -K SEPARATOR prints keys",
+    "produce": (
+        "to set a record's key, use -k KEY, or put the key in the input line, as in `echo k1:value | "
+        "kbroker produce TOPIC -K :`"
+    ),
+    "consume": "use -k KEY to print only the records with that key, or -K SEPARATOR to print keys",
 }
 
 _OF_RECORDS = ("produce", "consume")
@@ -196,25 +214,25 @@ def with_hint(error: click.UsageError) -> click.UsageError:
     elif ctx.parent and isinstance(ctx.command, click.Group) and (word := _NO_COMMAND.match(error.message)):
         hint = _hint_for_subverb(word[1], ctx.command.list_commands(ctx), ctx)
     elif isinstance(error, click.BadParameter) and error.param is not None and error.param.name == "kind":
-        hint = f"it stands before the name, as in {ctx.command_path} topic NAME"
+        hint = f"Put the resource type before the name, as in `{ctx.command_path} topic NAME`"
     elif _ADDRESS_ALONE.match(error.message):
         hint = _ADDRESS
     elif ctx.info_name == "start" and error.message.startswith("Got unexpected extra argument"):
-        hint = "a file of options is given by --config FILE"
+        hint = "Pass a configuration file with --config FILE"
     elif ctx.info_name == "dev" and error.message.startswith("Got unexpected extra argument"):
-        hint = "each file needs an --apply before it"
+        hint = "Put --apply before each file"
     else:
         return error
     if not hint:
         return error
     words = error.format_message() if isinstance(error, click.BadParameter) else error.message
-    return click.UsageError(f"{words.rstrip('.')}: {hint}", ctx)
+    return click.UsageError(f"{words.rstrip('.')}. {hint}", ctx)
 
 
 def _hint_for_subverb(word: str, verbs: Sequence[str], ctx: click.Context) -> str:
     if moved := _MOVED_VERBS.get(f"{_verb_of(ctx)} {word}"):
-        return f"say kbroker {moved}"
-    meant = (f"say {ctx.command_path} {verb}" for verb in _SUBVERBS.get(word, ()) if verb in verbs)
+        return f"Use `kbroker {moved}`"
+    meant = (f"Use `{ctx.command_path} {verb}`" for verb in _SUBVERBS.get(word, ()) if verb in verbs)
     return next(meant, "") or _guess(word, verbs)
 
 
@@ -231,16 +249,16 @@ def _guess(word: str, verbs: Sequence[str]) -> str:
     }
     nearest = max(likeness, key=likeness.__getitem__, default="")
     return (
-        f"did you mean {nearest}?"
+        f"Did you mean {nearest}?"
         if likeness.get(nearest, 0) >= _ALIKE
-        else f"choose among {', '.join(verbs)}"
+        else f"Available commands: {', '.join(verbs)}"
     )
 
 
 def _hint(option: str, ctx: click.Context) -> str:
     command, path = ctx.command, ctx.command_path
     if isinstance(command, click.Group) and (verb := option.lstrip("-")) in command.commands:
-        return f"say {path} {verb}"
+        return f"Use `{path} {verb}`"
     for param in command.params:
         if (
             isinstance(param, click.Argument)
@@ -248,17 +266,17 @@ def _hint(option: str, ctx: click.Context) -> str:
             and option.strip("-") in _names(param.name or "")
         ):
             name = (param.name or "").removesuffix("s")
-            return f"the {name} stands by itself, as in {path} {name.upper()}"
+            return f"Pass the {name} as a positional argument, as in `{path} {name.upper()}`"
     own = {flag for param in command.params for flag in param.opts}
     known = (_OF_CLIENTS if "--command-config" in own else {}) | ELSEWHERE.get(_verb_of(ctx), {})
     if option in known:
         return known[option]
     if option == "--dry-run" and "--execute" in own:
-        return "that is what it does without --execute"
+        return "The command does a dry run unless you pass --execute"
     takes_names = any(isinstance(param, click.Argument) for param in command.params)
     if option.startswith("--") or not takes_names or ctx.info_name in _OF_RECORDS:
         return ""
-    return f"a name that begins with a dash stands behind two, as in {path} -- {option}..."
+    return f"If a name starts with a dash, put -- before it, as in `{path} -- {option}...`"
 
 
 def _verb_of(ctx: click.Context) -> str:

@@ -42,8 +42,8 @@ def _check_providers_are_declared(option: str, properties: Mapping[str, str]) ->
         is_meant = name in ("env", "file", "dir", "directory") or f"{PROVIDERS}.{name}.class" in properties
         if end and is_meant and name not in declared:
             raise ClientError(
-                f"{option} has a placeholder of the provider {name}, which is not declared: add {name} to "
-                f"{PROVIDERS}, and name its class in {PROVIDERS}.{name}.class"
+                f"{option} has a placeholder for the config provider {name}, which is not declared. Add "
+                f"{name} to {PROVIDERS}, and set its class in {PROVIDERS}.{name}.class"
             )
 
 
@@ -62,7 +62,7 @@ def jaas_line(mechanism: str, environment: Mapping[str, str]) -> str:
         if not modules and mechanism == OAUTHBEARER:  # a token from a file needs no entry
             return ""
         if not modules:
-            raise ValueError(f"it has no section {JAAS_SECTION}: add one, or set sasl.jaas.config")
+            raise ValueError(f"the file has no {JAAS_SECTION} section. Add one, or set sasl.jaas.config")
         module = next((each for each in modules if each.name == LOGIN_MODULES.get(mechanism)), modules[0])
         return jaas.line_of(module.name, jaas.expanded(module, system))
     except StartError as error:

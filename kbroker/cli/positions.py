@@ -20,8 +20,8 @@ def beyond(where: Position | None, positions: Mapping[Place, int]) -> str | None
     """Return a notice if the asked offset is beyond every partition's end; `positions` are the offsets used instead."""
     if where is None or where.offset is None or not positions or where.offset <= max(positions.values()):
         return None
-    hint = f"; {AS_A_TIME}" if where.offset >= LIKE_A_TIME_FROM else ""
-    return f"offset {where.offset} is beyond the end, {max(positions.values())}: going on from there{hint}"
+    hint = f" ({AS_A_TIME})" if where.offset >= LIKE_A_TIME_FROM else ""
+    return f"offset {where.offset} is beyond the end offset {max(positions.values())}. Starting from the end{hint}"
 
 
 def where_option(name: str, *, help: str) -> Callable[[F], F]:

@@ -55,7 +55,7 @@ def require_readable(names: Sequence[str], command: str) -> None:
         except OSError as error:
             raise click.UsageError(printable(f"{name} cannot be sent: {error.strerror}"), ctx) from None
         if os.path.isdir(name) or not os.access(name, os.R_OK):
-            why = "it is a folder; name the files in it" if os.path.isdir(name) else "you may not read it"
+            why = "it is a directory. Specify the files in it" if os.path.isdir(name) else "permission denied"
             raise click.UsageError(printable(f"{name} cannot be sent: {why}"), ctx)
 
 
@@ -64,13 +64,13 @@ def no_such_file(name: str, words: Sequence[str], command: str) -> str:
     import shlex
 
     if name == "-":
-        return "there is no file '-': without a FILE stdin is read, and --input whole makes one record of it"
+        return "there is no file '-'. Omit FILE to read stdin, and add --input whole to send it as one record"
     if re.fullmatch(r"[\w.-]+:[0-9]{4,5}", name):
-        return f"there is no file {name!r}: the cluster is given by -b HOST:PORT"
+        return f"there is no file {name!r}. Specify the cluster with -b HOST:PORT"
     if name != words[0] or re.fullmatch(r"[^{\[/]*/.*|[^{\[]*\.[A-Za-z]\w*", name):
         return f"there is no file {name!r}"
     text = shlex.quote(" ".join(words))
-    return f"there is no file {name!r}; text comes from stdin: echo {text} | {command}"
+    return f"there is no file {name!r}. To send text, pass it on stdin with `echo {text} | {command}`"
 
 
 @click.command()
@@ -113,16 +113,18 @@ def no_such_file(name: str, words: Sequence[str], command: str) -> str:
     "-p",
     "--partition",
     type=click.IntRange(0),
-    help="Send all records to this partition [default: by key; round-robin in batches without one].",
+    help="Send all records to this partition [default: by key, or round-robin in batches for records "
+    "without a key].",
 )
 @click.option(
     "--partitioner",
     type=click.Choice(list(PARTITIONERS)),
-    help=f"Hash that maps a key to its partition. Use your application's: {MURMUR2} for {PARTITIONERS[MURMUR2]}; "
-    f"{CRC32} for {PARTITIONERS[CRC32]} [default: {MURMUR2}].",
+    help="The hash function that maps a key to its partition. Use the same partitioner as your "
+    f"application: {MURMUR2} for {PARTITIONERS[MURMUR2]}; {CRC32} for {PARTITIONERS[CRC32]} [default: "
+    f"{MURMUR2}].",
 )
 @click.option(
-    "--repartition", is_flag=True, help="With --input json, ignore the field partition and partition by key."
+    "--repartition", is_flag=True, help="With --input json, ignore the partition field and partition by key."
 )
 @click.option(
     "--acks",
@@ -157,14 +159,14 @@ def no_such_file(name: str, words: Sequence[str], command: str) -> str:
     "--value-schema",
     metavar="SCHEMA",
     shell_complete=complete_subjects,
-    help="Serialize JSON values with this schema of the registry: SUBJECT, SUBJECT@VERSION, an id or a GUID. "
-    "Append #MESSAGE to choose a Protobuf message.",
+    help="Serialize JSON values with this schema from the registry: SUBJECT, SUBJECT@VERSION, an id or a "
+    "GUID. Append #MESSAGE to choose a Protobuf message.",
 )
 @click.option(
     "--key-schema",
     metavar="SCHEMA",
     shell_complete=complete_subjects,
-    help="Serialize JSON keys with this schema, named as for --value-schema.",
+    help="Serialize JSON keys with this schema, specified in the same way as --value-schema.",
 )
 @registry_option("The schema registry for --value-schema and --key-schema")
 @remote
@@ -190,8 +192,9 @@ async def produce(
 ) -> None:
     """Produce records to a topic, from stdin or from files.
 
-    Each line of stdin becomes a record. Each FILE becomes one record as a whole. Keys are partitioned as by Java's
-    producer: if your application uses librdkafka, give --partitioner crc32, or a tombstone may miss its key.
+    Each line of stdin becomes a record. Each FILE becomes a single record. Keys are partitioned in the same way as
+    in the Java producer. If your application uses librdkafka, pass --partitioner crc32. Otherwise, a tombstone may
+    go to a different partition than the records that it should delete.
 
     \b
     Examples:
@@ -274,9 +277,9 @@ def warn_of_other_hash(topic: str, followed: Followed) -> None:
     """Warn on stderr that the records may miss the partitions in which their keys are."""
     other = followed.partitioner
     click.echo(
-        f"warning: the newest keys of {topic} follow the partitioner {other} ({PARTITIONERS[other]}): "
-        f"{followed.fitting} of {followed.keys} do. These records go by another hash and may land in other "
-        f"partitions, where a tombstone deletes nothing: give --partitioner {other}",
+        f"warning: the newest keys in {topic} match the {other} partitioner ({PARTITIONERS[other]}), in "
+        f"{followed.fitting} of {followed.keys} cases. This command uses a different partitioner, so its "
+        f"records may go to other partitions, where a tombstone deletes nothing. Use --partitioner {other}",
         err=True,
     )
 
@@ -286,9 +289,7 @@ async def encoders_of(session: Session, url: str | None, schemas: dict[str, str 
     named = {part: name for part, name in schemas.items() if name is not None}
     if not named:
         if is_typed():
-            raise click.UsageError(
-                "--schema-registry needs the schema of the records: add --value-schema SUBJECT"
-            )
+            raise click.UsageError("--schema-registry requires a schema. Add --value-schema SUBJECT")
         return []
     from kbroker.client.schemas import encoding
     from kbroker.client.schemas.catalog import Catalog
@@ -309,38 +310,38 @@ def refuse_conflicts(given: dict[str, Any]) -> None:
     form, has_separator = given["form"], given["key_separator"] is not None
     has_key = given["record_key"] is not None
     conflicts = {
-        "a FILE is sent whole, as one record: to send its lines, put < before its name": (
+        "each FILE is sent as a single record. To send each line as a record, put < before the file name": (
             given["files"] and (form != "whole" or has_separator)
         ),
-        "--key-separator is for lines; with --input json the key is in the object": form == "json"
+        "--key-separator cannot be used with --input json. Put the key in the JSON object": form == "json"
         and has_separator,
-        "--key-separator is for lines; with --input whole the key is given by -k KEY": (
+        "--key-separator cannot be used with --input whole. Set the key with -k KEY": (
             form == "whole" and has_separator
         ),
-        "--record-key and --key-separator both give the key: leave one out": has_key and has_separator,
-        "with --input json the key is in the object: leave --record-key out": form == "json" and has_key,
-        'with --input json a tombstone has "value": null: leave --empty-as-null out': (
+        "--record-key and --key-separator both set the key. Remove one of them": has_key and has_separator,
+        "--record-key cannot be used with --input json. Put the key in the JSON object": form == "json"
+        and has_key,
+        '--empty-as-null cannot be used with --input json. Use "value": null for a tombstone': (
             form == "json" and given["empty_as_null"]
         ),
-        "--key-schema needs keys: add -K SEPARATOR, -k KEY or --input json": (
+        "--key-schema needs keys. Add -K SEPARATOR, -k KEY or --input json": (
             given["key_schema"] is not None and not (has_key or has_separator or form == "json")
         ),
-        "--key-as needs keys: add -K SEPARATOR, -k KEY or --input json": (
+        "--key-as needs keys. Add -K SEPARATOR, -k KEY or --input json": (
             given["key_as"] != "text" and not (has_key or has_separator or form == "json")
         ),
         **{
-            f"--{part}-as and --{part}-schema both encode the {part}: leave one out": (
+            f"--{part}-as and --{part}-schema both encode the {part}. Remove one of them": (
                 given[f"{part}_as"] != "text" and given[f"{part}_schema"] is not None
             )
             for part in ("key", "value")
         },
-        "--repartition is for --input json, whose lines name partitions: leave it out": (
-            given["repartition"] and form != "json"
-        ),
-        "--partitioner and --partition both choose the partition: leave one out": (
+        "--repartition only applies to --input json, where each line can specify a partition. Remove "
+        "--repartition": (given["repartition"] and form != "json"),
+        "--partitioner and --partition both choose the partition. Remove one of them": (
             given["partitioner"] is not None and given["partition"] is not None
         ),
-        "--repartition and --partition both choose the partition: leave one out": (
+        "--repartition and --partition both choose the partition. Remove one of them": (
             given["repartition"] and given["partition"] is not None
         ),
     }
@@ -409,7 +410,7 @@ def failure(producer: Producer, error: BaseException, names: Sequence[str]) -> s
     line, words = getattr(error, "line", None), say(error)
     if line is not None and isinstance(error, KafkaError):
         words = (
-            f"{_place(line, names)} {'is too large' if error.code in TOO_LARGE else 'is refused'}: {words}"
+            f"{_place(line, names)} {'is too large' if error.code in TOO_LARGE else 'was rejected'}: {words}"
         )
     elif line is not None:
         words = words.replace(f"line {line}", _place(line, names), 1)
@@ -494,7 +495,7 @@ def summary(session: Session, producer: Producer, read: int, seconds: float) -> 
         session.document(value)
     elif sys.stderr.isatty():
         records = f"{producer.sent:,} record{'s' * (producer.sent != 1)}"
-        click.echo(f"{records}, {read / 1e6:,.1f} MB in {seconds:.1f} s", err=True)
+        click.echo(f"sent {records} ({read / 1e6:,.1f} MB) in {seconds:.1f} s", err=True)
 
 
 def stdin_fd() -> int:
@@ -520,5 +521,7 @@ def unescape(text: str) -> bytes:
 
     separator = re.sub(rb"\\(x[0-9a-fA-F]{2}|.)", one, os.fsencode(text))
     if not separator:
-        raise click.UsageError("--key-separator is empty: give what stands between key and value")
+        raise click.UsageError(
+            "--key-separator is empty. Specify the text that separates the key from the value"
+        )
     return separator

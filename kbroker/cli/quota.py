@@ -45,8 +45,8 @@ def _with_amount(limit: float, row: Row) -> str:
 
 
 LIMITS = Table(
-    "One row for each quota. JSON has one object for each entity, with `entity` and `limits`. "
-    "There, `null` names the default.",
+    "One row for each quota. JSON has one object for each entity, with `entity` and `limits`. In JSON, "
+    "`null` means the default entity.",
     *(
         Column(kind, kind.replace("-", " "), f"The {noun}, or `{DEFAULT}`.", forms=(TERMINAL, PIPE))
         for kind, noun in TYPES.items()
@@ -55,7 +55,8 @@ LIMITS = Table(
     Column(
         "limit",
         "limit",
-        "Its value, which each broker enforces separately. A terminal adds a byte rate's unit.",
+        "The quota's value, which each broker enforces separately. On a terminal, byte rates are also "
+        "shown with units.",
         Format(is_right=True, on_terminal=_with_amount),
         (TERMINAL, PIPE),
     ),
@@ -71,13 +72,15 @@ def with_entity(command: Callable[..., None]) -> Callable[..., None]:
         for kind in TYPES:
             name, is_default = (given.pop(flag.replace("-", "_")) for flag in (kind, f"default-{kind}"))
             if name in ("", DEFAULT):  # a shell's "$UNSET" must not limit all clients
-                raise click.UsageError(f"--{kind} needs a name; the default is --default-{kind}")
+                raise click.UsageError(f"--{kind} needs a name. To select the default, use --default-{kind}")
             if name and is_default:
-                raise click.UsageError(f"give either --{kind} or --default-{kind}")
+                raise click.UsageError(f"specify either --{kind} or --default-{kind}, not both")
             if name or is_default:
                 entity[kind] = name or ""
         if "ip" in entity and len(entity) > 1:
-            raise click.UsageError("an address has limits of its own: leave the user and the client id out")
+            raise click.UsageError(
+                "an IP address cannot be combined with a user or client id. Remove the user and client id options"
+            )
         command(entity=entity, **given)
 
     decorated: Callable[..., None] = naming
@@ -104,7 +107,7 @@ def quota() -> None:
 async def set_(session: Session, entity: Entity, assignments: dict[str, str]) -> None:
     """Set quotas of a user, a client id, both together, or an IP address.
 
-    Quotas that are not named stay as they are. Each broker enforces a quota separately. Byte rates take units.
+    Quotas that you do not specify are unchanged. Each broker enforces a quota separately. Byte rates accept units.
 
     \b
     producer_byte_rate        bytes per second
@@ -123,10 +126,14 @@ async def set_(session: Session, entity: Entity, assignments: dict[str, str]) ->
 
     _check_keys(entity, assignments)
     if entity.get("user", "").startswith("User:"):
-        raise click.UsageError("a quota names its user without User:, unlike an ACL: leave that out")
+        raise click.UsageError(
+            "unlike ACLs, quotas do not use the User: prefix. Remove it from the user name"
+        )
     for kind, name in entity.items():
         if name == "*":
-            raise click.UsageError(f"a quota has no wildcard: --default-{kind} limits each {TYPES[kind]}")
+            raise click.UsageError(
+                f"quotas do not support wildcards. Use --default-{kind} to limit each {TYPES[kind]}"
+            )
     limits = {key: _limit_in(key, text) for key, text in assignments.items()}
     async with session.cluster() as cluster:
         await alter_quotas(cluster, entity, setting=limits, deleting=())
@@ -135,7 +142,9 @@ async def set_(session: Session, entity: Entity, assignments: dict[str, str]) ->
     for name in entity.values():
         if "*" in name:  # a certificate's name may have one
             click.echo(
-                printable(f"warning: {name} is no pattern: the quota applies only to exactly this name"),
+                printable(
+                    f"warning: {name} is not treated as a pattern. The quota applies only to this exact name"
+                ),
                 err=True,
             )
 
@@ -199,7 +208,8 @@ async def remove(session: Session, entity: Entity, keys: tuple[str, ...]) -> Non
         missing = sorted(set(keys) - present)
         if missing or not present:
             raise Failure(
-                f"{_in_words(entity)} has no {' or '.join(missing) or 'limit'}: `kbroker quota list` shows all"
+                f"{_in_words(entity)} has no {' or '.join(missing) or 'limit'}. Run `kbroker quota list` "
+                "to see all quotas"
             )
         removed = sorted(set(keys) or present)
         session.confirm(f"remove {', '.join(removed)} of {_in_words(entity)}?")
@@ -213,15 +223,15 @@ async def remove(session: Session, entity: Entity, keys: tuple[str, ...]) -> Non
 def _check_keys(entity: Entity, keys: Iterable[str]) -> None:
     if not entity:
         raise click.UsageError(
-            "say whose limits: --user, --client-id or --ip, or a default such as --default-user"
+            "no entity was specified. Use --user, --client-id or --ip, or a default such as --default-user"
         )
     known = KEYS_OF_ADDRESSES if "ip" in entity else KEYS_OF_CLIENTS
     for key in keys:
         if key in KEYS_OF_ADDRESSES and key not in known:
-            raise click.UsageError(f"{key} is a limit of addresses: give --ip or --default-ip")
+            raise click.UsageError(f"{key} only applies to IP addresses. Specify --ip or --default-ip")
         if key not in known:
             hint = did_you_mean(key, known, otherwise=", ".join(known))
-            raise click.UsageError(f"{key!r} is no limit of {_in_words(entity)}{hint}")
+            raise click.UsageError(f"{key!r} is not a valid quota for {_in_words(entity)}{hint}")
 
 
 def _limit_in(key: str, text: str) -> float:
@@ -229,9 +239,7 @@ def _limit_in(key: str, text: str) -> float:
 
     unit = unit_of(key)
     if is_ambiguous(text) and (unit or key in KEYS_OF_ADDRESSES):  # the others may be fractions
-        raise click.UsageError(
-            f"{key}={text} is ambiguous: write the number without a separator of thousands"
-        )
+        raise click.UsageError(f"{key}={text} is ambiguous. Write the number without a thousands separator")
     try:
         limit = float(number_of(key, text) or text)
     except ValueError:
@@ -239,7 +247,7 @@ def _limit_in(key: str, text: str) -> float:
     if not 0 < limit < math.inf:
         form = f", or {unit.example}" if unit else " without a unit"
         raise click.UsageError(
-            f"{key} needs a number above 0{form}, not {text!r}; `kbroker quota remove` lifts a limit"
+            f"{key} needs a number above 0{form}, not {text!r}. To remove a quota, use `kbroker quota remove`"
         )
     return _whole_if_it_is(limit)
 

@@ -153,14 +153,14 @@ class Reader:
                 "consume", topic, options=["-p", str(partition), "--from", str(after)]
             )
             raise ClientError(
-                f"{name_of(chunk.place)}: {damage}; {resuming} reads on after it. "
+                f"{name_of(chunk.place)}: {damage}. To continue after the damage, run `{resuming}`. "
                 + _advice_for_groups(f"{topic}:{partition}", batch, after)
             )
 
 
 def _advice_for_groups(partition: str, batch: RecordBatch, after: int) -> str:
     """Return how to move a group past damage that ends before the offset `after`."""
-    advice = f"To move a group there, use kbroker group reset-offsets with --topic {partition} --to {after}."
+    advice = f"To move a group past the damage, pass --topic {partition} --to {after} to `kbroker group reset-offsets`."
     if after >= batch.next_offset:
         return advice
     # The records are counted, because compaction leaves gaps between their offsets.
@@ -191,7 +191,7 @@ def _until_damage(
 def report_gap(gap: Gap) -> None:
     """Records were missed: that is said, and reading goes on."""
     click.echo(
-        f"{name_of(gap.place)}: offsets {gap.wanted} to {gap.found - 1} are gone, going on after them",
+        f"{name_of(gap.place)}: offsets {gap.wanted} to {gap.found - 1} no longer exist and were skipped",
         err=True,
     )
 
@@ -228,7 +228,7 @@ async def follow(reader: Reader, chosen: list[Place], where: Position) -> None:
             return reading.result()
         returned = await _offsets_at(reader, sorted(waiting.result()), where)
         for place, offset in returned.items():
-            click.echo(f"{name_of(place)} answers again, and is read from offset {offset}", err=True)
+            click.echo(f"{name_of(place)} is available again. Reading from offset {offset}", err=True)
         starts = reader.written | returned
     await reader.read(starts, None)
 
@@ -242,7 +242,7 @@ async def _until_some_answer(cluster: Cluster, places: list[Place]) -> list[Plac
 
 
 def _report_waiting(places: list[Place]) -> None:
-    click.echo(f"waiting for {', '.join(map(name_of, places))}: no leader answers", err=True)
+    click.echo(f"waiting for {', '.join(map(name_of, places))}: no leader is responding", err=True)
 
 
 async def _offsets_at(reader: Reader, places: list[Place], where: Position) -> dict[Place, int]:

@@ -27,7 +27,8 @@ async def change_replication_factor(cluster: Cluster, name: str | None, factor: 
     while (left := sum(each in names for each, _ in await replicas.moves(cluster))) and wait:
         if left != shown and pause == POLL_SECONDS_MAX:
             click.echo(
-                f"waiting for the replicas of {left} partition(s); the brokers go on after Ctrl-C", err=True
+                f"waiting for the replicas of {left} partition(s). The reassignment continues if you press Ctrl-C",
+                err=True,
             )
             shown = left
         await asyncio.sleep(pause)
@@ -42,6 +43,6 @@ async def _check_min_insync(cluster: Cluster, name: str, factor: int) -> None:
                 "topic alter", name, options=["--config", f"min.insync.replicas={factor}"]
             )
             raise Failure(
-                f"{name} has min.insync.replicas={config.value}, more than {factor} replica(s) can meet: "
-                f"lower it by {lowering}"
+                f"{name} has min.insync.replicas={config.value}, which {factor} replica(s) cannot "
+                f"satisfy. Lower it with `{lowering}`"
             )

@@ -25,12 +25,13 @@ OUTCOMES = Table(
     Column(
         "outcome",
         "outcome",
-        "`original` and `copy` are sent, and `sent-before` needs nothing. The others are left out: `gone`, `only-copy`, "
-        "`newer`, `uncommitted`, `in-doubt`, `compacted`, `not-read`, `malformed` and `refused`.",
+        "Jobs with the outcome `original` or `copy` are sent, and `sent-before` jobs were already sent. "
+        "Jobs with any other outcome are skipped: `gone`, `only-copy`, `newer`, `uncommitted`, "
+        "`in-doubt`, `compacted`, `not-read`, `malformed` and `refused`.",
     ),
     Column("jobs", "jobs", "The number of jobs.", NUMBER),
     Column("other_groups", "also read by", "In a preview, the other groups that will get these jobs.", PROSE),
-    json_field("first", "The first of these jobs, as `--record` takes it."),
+    json_field("first", "The first of these jobs, in the format that `--record` accepts."),
     under="outcomes",
 )
 
@@ -62,15 +63,20 @@ def _originals(ctx: click.Context, param: click.Parameter, values: tuple[str, ..
     "from_ms",
     metavar="TIME",
     callback=_time,
-    help="Only jobs that failed from then on: 2026-11-24T10:00:00Z, @SECONDS, or 15m (ago; s m h d w).",
+    help="Select only jobs that failed at or after this time: 2026-11-24T10:00:00Z, @SECONDS, or an age "
+    "such as 15m (units: s, m, h, d, w).",
 )
 @click.option(
-    "--until", "until_ms", metavar="TIME", callback=_time, help="Only jobs that failed before then."
+    "--until",
+    "until_ms",
+    metavar="TIME",
+    callback=_time,
+    help="Select only jobs that failed before this time.",
 )
 @click.option(
     "--cause",
     type=click.Choice(["rejected", "exhausted"], case_sensitive=False),
-    help="Only jobs that a worker rejected, or only those that used up their deliveries.",
+    help="Select only jobs that a worker rejected, or only jobs that reached the delivery limit.",
 )
 @click.option(
     "--record",
@@ -78,9 +84,13 @@ def _originals(ctx: click.Context, param: click.Parameter, values: tuple[str, ..
     multiple=True,
     metavar="TOPIC:PARTITION:OFFSET",
     callback=_originals,
-    help="Only the job at this place. Repeatable.",
+    help="Select only the job at this topic, partition and offset. Repeatable.",
 )
-@click.option("--originals-only", is_flag=True, help="Never send a letter's copy in place of its original.")
+@click.option(
+    "--originals-only",
+    is_flag=True,
+    help="Send only original records, never the copies stored in dead letters.",
+)
 @click.option(
     "--force",
     is_flag=True,
@@ -91,11 +101,11 @@ def _originals(ctx: click.Context, param: click.Parameter, values: tuple[str, ..
 @remote
 @prints(OUTCOMES)
 async def resend(session: Session, group: str, execute: bool, **chosen: Any) -> None:
-    """Send a share group's failed jobs again, each once.
+    """Resend each of a share group's failed jobs once.
 
-    Each job that has a dead letter goes to its partition again, with its key, value and headers. The cluster stores
-    which jobs were sent, so the command may be repeated or interrupted. With --execute it ends with 1 if a job is left
-    out. docs/dead-letters.md has the details.
+    Each job that has a dead letter is written to its original partition again, with its key, value and headers. The
+    cluster stores which jobs were sent, so the command may be repeated or interrupted. With --execute, it exits
+    with status 1 if a job is skipped. See docs/dead-letters.md for details.
 
     \b
     Examples:
@@ -117,7 +127,7 @@ async def resend(session: Session, group: str, execute: bool, **chosen: Any) -> 
         report = run.report
         if execute:
             session.confirm(
-                f"send failed jobs of {group} again, to all readers of their topics?", Question.WHEN_TYPED
+                f"resend the failed jobs of {group} to all consumers of their topics?", Question.WHEN_TYPED
             )
             try:
                 with Progress("sending") as progress:
@@ -140,7 +150,7 @@ async def resend(session: Session, group: str, execute: bool, **chosen: Any) -> 
 def _so_far(report: Report) -> str:
     """Return the result of a run that has ended early."""
     perhaps = f", and perhaps {report.committing:,} more" if report.committing else ""
-    sent = f"sent {counted(report.sent, 'job')} before that{perhaps}; the same command sends the rest"
+    sent = f"sent {counted(report.sent, 'job')} before stopping{perhaps}. Run the same command again to send the rest"
     return "\n".join([*(printable(row.notice) for row in report.copies), sent])
 
 
@@ -164,8 +174,12 @@ def _show(session: Session, group: str, report: Report, *, execute: bool) -> Non
         return
     jobs = f"{counted(report.sent, 'job')} to {', '.join(report.topics)}"
     if not report.sent:
-        result = "no job is left to send" if rows else f"{report.letter_topic} has no such letter of {group}"
+        result = (
+            "no job is left to send"
+            if rows
+            else f"{report.letter_topic} has no matching dead letters for {group}"
+        )
     else:
-        result = f"sent {jobs}" if execute else f"nothing is sent yet: add --execute to send {jobs}"
+        result = f"sent {jobs}" if execute else f"nothing has been sent yet. Add --execute to send {jobs}"
     for words in (*notices, result):
         click.echo(printable(words), err=True)

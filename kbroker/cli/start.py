@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 @click.option(
     "--port",
     type=click.IntRange(0, 65_535),
-    help="Listen on this port of the loopback interface [default: 9092; 0: any free one].",
+    help="Listen on this port of the loopback interface [default: 9092; 0: any free port].",
 )
 @click.option(
     "--data-dir",
     type=GivenPath(file_okay=False),
     metavar="DIR",
-    help="The directory of the partition logs, as log.dirs [default: $XDG_DATA_HOME/kbroker].",
+    help="The directory for the partition logs, equivalent to log.dirs [default: $XDG_DATA_HOME/kbroker].",
 )
 @click.option(
     "--config",
@@ -52,31 +52,39 @@ if TYPE_CHECKING:
 @click.option(
     "--voters",
     metavar="N",
-    help="The controller quorum of a new cluster, as ID@HOST:PORT,... With --seed, a number N for the ids 0 to N-1.",
+    help="The controller quorum of a new cluster, as ID@HOST:PORT,... With --seed, pass a number N to use "
+    "the broker ids 0 to N-1.",
 )
 @click.option(
     "--restore",
     metavar="URL",
-    help="Fill an empty data directory from the backup at gs://, s3://, az:// or file://. Give it to every broker "
-    "(docs/restore.md).",
+    help="Restore into an empty data directory from the backup at gs://, s3://, az:// or file://. Pass "
+    "this option to every broker (docs/restore.md).",
 )
 @click.option(
-    "--at", metavar="TIME", help="Use the newest whole restore point up to this time [default: the newest]."
+    "--at",
+    metavar="TIME",
+    help="Use the newest complete restore point up to this time [default: the newest].",
 )
 @click.option(
     "--allow-partial",
     is_flag=True,
     help="Restore what is readable from a partial restore point or a damaged backup.",
 )
-@click.option("--suspend-retention", is_flag=True, help="Delete no records by age or size in this run.")
 @click.option(
-    "--insecure", is_flag=True, help="Listen beyond loopback even without TLS and client authentication."
+    "--suspend-retention", is_flag=True, help="Disable time-based and size-based retention for this run."
+)
+@click.option(
+    "--insecure",
+    is_flag=True,
+    help="Allow listening on non-loopback addresses without TLS and client authentication.",
 )
 @click.option(
     "--check",
     "only_checks",
     is_flag=True,
-    help="Only validate the configs and the files that they name. Exit with 1 if the broker would not start.",
+    help="Only validate the configs and the files that they refer to. Exit with status 1 if the broker "
+    "would not start.",
 )
 def start(
     *,
@@ -140,7 +148,7 @@ def log_lines(environment: Mapping[str, str]) -> None:
     for name, choices in (("KBROKER_LOG", ("text", "json")), ("KBROKER_LOG_LEVEL", tuple(logs.LEVELS))):
         text = environment.get(name)
         if text and text.lower() not in choices:
-            raise StartError(f"{name}={text}: choose one of {', '.join(choices)}")
+            raise StartError(f"{name}={text} is invalid. Choose one of {', '.join(choices)}")
         chosen[name] = text
     logs.to_stderr(style=chosen["KBROKER_LOG"] or "text", level=chosen["KBROKER_LOG_LEVEL"] or "info")
 
@@ -155,7 +163,7 @@ def log_dir_of(data_dir: str | None, assignments: Sequence[str]) -> list[str]:
         name = assignment.partition("=")[0].strip()
         if name in ("log.dirs", "log.dir"):
             raise StartError(
-                f"--data-dir {data_dir} and --set {assignment} both name the data's folder: give one"
+                f"--data-dir {data_dir} and --set {assignment} both set the data directory. Remove one of them"
             )
     return [f"log.dirs={os.path.abspath(data_dir)}"]
 
@@ -175,7 +183,7 @@ def restore_of(url: str | None, at: str | None, allow_partial: bool) -> list[str
 
     for flag, text in (("--restore", url), ("--at", at)):
         if text is not None and not text.strip():  # it would start an empty cluster, or take the newest point
-            raise StartError(f"{flag} is empty: is a variable of the shell unset?")
+            raise StartError(f"{flag} is empty. Check for an unset shell variable")
     given = {"url": url, "at": at, "partial.enable": "true" if allow_partial else None}
     return [f"kbroker.restore.{name}={text}" for name, text in given.items() if text]
 
@@ -197,7 +205,7 @@ def check(settings: Settings) -> None:
     warn(settings)
     process.check(settings)
     if settings.kbroker_bucket_url and (option := encryption_option(settings.static)):
-        why = f"{ignored_encryption_text(option)}, so a cluster's first start with a bucket is refused"
+        why = f"{ignored_encryption_text(option)}, so a cluster that uses a bucket for the first time will not start"
         click.echo(f"warning: {why}: {ENCRYPTION_FIX}", err=True)
     if settings.ignored:
         click.echo(f"options without effect here: {', '.join(settings.ignored)}")
@@ -222,8 +230,8 @@ def load(*, port: int | None, overrides: list[str], config: str | None) -> Setti
         )
     if all(port != endpoint.port for endpoint in settings.listeners):
         raise StartError(
-            f"--port {port} matches no listener in listeners={settings.static['listeners']}; "
-            "leave --port out, or set the port there"
+            f"--port {port} matches no listener in listeners={settings.static['listeners']}. Omit --port, "
+            "or set the port in listeners"
         )
     return settings
 
@@ -264,8 +272,9 @@ def warn_if_alone(settings: Settings) -> None:
     logs.get_logger("start").warning(
         "this broker runs alone",
         why=others.why,
-        cure=f"for a cluster, start each broker on a new data directory with --voters {voters} "
-        f"(the brokers' ids and their listeners {own.listener}); for a single broker, remove {others.option}",
+        cure=f"for a cluster, start each broker on a new data directory with --voters {voters} (the "
+        f"brokers' ids and {own.listener} listener addresses). For a single broker, remove "
+        f"{others.option}",
     )
 
 

@@ -45,28 +45,39 @@ TOPICS = Table(
     "One row for each topic.",
     Column("topic", "topic", "The topic's name."),
     Column("partitions", "partitions", "The number of partitions.", NUMBER),
-    Column("replication_factor", "replicas", "The number of replicas of its first partition.", NUMBER),
+    Column(
+        "replication_factor", "replicas", "The number of replicas of the topic's first partition.", NUMBER
+    ),
 )
 TOPIC_PARTITIONS = Table(
     "One row for each partition. The JSON document also has `topic`, `id`, `internal` and `configs`.",
     Column("partition", "partition", "The partition's number.", NUMBER),
-    Column("leader", "leader", "The broker that leads it.", NUMBER),
+    Column("leader", "leader", "The partition's leader.", NUMBER),
     Column("replicas", "replicas", "The brokers that have a replica. The first is the preferred leader."),
     Column("in_sync", "in sync", "The in-sync replicas (ISR)."),
     Column("earliest", "earliest", "The log start offset.", NUMBER),
     Column("latest", "latest", "The high watermark: the offset after the last readable record.", NUMBER),
     Column("configs", "configs", "The topic's configs as NAME=VALUE, separated by spaces.", forms=(PIPE,)),
+    Column("local_start", "local from", "The first offset on the leader's disk. Tiered topics only.", NUMBER),
+    Column("local_bytes", "local", "The bytes on the leader's disk. Tiered topics only.", SIZE),
     Column(
-        "local_start", "local from", "Only for a tiered topic: the first offset on the leader's disk.", NUMBER
+        "remote_bytes",
+        "remote",
+        "The tiered bytes in the bucket, some of which may also be on local disk. Tiered topics only.",
+        SIZE,
     ),
-    Column("local_bytes", "local", "Likewise: bytes on the leader's disk.", SIZE),
-    Column("remote_bytes", "remote", "Likewise: tiered bytes in the bucket. Some may be local too.", SIZE),
     under="partitions",
 )
 TOPIC_CONFIGS = Table(
     "One row for each config that is set on the topic.",
     Column("config", "config", "The config's name.", forms=(TERMINAL,)),
-    Column("value", "value", "Its value, with the duration or size.", CONFIG_VALUE, forms=(TERMINAL,)),
+    Column(
+        "value",
+        "value",
+        "The config's value. Durations and sizes are also shown with units.",
+        CONFIG_VALUE,
+        forms=(TERMINAL,),
+    ),
 )
 
 config_option = click.option(
@@ -91,11 +102,15 @@ def _new_names(ctx: click.Context, param: click.Parameter, names: tuple[str, ...
     for name in refuse_dashes(ctx, param, names)[1:]:
         if name.isdecimal() and not names[0].isdecimal():
             raise click.UsageError(
-                f"{name} is not taken for a name: say --partitions {name}, or create it alone", ctx
+                f"{name} looks like a partition count. Use --partitions {name}, or create a topic with "
+                "that name in a separate command",
+                ctx,
             )
         if "=" in name or ":" in name:
             raise click.UsageError(
-                f"{name!r} is no topic: a config is given by -c NAME=VALUE, the cluster by -b HOST:PORT", ctx
+                f"{name!r} is not a valid topic name. Use -c NAME=VALUE to set a config, or -b HOST:PORT "
+                "to specify the cluster",
+                ctx,
             )
     return tuple(dict.fromkeys(names))
 
@@ -125,7 +140,8 @@ async def create(
 ) -> None:
     """Create topics.
 
-    The options apply to each topic. One that is refused does not stop the others. JSON has each result in `topics`.
+    The options apply to each topic. If one topic is rejected, the others are still created. JSON output lists each
+    result in `topics`.
 
     \b
     Examples:
@@ -180,9 +196,7 @@ async def _create(
         created = True
     except KafkaError as error:
         if not may_exist or error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
-            raise with_cure(
-                error, configs, clearing="leave {} out, and it has the broker's default"
-            ) from None
+            raise with_cure(error, configs, clearing="omit {} to use the broker's default") from None
         created = False
     there = await cluster.topic(name)
     return {"topic": name, "created": created, "partitions": len(there.partitions), "id": id_of(there)}
@@ -245,7 +259,10 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
         except KafkaError as error:
             if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 raise
-            click.echo("configs are left out: they need the operation describe-configs", err=True)
+            click.echo(
+                "configs are not shown, because you do not have the describe-configs permission on this topic",
+                err=True,
+            )
             configs = []
         if configs and (mirroring := await mirroring_of(cluster, topic)):
             click.echo(printable(mirroring), err=True)
@@ -316,7 +333,7 @@ async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> 
     "--replication-factor",
     "replicas",
     type=REPLICAS,
-    help="Change the number of replicas. With the TOPIC '*', change it for all topics.",
+    help="Change the number of replicas. Use '*' as TOPIC to change it for all topics.",
 )
 @click.option("--no-wait", is_flag=True, help="Do not wait until new replicas are in sync.")
 @config_option
@@ -341,10 +358,11 @@ async def alter(
 ) -> None:
     """Change a topic's configs, partition count or replication factor.
 
-    Before a config change that deletes records, the command shows about how many, and asks on a terminal.
+    Before a config change that deletes records, the command estimates how many, and asks for confirmation on a
+    terminal.
 
-    Partitions can be added, but not removed. After that, new records of a key may go to another partition than its
-    old ones.
+    Partitions can be added, but not removed. After partitions are added, new records may go to a different
+    partition than older records with the same key.
 
     \b
     Examples:
@@ -359,7 +377,7 @@ async def alter(
     every = only_replicas and topic == "*"
     if only_replicas and replicas is None:
         raise click.UsageError(
-            "nothing to alter: give --partitions, --config or --unset, or --replication-factor"
+            "nothing to alter. Specify --partitions, --config, --unset or --replication-factor"
         )
     refuse_set_and_unset(configs, unset)
     async with session.cluster() as cluster:

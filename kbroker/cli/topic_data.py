@@ -30,7 +30,12 @@ if TYPE_CHECKING:
 _TOPIC = Column("topic", "topic", "The topic's name.")
 _PARTITION = Column("partition", "partition", "The partition's number.", NUMBER)
 _SIZES = (
-    Column("size_bytes", "size", "Bytes of one copy: the largest replica of each partition.", SIZE),
+    Column(
+        "size_bytes",
+        "size",
+        "The size of one copy in bytes, counting the largest replica of each partition.",
+        SIZE,
+    ),
     Column("disk_bytes", "on disks", "Bytes of all replicas on the brokers that respond.", SIZE),
 )
 TOPIC_SIZES = Table(
@@ -44,7 +49,7 @@ DELETIONS = Table(
     "One row for each partition. The JSON document also has `topic` and `dry_run`.",
     _PARTITION,
     Column("from", "first offset was", "The log start offset before the deletion.", NUMBER),
-    Column("to", "is", "The log start offset after it.", NUMBER),
+    Column("to", "is", "The log start offset after the deletion.", NUMBER),
     Column("freed_bytes", "frees", "Bytes freed on the disks of all replicas.", SIZE),
     json_field("frees_more_at", "The next value of --before that would remove another segment."),
     under="partitions",
@@ -160,7 +165,7 @@ async def delete_records(
         cuts = {index: offset for index, offset in wanted.items() if offset > starts[index]}
         if not dry_run:
             count = sum(offset - starts[index] for index, offset in cuts.items())
-            session.confirm(f"delete about {counted(count, 'record')} of {topic} for good?")
+            session.confirm(f"permanently delete about {counted(count, 'record')} from {topic}?")
         segments = await segments_of(cluster, topic)
         tiers = await tiers_of(
             cluster, [topic], {each.leader_id for each in (await cluster.topic(topic)).partitions}
@@ -178,22 +183,27 @@ async def delete_records(
     if segments is not None and not errors and not session.json:
         if any(tiers[topic, index].remote_bytes for index in cuts if (topic, index) in tiers):
             click.echo(
-                "tiered records go too: the bucket frees their space after kbroker.bucket.keep.ms", err=True
+                "tiered records are also deleted. Their space in the bucket is freed after kbroker.bucket.keep.ms",
+                err=True,
             )
         click.echo(_space_in_words(rows, segments, dry_run=dry_run, is_tiered=bool(tiers)), err=True)
     if errors and errors[0].code == ErrorCode.POLICY_VIOLATION:
         if is_copy:
             raise Failure(
-                f"{topic} is a mirror's read-only copy: delete its records after the promotion (POLICY_VIOLATION)"
+                f"{topic} is a mirror's read-only copy. Promote the topic before you delete its records "
+                "(POLICY_VIOLATION)"
             )
         raise Failure(
-            f"{topic} is only compacted: its cleanup.policy must include delete. Or a mirror or a restore "
-            "still fills it (POLICY_VIOLATION)"
+            f"cannot delete records from {topic}. Either its cleanup.policy does not include delete, or a "
+            "mirror or restore is still writing to it (POLICY_VIOLATION)"
         )
     if errors:
         raise Failure(say(errors[0]))
     if missing := [str(index) for index in indexes if index not in wanted]:
-        raise Failure(f"nothing was deleted in partition {', '.join(missing)}: see kbroker cluster status")
+        raise Failure(
+            f"nothing was deleted in partition {', '.join(missing)}. Check the partitions with `kbroker "
+            "cluster status`"
+        )
 
 
 def _space(row: dict[str, Any], segments: TopicSegments | None) -> dict[str, int | None]:
@@ -218,7 +228,7 @@ def _space_in_words(
         if row["to"] is not None:
             freed.update(segments.freed_bytes(row["partition"], row["from"], row["to"]))
     without = sorted(node for node, size in freed.items() if not size)
-    amount = f"{size_text(freed.total())} on all disks together" if freed.total() else "no space"
+    amount = f"{size_text(freed.total())} across all disks" if freed.total() else "no space"
     words = f"this {'would free' if dry_run else 'frees'} {amount}"
     if freed.total() and without:
         words += f", but nothing on broker {', '.join(map(str, without))}"
@@ -231,22 +241,22 @@ def _space_in_words(
         return (
             words
             if freed.total()
-            else f"{words}: only whole segments are removed, and a small last one stays"
+            else f"{words}. Only entire segments are removed, and the last segment is kept if it is small"
         )
     row = min(further, key=lambda row: row["frees_more_at"] - row["to"])
     partition, offset = row["partition"], row["frees_more_at"]
     size = sum(segments.freed_bytes(partition, row["to"], offset).values())
     return (
-        f"{words}: only whole segments are removed. The smallest deletion that removes one is "
-        f"-p {partition} --before {offset}, which frees {size_text(size)} "
-        f"and deletes about {counted(offset - row['to'], 'more record')}"
+        f"{words}. Only entire segments are removed. The smallest deletion that removes a segment is -p "
+        f"{partition} --before {offset}, which frees {size_text(size)} and deletes about "
+        f"{counted(offset - row['to'], 'more record')}"
     )
 
 
 async def _chosen(cluster: Cluster, topic: str, asked: tuple[int, ...]) -> list[int]:
     count = len((await cluster.topic(topic)).partitions)
     if asked and max(asked) >= count:
-        raise Failure(f"topic {topic} has no partition {max(asked)}: it has {count}")
+        raise Failure(f"topic {topic} has no partition {max(asked)}. Its partition count is {count}")
     return sorted(set(asked) or range(count))
 
 
@@ -265,10 +275,11 @@ async def _cuts(
             hint = (
                 AS_A_TIME
                 if where.offset >= LIKE_A_TIME_FROM
-                else "choose partitions by -p, or say --before end"
+                else "select partitions with -p, or use --before end"
             )
             raise Failure(
-                f"nothing was deleted: {topic}-{index} ends at offset {end}, before {where.offset}; {hint}"
+                f"nothing was deleted, because {topic}-{index} ends at offset {end}, before "
+                f"{where.offset} ({hint})"
             )
     wanted = await offsets_of(cluster, ends, where)
     return {index: at for (_, index), at in starts.items()}, {index: at for (_, index), at in wanted.items()}

@@ -27,7 +27,7 @@ RATES = Table(
     Column(
         "records_per_second",
         "records/s",
-        "The growth of its end offsets per second.",
+        "The growth of the topic's end offsets per second.",
         Format(is_right=True, in_pipe=lambda rate: f"{rate:.2f}", on_terminal=lambda rate, _: f"{rate:,.1f}"),
     ),
     Column(
@@ -43,7 +43,7 @@ RATES = Table(
 @click.command()
 @topics_argument
 @click.option("-a", "--all", "internal", is_flag=True, help="Include internal topics.")
-@click.option("-w", "--watch", is_flag=True, help="Measure again and again until Ctrl-C.")
+@click.option("-w", "--watch", is_flag=True, help="Measure repeatedly until Ctrl-C.")
 @click.option(
     "--interval",
     "interval_seconds",
@@ -60,7 +60,7 @@ async def rates(
 ) -> None:
     """Show the records and bytes per second that are written to topics now.
 
-    Bytes need the operation describe on the cluster.
+    Byte rates require the describe permission on the cluster.
 
     \b
     Examples:

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from kbroker.client.admin import Place
     from kbroker.client.cluster import Cluster
 
-UNKNOWN_WHY = "a coordinator is missing, or you lack DESCRIBE on some transactional ids"
+UNKNOWN_WHY = "a coordinator is unavailable, or you do not have DESCRIBE permission on some transactional ids"
 INT32_MAX = (1 << 31) - 1
 
 
@@ -55,9 +55,9 @@ _EPOCH = Column("producer_epoch", "epoch", "The producer epoch.", NUMBER)
 TRANSACTIONS = Table(
     "One row for each transactional id.",
     _ID,
-    Column("state", "state", "The state of its current or last transaction, such as `Ongoing`."),
+    Column("state", "state", "The state of the current or last transaction, such as `Ongoing`."),
     _PRODUCER,
-    Column("coordinator", "coordinator", "The broker that coordinates it.", NUMBER),
+    Column("coordinator", "coordinator", "The broker that is the transaction coordinator.", NUMBER),
 )
 TRANSACTION = Table(
     "One row. The JSON document is one object.",
@@ -65,7 +65,7 @@ TRANSACTION = Table(
     _EPOCH,
     Column("timeout_ms", "timeout", "The producer's `transaction.timeout.ms`.", MILLISECONDS),
     json_field("start_ms", "The start of the open transaction, in milliseconds since 1970."),
-    Column("open_ms", "open for", "Milliseconds since then.", MILLISECONDS),
+    Column("open_ms", "open for", "How long the transaction has been open, in milliseconds.", MILLISECONDS),
     Column(
         "partitions",
         "partitions",
@@ -90,7 +90,7 @@ HANGING = Table(
         Format(in_pipe=_time_of),
     ),
     _ID,
-    Column("status", "status", "`hanging`, or `unknown` if it may be live."),
+    Column("status", "status", "`hanging`, or `unknown` if the transaction may still be active."),
 )
 
 
@@ -183,13 +183,15 @@ async def find_hanging(session: Session, topics: tuple[str, ...]) -> None:
     if found or session.json:
         session.show(HANGING, [each._asdict() for each in found])
         if not session.json and any(each.status == Status.UNKNOWN for each in found):
-            click.echo(f"those with the status unknown may be live: {UNKNOWN_WHY}", err=True)
+            click.echo(
+                f"transactions with the status unknown may still be active, because {UNKNOWN_WHY}", err=True
+            )
     elif not leaderless:
-        click.echo("no transaction hangs", err=True)
+        click.echo("no hanging transactions found", err=True)
     if leaderless:
         topic, partition = leaderless[0]
         raise Failure(
-            f"partitions without a leader were not searched: {len(leaderless)}, such as {topic}-{partition}"
+            f"{len(leaderless)} partition(s) without a leader could not be searched, including {topic}-{partition}"
         )
 
 
@@ -225,12 +227,12 @@ async def _partitions(cluster: Cluster, names: tuple[str, ...]) -> tuple[list[Pl
     "--start-offset",
     type=click.IntRange(0),
     metavar="OFFSET",
-    help="Its first offset in that partition, as find-hanging prints it.",
+    help="The first offset of the hanging transaction, as printed by find-hanging.",
 )
 @click.option(
     "--force",
     is_flag=True,
-    help="Abort it in this partition even if it may be live. This breaks its atomicity.",
+    help="Abort the transaction in this partition even if it may still be active. This breaks its atomicity.",
 )
 @yes_option
 @remote
@@ -242,10 +244,10 @@ async def abort(
     start_offset: int | None,
     force: bool,
 ) -> None:
-    """Abort a live or a hanging transaction.
+    """Abort an active or hanging transaction.
 
     With a transactional id, the transaction is aborted in all its partitions, and its producer is fenced. A hanging
-    transaction is named by its topic, partition and start offset.
+    transaction is identified by its topic, partition and start offset.
 
     \b
     Examples:
@@ -260,7 +262,7 @@ async def abort(
         await _abort_in_partition(session, (topic, partition), start_offset, force=force)
     else:
         raise click.UsageError(
-            "give a transactional id alone, or all of --topic, --partition and --start-offset"
+            "specify either only a transactional id, or all of --topic, --partition and --start-offset"
         )
 
 
@@ -268,7 +270,7 @@ async def _abort_by_id(session: Session, transactional_id: str) -> None:
     async with session.cluster() as cluster:
         found = await transactions.describe_transaction(cluster, transactional_id)
         if found.state != transactions.ONGOING:
-            raise Failure(f"{transactional_id!r} has no transaction to abort: its state is {found.state}")
+            raise Failure(f"{transactional_id!r} has no transaction to abort. Its state is {found.state}")
         session.confirm(
             f"discard the records of the open transaction of {transactional_id}, and fence its producer?",
             Question.WHEN_TYPED,
@@ -277,7 +279,7 @@ async def _abort_by_id(session: Session, transactional_id: str) -> None:
             now = await transactions.describe_transaction(cluster, transactional_id)
             if _identity(now) != _identity(found):
                 raise Failure(
-                    f"nothing was aborted: that transaction of {transactional_id!r} has ended meanwhile"
+                    f"nothing was aborted, because the transaction of {transactional_id!r} has already ended"
                 )
         await transactions.fence(cluster, found)
     session.done(
@@ -319,14 +321,14 @@ async def _abortable(cluster: Cluster, place: Place, start_offset: int, *, force
 
 
 def _refusal(found: OpenTransaction, commands: ClusterCommands) -> str:
-    forcing = "--force aborts it in this partition alone, and the rest may still be committed"
+    forcing = "With --force, it is aborted only in this partition, and may still be committed in the others"
     if found.transactional_id is None:
-        return f"the transaction may be live, since {UNKNOWN_WHY}; {forcing}"
+        return f"the transaction may still be active, because {UNKNOWN_WHY}. {forcing}"
     aborting = commands.line("transaction abort", found.transactional_id)
-    return f"the transaction is live: {aborting} ends it in all its partitions; {forcing}"
+    return f"the transaction is still active. To abort it in all its partitions, run `{aborting}`. {forcing}"
 
 
 def _not_empty(transactional_id: str) -> str:
     if not transactional_id:
-        raise click.UsageError("the transactional id is empty: kbroker transaction list shows the ids")
+        raise click.UsageError("the transactional id is empty. Run `kbroker transaction list` to see the ids")
     return transactional_id

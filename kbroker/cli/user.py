@@ -69,7 +69,7 @@ def _password_in(data: bytes) -> str:
     try:
         return new_password_in(data)
     except ValueError as error:
-        fix = "" if ":" in str(error) else ": give it on stdin, or by --password-file FILE"
+        fix = "" if ":" in str(error) else ". Pass the password on stdin, or with --password-file FILE"
         raise Failure(f"{error}{fix}") from None
 
 
@@ -129,7 +129,9 @@ async def create(
             for each in [mechanism] if mechanism else MECHANISMS:
                 await users.set_password(cluster, name, each, password, iterations)
         elif not if_not_exists:
-            raise Failure(f"the user {shown} exists already: `kbroker user password` changes its password")
+            raise Failure(
+                f"the user {shown} already exists. To change the password, use `kbroker user password`"
+            )
     if is_new and name.startswith("User:"):
         _warn_of_principal_as_name(session, name)
     outcome = f"created user {shown}" if is_new else f"user {shown} exists already"
@@ -178,19 +180,19 @@ async def _write_client_files(files: UserFiles, outcome: str, *, is_new_user: bo
     """Write the files once their login has worked. A failure begins with `outcome`, since the user stays."""
     from kbroker.client.errors import Cause, ClientError
 
-    again = "correct that, and repeat the command with --if-not-exists"
+    again = "Fix the problem, then run the command again, using --if-not-exists"
     try:
         await files.check_login(is_new_user=is_new_user)
         return files.write()
     except ClientError as error:
         why = printable(str(error))
         if is_new_user and error.cause is Cause.MECHANISM_NOT_OFFERED:  # the user has no other credential
-            again = "delete the user, and create it with a mechanism that is offered"
+            again = "Delete the user, and create it again with a mechanism that the broker offers"
         raise Failure(
-            f"{outcome}, but no files were written, since their login fails: {why}; {again}"
+            f"{outcome}, but no files were written, because logging in as the user failed: {why}. {again}"
         ) from None
     except Failure as failure:
-        raise Failure(f"{outcome}, but {failure.message}; {again}") from None
+        raise Failure(f"{outcome}, but {failure.message}. {again}") from None
 
 
 @user.command("password")
@@ -269,5 +271,5 @@ async def _credentials(cluster: Cluster, name: str) -> dict[str, int]:
 
     found = await users.describe_users(cluster, name)
     if name not in found:
-        raise Failure(f"there is no user {name!r}: `kbroker user list` shows all")
+        raise Failure(f"there is no user {name!r}. Run `kbroker user list` to see all users")
     return found[name]

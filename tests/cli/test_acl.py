@@ -68,7 +68,7 @@ def test_removing_what_a_user_may_do_keeps_the_denials(acl):
     acl("deny carl read --topic secret")
 
     assert ["ALLOW", "ALLOW"] == [row[2] for row in acl("remove carl").rows]
-    assert "no ALLOW ACL" in acl("remove carl", code=1).err
+    assert "no matching ALLOW ACL" in acl("remove carl", code=1).err
     assert "" == acl("remove carl --if-exists").out
     assert ["DENY"] == [row[2] for row in acl("remove carl --deny").rows]
 
@@ -76,14 +76,14 @@ def test_removing_what_a_user_may_do_keeps_the_denials(acl):
 @pytest.mark.parametrize(
     ("words", "cure"),
     [
-        ("dora read", "name a resource"),
+        ("dora read", "no resource was specified"),
         ("dora reed --topic t", "did you mean read"),
-        ("dora , --topic t", "no operation"),
-        ("dora write --group g", "the operations of a group"),
-        ("dora read write --group g", "leave it out"),
+        ("dora , --topic t", "not a valid operation"),
+        ("dora write --group g", "the valid operations for a group"),
+        ("dora read write --group g", "Remove it from the command"),
         ("dora read --topic shop.*", "--prefixed"),
         ("dora read --topic * --prefixed", "without --prefixed"),
-        ("dora read --topic a,b", "an option of its own"),
+        ("dora read --topic a,b", "repeat the option"),
         ("dora read --topic t --host localhost", "Host names are not supported"),
         ("dora read --topic t --host 10.0.0.0/33", "a network such as"),
         ("dora read --topic t --host 10.1.2.3/8", "use 10.0.0.0/8 for the entire network"),

@@ -97,7 +97,7 @@ def test_a_name_service_that_does_not_answer_holds_no_start(said):
 
     [(level, line)] = said()
     assert "WARNING" == level
-    assert "no answer within 0.01 s" in line
+    assert "no response within 0.01 s" in line
 
 
 def test_a_canonical_name_of_localhost_is_a_warning(said):
@@ -121,7 +121,7 @@ def ports_checked(listeners, advertised, *, in_container=False):
         ("PLAINTEXT://:9292", "PLAINTEXT://localhost:9092", "PLAINTEXT://localhost:9292"),
         ("PLAINTEXT://:9292", "PLAINTEXT://BOX:9092", "PLAINTEXT://BOX:9292"),
         ("PLAINTEXT://10.0.0.5:9292", "PLAINTEXT://10.0.0.5:9092", "PLAINTEXT://10.0.0.5:9292"),
-        ("PLAINTEXT://localhost:0", "PLAINTEXT://localhost:9092", "leave advertised.listeners out"),
+        ("PLAINTEXT://localhost:0", "PLAINTEXT://localhost:9092", "remove advertised.listeners"),
     ],
 )
 def test_an_advertised_port_of_this_machine_where_nobody_listens_is_a_warning(

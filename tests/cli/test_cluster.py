@@ -63,7 +63,7 @@ def test_status_names_a_lost_partition_with_a_command_that_brings_its_records_ba
         assert ["lost", "ledger", "0", str(only)] == cli("cluster", "status").rows[-1][:4]
         shown = on_terminal(process, "cluster", "status", "-b", cluster.bootstrap_servers).decode()
         assert f"{loss['restore_command']} -b {cluster.bootstrap_servers}" in shown
-        assert "A restore works for kbroker.bucket.keep.ms" in shown
+        assert "You can restore for kbroker.bucket.keep.ms" in shown
         words = shlex.split(loss["restore_command"])[1:]
         at = words.index("--point")
         assert f"--point {words[at + 1]} takes" in cli(*words[:at], "--as", "newest").err
@@ -120,7 +120,7 @@ def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli,
         cli("topic", "delete", "single")
         status_when(cli, lambda found: "single" not in found["fragile_topics"])
         assert "refuse writes, of strict" in cli("doctor", code=1).out
-        assert "no election for safe-" in cli("cluster", "elect-leaders", "safe", code=1).err
+        assert "leader election failed for safe-" in cli("cluster", "elect-leaders", "safe", code=1).err
 
         cluster.start(2)
         status_when(cli, is_whole)
@@ -193,7 +193,7 @@ def test_consume_prints_the_other_partitions_and_reads_a_missing_one_when_it_ret
 
         assert (0, [b"0\n", b"1\n", b"2\n"]) == (reading.returncode, sorted([*first, rest]))
         assert b"waiting for single-" in warnings
-        assert b"is read from offset 0" in warnings
+        assert b"Reading from offset 0" in warnings
 
 
 def test_no_broker_may_stop_for_a_user_who_cannot_see_the_voters(cli, monkeypatch):

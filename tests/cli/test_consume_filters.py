@@ -99,8 +99,8 @@ def test_a_filter_follows_new_records(cli, process, topic):
     [
         (["--filter", "value.total > 100"], "numbers stand in backticks"),
         (["--filter", "total"], "write value.total"),
-        (["--search", " "], "is a shell's variable not set?"),
-        (["-H", ""], "is a shell's variable not set?"),
+        (["--search", " "], "Check for an unset shell variable"),
+        (["-H", ""], "Check for an unset shell variable"),
     ],
 )
 def test_a_wrong_filter_is_refused_before_a_cluster_is_asked(cli, nobody, options, hint):

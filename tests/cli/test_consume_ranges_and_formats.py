@@ -64,7 +64,7 @@ def test_keys_and_values_are_decoded_only_where_a_flag_asks(cli, topic, send):
 
     assert '1003=[ "é" ]\n1003=1234567\n1003=\n' == both.out
     assert '1003 [\n "\\u00e9"\n]' == keys.out
-    assert "add -K" in cli("consume", topic, "--key-as", "int", code=2).err
+    assert "Add -K" in cli("consume", topic, "--key-as", "int", code=2).err
 
 
 def test_values_of_another_format_are_hex_and_the_first_ones_are_named(cli, topic, send):

@@ -157,7 +157,7 @@ def test_a_variable_that_cannot_be_followed_is_refused(environment, words):
 
 def test_arguments_of_the_run_script_are_variables():
     assert {"KAFKA_OPTS": "-Da=b"} == variables_of(["KAFKA_OPTS=-Da=b"])
-    with pytest.raises(StartError, match="write NAME=VALUE"):
+    with pytest.raises(StartError, match="Use NAME=VALUE"):
         variables_of(["--port=9093"])
 
 
@@ -167,7 +167,7 @@ def test_server_start_takes_a_file_and_overrides_in_both_spellings():
 
 @pytest.mark.parametrize("arguments", [[], ["-daemon", "f"], ["f", "--override"], ["f", "a=1"]])
 def test_server_start_refuses_other_arguments_with_its_usage(arguments):
-    with pytest.raises(StartError, match="write kafka-server-start FILE"):
+    with pytest.raises(StartError, match="Usage: kafka-server-start FILE"):
         server_arguments(arguments)
 
 
@@ -181,7 +181,9 @@ def test_a_secret_is_read_however_an_editor_saved_it(tmp_path, encoding, end):
     assert "sés\\ame" == settings.tls("SSL").key_password
 
 
-@pytest.mark.parametrize("size, words", [(4, "is not text"), (FILE_BYTES_MAX + 1, "larger than 1 MiB")])
+@pytest.mark.parametrize(
+    "size, words", [(4, "is not a text file"), (FILE_BYTES_MAX + 1, "larger than 1 MiB")]
+)
 def test_a_binary_or_huge_secret_is_refused(tmp_path, size, words):
     (tmp_path / "key").write_bytes(b"\xfe" * size)
 
@@ -192,7 +194,7 @@ def test_a_binary_or_huge_secret_is_refused(tmp_path, size, words):
 @pytest.mark.parametrize("variable", ["KAFKA_SSL_KEY_CREDENTIALS", "KAFKA_SSL_KEYSTORE_KEY_FILE"])
 @pytest.mark.parametrize("repeats", [1, 1000])
 def test_a_secret_in_the_place_of_its_files_name_is_not_shown(variable, repeats):
-    with pytest.raises(StartError, match=f"{variable} names no readable file") as refused:
+    with pytest.raises(StartError, match=f"{variable} does not point to a readable file") as refused:
         load({variable: "sesame" * repeats}, None, {})
 
     assert "sesame" not in str(refused.value)
@@ -318,17 +320,21 @@ def test_sasl_takes_the_variables_of_kafkas_image(spelling):
 @pytest.mark.parametrize(
     ("variable", "value", "fix"),
     [
-        ("KAFKA_CFG_LISTENERS", "SASL_PLAINTEXT://:9092", "call it KAFKA_LISTENERS"),
+        ("KAFKA_CFG_LISTENERS", "SASL_PLAINTEXT://:9092", "Rename it to KAFKA_LISTENERS"),
         ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "CLIENT:SSL", "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"),
-        ("KAFKA_CFG_AUTHORIZER_CLASS_NAME", "StandardAuthorizer", "call it KAFKA_AUTHORIZER_CLASS_NAME"),
-        ("KAFKA_AUTHORISER_CLASS_NAME", "StandardAuthorizer", "call it KAFKA_AUTHORIZER_CLASS_NAME"),
-        ("KAFKA_TLS_CLIENT_AUTH", "required", "call it KAFKA_SSL_CLIENT_AUTH"),
+        ("KAFKA_CFG_AUTHORIZER_CLASS_NAME", "StandardAuthorizer", "Rename it to KAFKA_AUTHORIZER_CLASS_NAME"),
+        ("KAFKA_AUTHORISER_CLASS_NAME", "StandardAuthorizer", "Rename it to KAFKA_AUTHORIZER_CLASS_NAME"),
+        ("KAFKA_TLS_CLIENT_AUTH", "required", "Rename it to KAFKA_SSL_CLIENT_AUTH"),
         ("KAFKA_LISTENER_NAME_SASL_SSL_PLAIN_SASL_JAAS_CONFIG", "hunter2", "SASL__SSL"),
-        ("KAFKA_CFG_LISTENER_NAME_APPS_SSL_CLIENT_AUTH", "required", "begin it with KAFKA_LISTENER_NAME_"),
+        (
+            "KAFKA_CFG_LISTENER_NAME_APPS_SSL_CLIENT_AUTH",
+            "required",
+            "Start its name with KAFKA_LISTENER_NAME_",
+        ),
     ],
 )
 def test_a_variable_that_asks_for_protection_and_is_not_read_stops_the_start(variable, value, fix):
-    with pytest.raises(StartError, match=f"^{variable} asks for protection.*{fix}") as refused:
+    with pytest.raises(StartError, match=f"^{variable} looks like a security setting.*{fix}") as refused:
         settings_of(**{variable: value})
 
     assert value not in str(refused.value)

@@ -40,7 +40,10 @@ def test_consume_prints_the_records_before_a_damaged_one_and_names_its_offset(cl
     failed = cli("consume", topic, "-e", *options, code=1)
 
     assert printed == failed.out
-    assert f"Error: {topic}-0: {DAMAGE}; kbroker consume {topic} -p 0 --from 3 reads on" in failed.err
+    assert (
+        f"Error: {topic}-0: {DAMAGE}. To continue after the damage, run `kbroker consume {topic} -p 0 --from 3`"
+        in failed.err
+    )
 
 
 @pytest.mark.parametrize(
@@ -62,14 +65,16 @@ def test_a_group_stops_at_the_damaged_record_until_it_is_moved(cli, topic):
 def test_consume_names_the_offset_after_the_batch_for_java_consumers(cli, topic):
     advice = cli("consume", topic, "-e", code=1).err
 
-    assert f"kbroker group reset-offsets with --topic {topic}:0 --to 3." in advice
+    assert f"pass --topic {topic}:0 --to 3 to `kbroker group reset-offsets`." in advice
     assert "They need --to 4, which skips 1 readable record." in advice
 
 
 def test_all_consumers_get_the_same_offset_after_the_last_record_of_a_batch(broker, cli, topic):
     store_unchecked(broker, topic, with_overlong_value((b"k", b"four"), (b"k", b"abc")))
 
-    assert cli("consume", topic, "-e", "-p", "0", "--from", "4", code=1).err.endswith(f"{topic}:0 --to 6.\n")
+    assert cli("consume", topic, "-e", "-p", "0", "--from", "4", code=1).err.endswith(
+        f"{topic}:0 --to 6 to `kbroker group reset-offsets`.\n"
+    )
 
 
 def test_kafkas_console_consumer_names_the_damaged_record(broker, topic, capsys):

@@ -35,9 +35,11 @@ def test_a_mistaken_name_deletes_nothing(cli, broker, topic, group):
     unread = broker.create_topic(f"{topic}-unread")
 
     assert "--topic" in cli("group", "delete-offsets", group, code=2).err
-    assert "nobody has no offset" in cli("group", "delete-offsets", "nobody", "-t", topic, code=1).err
     assert (
-        f"no offset in {unread}"
+        "nobody has no committed offsets" in cli("group", "delete-offsets", "nobody", "-t", topic, code=1).err
+    )
+    assert (
+        f"no committed offsets for {unread}"
         in cli("group", "delete-offsets", group, "-t", topic, "-t", unread, code=1).err
     )
     assert 4 == len(broker.committed_offsets(group))

@@ -75,11 +75,11 @@ def test_a_lone_file_of_other_content_is_damaged(tmp_path, content):
 @pytest.mark.parametrize("flags", [[], ["--verify"]])
 def test_the_dump_of_a_segment_says_when_the_journal_holds_more(journal, flags):
     segment = journal.parent / f"orders-0/{0:020}.log"
-    assert "journal holds" not in dump(*flags, segment)[1]
+    assert "journal contains" not in dump(*flags, segment)[1]
     lacking = batch(b"two").size + batch(b"three").size
     segment.write_bytes(segment.read_bytes()[:-lacking])
 
     code, output = dump(*flags, segment)
 
     assert 0 == code
-    assert f"{segment}: the journal holds {lacking} more bytes of this segment, up to offset 3." in output
+    assert f"{segment}: the journal contains {lacking} more bytes of this segment, up to offset 3." in output

@@ -415,11 +415,11 @@ def test_a_folder_names_the_segments_in_it(tmp_path):
     result = run(tmp_path)
 
     assert 2 == result.exit_code
-    assert f"is a folder: name files in it ({path})" in " ".join(result.stderr.split())
+    assert f"is a directory. Specify files in it ({path})" in " ".join(result.stderr.split())
 
 
 def test_a_folder_without_segments_says_so(tmp_path):
-    assert "is a folder without segments" in run(tmp_path).stderr
+    assert "is a directory without segments" in run(tmp_path).stderr
 
 
 def test_verify_leaves_out_what_it_does_not_know_and_says_so(tmp_path):

@@ -118,7 +118,7 @@ def test_reset_offsets_changes_nothing_without_execute(cli, filled, group):
 
     planned = cli("group", "reset-offsets", group, "--to", "beginning")
     assert [[filled, str(partition), "3", "0"] for partition in range(3)] == planned.rows
-    assert "nothing is changed yet: add --execute\n" == planned.err
+    assert "nothing has been changed yet. Add --execute to apply the reset\n" == planned.err
     assert [] == cli("consume", filled, "-g", group, "-e").out.split()
 
     done = cli(
@@ -143,8 +143,8 @@ def test_reset_offsets_changes_nothing_without_execute(cli, filled, group):
 @pytest.mark.parametrize(
     ("move", "said", "asked"),
     [
-        (["--to", "99999"], "{}-1: 99999 is after what is there, it becomes 3\n", 99999),
-        (["--by", "-5"], "{}-1: -2 is before what is there, it becomes 0\n", -2),
+        (["--to", "99999"], "{}-1: offset 99999 is after the available range, so 3 is used instead\n", 99999),
+        (["--by", "-5"], "{}-1: offset -2 is before the available range, so 0 is used instead\n", -2),
     ],
 )
 def test_a_reset_to_an_offset_out_of_range_is_reported(cli, filled, group, move, said, asked):
@@ -153,7 +153,10 @@ def test_a_reset_to_an_offset_out_of_range_is_reported(cli, filled, group, move,
     planned = cli("group", "reset-offsets", group, "--topic", f"{filled}:1", *move)
     told = cli("group", "reset-offsets", group, "--topic", f"{filled}:1", *move, "-o", "json").json
 
-    assert said.format(filled) + "nothing is changed yet: add --execute\n" == planned.err
+    assert (
+        said.format(filled) + "nothing has been changed yet. Add --execute to apply the reset\n"
+        == planned.err
+    )
     assert asked == told["offsets"][0]["asked"]
 
 
@@ -164,12 +167,12 @@ def test_a_time_in_seconds_moves_a_group_to_that_time(cli, filled, group):
         planned = cli("group", "reset-offsets", group, "--topic", f"{filled}:1", "--to", to)
         return planned.rows[0][3], planned.err
 
-    end, told = "3", "nothing is changed yet: add --execute\n"
+    end, told = "3", "nothing has been changed yet. Add --execute to apply the reset\n"
 
     assert (end, told) == moved("@4102444800")
     assert (
         end,
-        f"{filled}-1: 4102444800 is after what is there, it becomes 3\n{AS_A_TIME}\n{told}",
+        f"{filled}-1: offset 4102444800 is after the available range, so 3 is used instead\n{AS_A_TIME}\n{told}",
     ) == moved("4102444800")
 
 
@@ -198,8 +201,8 @@ def test_a_group_is_deleted_with_its_offsets(cli, filled, group):
             1,
             "there is no group 'never-was'",
         ),
-        (["reset-offsets", "g"], 2, "say where to go"),
-        (["reset-offsets", "g", "--to", "end", "--by", "1"], 2, "say where to go"),
+        (["reset-offsets", "g"], 2, "specify either --to WHERE or --by N"),
+        (["reset-offsets", "g", "--to", "end", "--by", "1"], 2, "specify either --to WHERE or --by N"),
         (["reset-offsets", "g", "--topic", "never-was", "--to", "end"], 1, "there is no topic 'never-was'"),
     ],
 )
@@ -211,7 +214,7 @@ def test_an_impossible_group_command_fails_with_its_reason(cli, args, code, said
 def test_a_reset_of_an_unknown_partition_is_refused(cli, topic, partition):
     done = cli("group", "reset-offsets", "g", "--topic", f"{topic}:{partition}", "--to", "end", code=2)
 
-    assert f"topic {topic} has no partition {partition!r}: it has 3" in done.err
+    assert f"topic {topic} has no partition {partition!r}. Its partition count is 3" in done.err
 
 
 def test_an_empty_group_name_is_refused(cli, topic):
@@ -219,7 +222,7 @@ def test_an_empty_group_name_is_refused(cli, topic):
 
 
 def test_a_group_cannot_be_given_partitions(cli, topic, group):
-    assert "leave --partition out" in cli("consume", topic, "-g", group, "-p", 0, code=2).err
+    assert "Remove --partition" in cli("consume", topic, "-g", group, "-p", 0, code=2).err
 
 
 def test_a_member_is_seen_holds_the_group_and_leaves_it_by_ctrl_c(cli, process, filled, group):
@@ -234,7 +237,7 @@ def test_a_member_is_seen_holds_the_group_and_leaves_it_by_ctrl_c(cli, process, 
     why = f"group {group} has a member (Stable): stop what reads with it first"
     assert f"Error: {why}\n" == refused.err
     planned = cli("group", "reset-offsets", group, "--topic", filled, "--to", "end")
-    assert f"nothing is changed, and this cannot be executed now: {why}\n" == planned.err
+    assert f"nothing has been changed, and the reset cannot be executed now: {why}\n" == planned.err
     assert "NON_EMPTY_GROUP" in cli("group", "delete", group, code=1).err
 
     assert (9, b"") == (len(set(read)), ending(member))
@@ -298,7 +301,7 @@ def test_a_streams_group_that_is_not_ready_is_described_with_its_missing_topics(
 
     described = cli("group", "describe", group)
 
-    assert ("NotReady" in described.out, "missing: not-yet" in described.err) == (True, True)
+    assert ("NotReady" in described.out, "missing topics: not-yet" in described.err) == (True, True)
 
 
 def test_a_streams_group_whose_source_has_grown_is_described_with_the_cause(cli, broker, group):
@@ -310,7 +313,7 @@ def test_a_streams_group_whose_source_has_grown_is_described_with_the_cause(cli,
 
     described = cli("group", "describe", group)
 
-    assert ("NotReady" in described.out, "do not fit the topology" in described.err) == (True, True)
+    assert ("NotReady" in described.out, "do not match the topology" in described.err) == (True, True)
 
 
 def test_a_reset_of_a_streams_group_moves_a_repartition_topic_only_if_it_is_named(

@@ -12,57 +12,69 @@ from kbroker.cli.habits import ELSEWHERE
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("consume --topic orders", "the topic stands by itself, as in kbroker consume TOPIC"),
-        ("consume -t orders", "the topic stands by itself, as in kbroker consume TOPIC"),
-        ("group describe --group billing", "the group stands by itself, as in kbroker group describe GROUP"),
-        ("topic --list", "say kbroker topic list"),
-        ("topic --create --topic orders", "say kbroker topic create"),
-        ("consume orders --from-beginning", "consume begins there, unless --from says otherwise"),
-        ("consume orders --max-messages 5", "-n N stops after N records"),
-        ("consume orders -o beginning", "where to begin is said by --from"),
-        ("produce orders --broker-list localhost:9092", "the cluster is given by -b HOST:PORT"),
+        ("consume --topic orders", "Pass the topic as a positional argument, as in `kbroker consume TOPIC`"),
+        ("consume -t orders", "Pass the topic as a positional argument, as in `kbroker consume TOPIC`"),
+        (
+            "group describe --group billing",
+            "Pass the group as a positional argument, as in `kbroker group describe GROUP`",
+        ),
+        ("topic --list", "Use `kbroker topic list`"),
+        ("topic --create --topic orders", "Use `kbroker topic create`"),
+        (
+            "consume orders --from-beginning",
+            "starts at the beginning by default. Use --from to start elsewhere",
+        ),
+        ("consume orders --max-messages 5", "Use -n N to stop after N records"),
+        ("consume orders -o beginning", "Use --from for the start position"),
+        ("produce orders --broker-list localhost:9092", "Specify the cluster with -b HOST:PORT"),
         (
             "topic describe -x",
-            "a name that begins with a dash stands behind two, as in kbroker topic describe -- -x",
+            "If a name starts with a dash, put -- before it, as in `kbroker topic describe -- -x",
         ),
-        ("topic delete --topic orders", "the topic stands by itself, as in kbroker topic delete TOPIC"),
-        ("topic rm orders", "say kbroker topic delete"),
+        (
+            "topic delete --topic orders",
+            "Pass the topic as a positional argument, as in `kbroker topic delete TOPIC`",
+        ),
+        ("topic rm orders", "Use `kbroker topic delete`"),
         ("topic config orders", "No such command 'config'"),
-        ("group reset billing", "say kbroker group reset-offsets"),
-        ("group offset-delete billing", "say kbroker group delete-offsets"),
-        ("group delete-offset billing", "did you mean delete-offsets?"),
-        ("topic lsit", "did you mean list?"),
-        ("topic consume orders", "say kbroker consume TOPIC"),
-        ("cluster quotas alter", "say kbroker quota"),
-        ("consume orders localhost:9092", "the cluster is given by -b HOST:PORT"),
-        ("group show billing", "say kbroker group describe"),
-        ("list topics", "say kbroker topic list, or kbroker group list"),
-        ("help", "say kbroker --help"),
-        ("stop", "Ctrl-C or SIGTERM stops kbroker start"),
-        ("status", "say kbroker doctor"),
-        ("serve", "say kbroker start"),
-        ("nonsense", "choose among start, dev, topic, produce"),
-        ("doctor localhost:9092", "the cluster is given by -b HOST:PORT"),
-        ("config get orders", "it stands before the name, as in kbroker config get topic NAME"),
-        ("start server.properties", "a file of options is given by --config FILE"),
-        ("start --node-id 1", "say --set node.id=N"),
-        ("start --override num.partitions=3", "say --set NAME=VALUE"),
-        ("produce orders -m hello", "echo VALUE | kbroker produce TOPIC sends a value"),
-        ("produce orders --file a.txt", "kbroker produce TOPIC FILE a file as one record"),
-        ("consume orders --since 1h", "--from takes a time, too: 1h"),
-        ("consume orders --json", "-o json prints JSON"),
-        ("group reset-offsets billing --by-duration PT1H", "say --to 1h for an hour ago"),
-        ("topic create orders --retention 1d", "say -c retention.ms=7d"),
-        ("produce orders hello you", "text comes from stdin: echo 'hello you' | kbroker produce orders"),
-        ("produce orders localhost:9092", "the cluster is given by -b HOST:PORT"),
-        ("produce orders -p -1", "without -p, keys choose the partitions"),
-        ("consume -L", "say kbroker topic list"),
+        ("group reset billing", "Use `kbroker group reset-offsets`"),
+        ("group offset-delete billing", "Use `kbroker group delete-offsets`"),
+        ("group delete-offset billing", "Did you mean delete-offsets?"),
+        ("topic lsit", "Did you mean list?"),
+        ("topic consume orders", "Use `kbroker consume TOPIC`"),
+        ("cluster quotas alter", "Use `kbroker quota`"),
+        ("consume orders localhost:9092", "Use -b HOST:PORT to specify the cluster"),
+        ("group show billing", "Use `kbroker group describe`"),
+        ("list topics", "Use `kbroker topic list` or `kbroker group list`"),
+        ("help", "Use `kbroker --help`"),
+        ("stop", "To stop a broker, press Ctrl-C or send it SIGTERM"),
+        ("status", "Use `kbroker doctor`"),
+        ("serve", "Use `kbroker start`"),
+        ("nonsense", "Available commands: start, dev, topic, produce"),
+        ("doctor localhost:9092", "Specify the cluster with -b HOST:PORT"),
+        ("config get orders", "Put the resource type before the name, as in `kbroker config get topic NAME`"),
+        ("start server.properties", "Pass a configuration file with --config FILE"),
+        ("start --node-id 1", "Use --set node.id=N"),
+        ("start --override num.partitions=3", "Use --set NAME=VALUE"),
+        ("produce orders -m hello", "To send a value, run `echo VALUE | kbroker produce TOPIC`"),
+        ("produce orders --file a.txt", "a file as one record, run `kbroker produce TOPIC FILE`"),
+        ("consume orders --since 1h", "Use --from with a time, such as 1h"),
+        ("consume orders --json", "Use -o json to print JSON"),
+        ("group reset-offsets billing --by-duration PT1H", "Use --to 1h for an hour ago"),
+        ("topic create orders --retention 1d", "Use -c retention.ms=7d"),
+        ("produce orders hello you", "pass it on stdin with `echo 'hello you' | kbroker produce orders"),
+        ("produce orders localhost:9092", "Specify the cluster with -b HOST:PORT"),
+        ("produce orders -p -1", "Omit -p to partition records by key"),
+        ("consume -L", "Use `kbroker topic list`"),
         (
             "topic delete orders \u2013b other:9092",
             "'\u2013b' begins with a dash that is none of the keyboard's",
         ),
         ("group delete billing \u2014command-config x", "'\u2014command-config' begins with a dash"),
-        ("produce orders -K ", "--key-separator is empty: give what stands between key and value"),
+        (
+            "produce orders -K ",
+            "--key-separator is empty. Specify the text that separates the key from the value",
+        ),
         ("topic describe \udce4", "'\ufffd' is not in UTF-8: is this terminal set to another encoding?"),
     ],
 )
@@ -93,7 +105,7 @@ def test_a_hint_that_is_true_of_another_verb_is_not_given(cli, line):
     """Without --dry-run, `topic delete` deletes."""
     said = cli(*line.split(), code=2).err
 
-    assert not re.search("without --execute|consume|behind two", said), said
+    assert not re.search("--execute|consume|until Ctrl-C|put -- before", said), said
 
 
 @pytest.mark.parametrize("verb", ELSEWHERE)
@@ -122,15 +134,15 @@ def test_each_hint_is_for_an_option_that_its_verb_lacks_and_names_options_that_i
 def test_a_verb_that_destroys_more_is_never_suggested(cli, line):
     said = cli(*line.split(), code=2).err
 
-    assert "choose among" in said
-    assert not re.search("mean|say", said)
+    assert "Available commands:" in said
+    assert not re.search("mean|Use `", said)
 
 
 def test_a_partition_is_a_number_of_plain_digits(cli, topic):
     def reset(partitions):
         return cli("group", "reset-offsets", "plain", "--to", "0", "-t", f"{topic}:{partitions}", code=None)
 
-    assert "has no partition '\xb2': it has 3" in reset("\xb2").err
+    assert "has no partition '\xb2'. Its partition count is 3" in reset("\xb2").err
     assert [["0"], ["2"]] == [row[1:2] for row in reset("0, 2").rows]
 
 
@@ -148,16 +160,14 @@ def test_an_output_is_named_in_capitals_too(cli, topic):
 def test_a_record_key_given_as_the_tls_key_option_gets_a_hint(cli, topic):
     failed = cli("produce", topic, "--key", "k1", stdin=b"x\n", code=1)
 
-    assert (
-        "--key is a file with a key for TLS, and k1 is none; the key of a record is given by -k" in failed.err
-    )
+    assert "--key is a file with a key for TLS, and k1 is none; to set a record's key, use -k" in failed.err
     assert "| kbroker produce TOPIC -K :" in failed.err
 
 
 def test_the_hint_for_the_tls_key_option_fits_the_command(cli, topic):
     consuming = cli("consume", topic, "--key", "ann", code=1).err
 
-    assert "ann is none; -k KEY prints only the records with this key" in consuming
+    assert "ann is none; use -k KEY to print only the records with that key" in consuming
     assert cli("topic", "list", "--key", "ann", code=1).err.endswith("ann is none; check its path\n")
 
 

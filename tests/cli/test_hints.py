@@ -6,17 +6,17 @@ import pytest
 @pytest.mark.parametrize(
     "words, hint, harmful",
     [
-        (["apply", "f", "--preview"], "--dry-run shows the plan", "--prune"),
+        (["apply", "f", "--preview"], "--dry-run to show the plan", "--prune"),
         (["apply", "f", "--prefix"], "No such option", "--prune"),
         (["apply", "f", "--allow-create"], "No such option", "--allow-delete"),
         (["apply", "f", "--purne"], "--prune", "--allow-delete"),
         (["apply", "f", "--no-prune"], "No such option", "'--prune"),
         (
             ["config", "get", "broker", "0", "log.retention.days"],
-            "config get broker 0 --all has them all",
+            "config get broker 0 --all` to list all configs",
             "did you mean",
         ),
-        (["config", "set", "broker", "default", "a=b"], '"" names the default of all brokers', "--unset"),
+        (["config", "set", "broker", "default", "a=b"], '"" for the cluster-wide default', "--unset"),
     ],
 )
 def test_a_name_that_deletes_is_proposed_only_for_a_slip(cli, words, hint, harmful):
@@ -26,7 +26,7 @@ def test_a_name_that_deletes_is_proposed_only_for_a_slip(cli, words, hint, harmf
 
 
 def test_a_header_with_a_colon_gets_a_hint_at_the_equals_sign(cli, topic):
-    assert "write -H source=web" in cli("consume", topic, "-e", "-H", "source:web").err
+    assert "use -H source=web" in cli("consume", topic, "-e", "-H", "source:web").err
 
 
 def test_more_partitions_get_a_warning_only_for_a_compacted_topic(cli, topic):

@@ -94,7 +94,7 @@ def test_a_profile_keeps_its_placeholder_and_works_from_another_folder(cli, file
         ),
         (
             login("${env:APP_PASSWORD}"),
-            "the provider env, which is not declared: add env to config.providers",
+            "the config provider env, which is not declared. Add env to config.providers",
         ),
     ],
 )
@@ -135,4 +135,4 @@ def test_the_properties_win_over_the_jaas_file_and_a_missing_section_is_named(cl
     jaas_file.write_text(f"KafkaServer {{ {MODULE} required; }};")
 
     cli("topic", "list", "--command-config", file_with(login("secret")))
-    assert "no section KafkaClient" in cli("topic", "list", "--command-config", file_with(""), code=1).err
+    assert "no KafkaClient section" in cli("topic", "list", "--command-config", file_with(""), code=1).err

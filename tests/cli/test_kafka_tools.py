@@ -65,22 +65,22 @@ def test_every_tool_prints_its_help(name, capsys):
 
 def test_every_other_tool_names_its_replacement(tool):
     for name, cure in REPLACEMENTS.items():
-        assert f"{name}: not part of kbroker: {cure}\n" == tool(f"{name}.sh --list", code=1).err
+        assert f"{name}: not part of kbroker. Instead, {cure}\n" == tool(f"{name}.sh --list", code=1).err
 
 
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        ("", "name a tool first"),
+        ("", "the first argument must be a tool name"),
         ("kafka-topic", "did you mean kafka-topics?"),
         ("kafka-topics @ --lst", "--lst is not a recognized option: did you mean --list?"),
         ("kafka-topics @ \u2013list", "did you mean --list?"),
         ("kafka-topics @ --list --zookeeper=localhost:2181", "--bootstrap-server HOST:PORT"),
-        ("kafka-topics @ --delete", "give --topic"),
+        ("kafka-topics @ --delete", "Specify --topic"),
         ("kafka-topics @ --delete --topic ''", "does not exist"),
-        ("kafka-topics @ --delete --topic t --topic-id x", "belongs to --describe"),
-        ("kafka-topics @ --create --topic a --topic b", "given twice"),
-        ("kafka-topics @ --list --topic *", "not a regular expression"),
+        ("kafka-topics @ --delete --topic t --topic-id x", "requires --describe"),
+        ("kafka-topics @ --create --topic a --topic b", "specified twice"),
+        ("kafka-topics @ --list --topic *", "not a valid regular expression"),
         ("kafka-topics @ --create --topic t --partitions 9999999999", "not a number from 1 to 2147483647"),
         ("kafka-topics @ --create --topic t --config retention.ms=1d", "write 1d as 86400000"),
         ("kafka-topics @ --create --topic t --replica-assignment a", "not a list of broker ids"),
@@ -91,19 +91,22 @@ def test_every_other_tool_names_its_replacement(tool):
         ("kafka-configs @ --alter --topic t --add-config cleanup.policy=compact,delete", "[compact,delete]"),
         ("kafka-configs @ --alter --user u --add-config SCRAM-SHA-256=[secret=x]", "password=SECRET"),
         ("kafka-configs @ --alter --user u --add-config producer_byte_rate=1MB", "not a number"),
-        ("kafka-configs @ --describe --broker one", "give its number"),
+        ("kafka-configs @ --describe --broker one", "Specify a number"),
         ("kafka-console-producer @ --topic t --property key.separator=", "is empty"),
-        ("kafka-console-producer @ --topic t --producer-property acks=2", "choose among 0, 1, all"),
+        ("kafka-console-producer @ --topic t --producer-property acks=2", "Supported values: 0, 1, all"),
         ("kafka-console-consumer @ --topic t --value-deserializer Avro", "StringDeserializer"),
-        ("kafka-console-consumer @ --topic t --group g --partition 0", "exclude each other"),
+        ("kafka-console-consumer @ --topic t --group g --partition 0", "cannot be used together"),
         (
             "kafka-console-consumer @ --topic t --group g --consumer-property enable.auto.commit=false",
             "without a group",
         ),
-        ("kafka-consumer-groups @ --delete --group g --dry-run", "belongs to --reset-offsets"),
-        ("kafka-consumer-groups @ --delete --all-groups --state Dead", "--state chooses no groups"),
-        ("kafka-consumer-groups @ --delete-offsets --all-groups --topic t --type consumer", "--type chooses"),
-        ("kafka-topics @ --list --topic a{99999999999}", "not a regular expression"),
+        ("kafka-consumer-groups @ --delete --group g --dry-run", "requires --reset-offsets"),
+        ("kafka-consumer-groups @ --delete --all-groups --state Dead", "--state cannot select groups"),
+        (
+            "kafka-consumer-groups @ --delete-offsets --all-groups --topic t --type consumer",
+            "--type cannot select",
+        ),
+        ("kafka-topics @ --list --topic a{99999999999}", "not a valid regular expression"),
         ("kafka-consumer-groups @ --delete --group g --topic t", "--delete-offsets"),
         ("kafka-consumer-groups @ --reset-offsets --group g --all-topics --by-duration 5", "PT1H30M"),
         ("kafka-console-consumer @ --topic t --group ''", "name is empty"),
@@ -215,7 +218,7 @@ def test_the_flags_of_older_kafka_versions_are_accepted(tool, broker, topic):
 def test_the_consumer_waits_for_its_topic_and_commits_when_it_is_stopped(tool, broker):
     line = f"kafka-console-consumer -b {broker.bootstrap_servers} --include awaited --group stopped --from-beginning"
     with started(line) as process:
-        assert "Waiting for a topic awaited\n" == process.stderr.readline()
+        assert "Waiting for topic awaited\n" == process.stderr.readline()
         tool("kafka-console-producer @ --topic awaited --compression-codec", stdin=b"one\n")
         assert "one\n" == process.stdout.readline()
         process.send_signal(signal.SIGTERM)
@@ -270,7 +273,10 @@ def test_a_skipped_property_is_named_without_its_value(tool, topic):
         f"kafka-console-producer @ --topic {topic} --producer-property acks=1 ssl.key.password=sesame"
     )
 
-    assert "kafka-console-producer: skipping 'ssl.key.password', which belongs to no flag\n" == printed.err
+    assert (
+        "kafka-console-producer: skipping 'ssl.key.password', which does not belong to any option\n"
+        == printed.err
+    )
 
 
 def test_a_password_with_a_comma_is_refused_without_being_printed(tool):

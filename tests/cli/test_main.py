@@ -23,9 +23,9 @@ def test_version():
 @pytest.mark.parametrize(
     ("word", "said"),
     [
-        ("prodcue", "No such command 'prodcue': did you mean produce?"),
-        ("topics", "No such command 'topics': did you mean topic?"),
-        ("fly", "No such command 'fly': choose among start, dev, topic, produce, "),
+        ("prodcue", "No such command 'prodcue'. Did you mean produce?"),
+        ("topics", "No such command 'topics'. Did you mean topic?"),
+        ("fly", "No such command 'fly'. Available commands: start, dev, topic, produce, "),
     ],
 )
 def test_an_unknown_verb_is_refused(word, said):
@@ -40,7 +40,7 @@ def test_an_option_before_the_verb_is_sent_behind_it(line):
 
     assert 2 == result.exit_code
     assert "No such option" in result.stderr
-    assert "Put options after the subcommand: kbroker COMMAND --help lists them." in result.stderr
+    assert "Put options after the subcommand. Run `kbroker COMMAND --help` to list them." in result.stderr
 
 
 def test_a_mistyped_option_is_told_which_was_meant():
@@ -55,7 +55,10 @@ def test_an_empty_path_is_no_path(flag):
     done = CliRunner().invoke(main, ["topic", "list", flag, ""])
 
     assert 2 == done.exit_code
-    assert f"Error: {flag} is empty: give a path, or leave {flag} out" in done.stderr
+    assert (
+        f"Error: {flag} is empty, possibly because a shell variable is not set. Specify a path, or omit {flag}"
+        in done.stderr
+    )
 
 
 @pytest.mark.parametrize("name", VERBS)

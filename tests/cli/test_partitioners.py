@@ -64,9 +64,9 @@ def test_the_other_hash_gets_a_warning_and_its_tombstones_cause_none(cli, broker
     wrong = cli("produce", topic, "-K", ":", "-Z", "--partitioner", other, stdin=TOMBSTONES)
     right = cli("produce", topic, "-K", ":", "-Z", "--partitioner", ours, stdin=TOMBSTONES)
 
-    assert wrong.err.startswith(f"warning: the newest keys of {topic} follow the partitioner {ours} (")
-    assert "12 of 12 do" in wrong.err
-    assert wrong.err.endswith(f"give --partitioner {ours}\n")
+    assert wrong.err.startswith(f"warning: the newest keys in {topic} match the {ours} partitioner (")
+    assert "in 12 of 12 cases" in wrong.err
+    assert wrong.err.endswith(f"Use --partitioner {ours}\n")
     assert ("", 36) == (right.err, len(broker.records(topic)))
 
 
@@ -121,7 +121,7 @@ def test_without_the_right_to_read_nothing_is_checked_or_denied(cli, tmp_path, m
     "options, words",
     [
         (("--partitioner", "crc32", "-p", 0), "--partitioner and --partition both choose the partition"),
-        (("--partitioner", "consistent_random"), "librdkafka's consistent_random is crc32"),
+        (("--partitioner", "consistent_random"), "Use crc32 for librdkafka's consistent_random"),
     ],
 )
 def test_a_partitioner_that_cannot_apply_is_refused(cli, topic, options, words):

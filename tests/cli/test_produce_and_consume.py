@@ -183,7 +183,7 @@ def test_a_record_that_its_topic_refuses_is_named(cli, broker):
 
     failed = cli("produce", compacted, "-i", "json", stdin=b'{"key": "k"}\n{"value": "x"}\n', code=1)
 
-    assert failed.err.startswith("Error: line 2 is refused: ")
+    assert failed.err.startswith("Error: line 2 was rejected: ")
     assert failed.err.endswith(
         " (INVALID_RECORD). 0 records were acknowledged. Resume at line 1, the first unacknowledged line. "
         "Neither that line nor any later line is stored.\n"
@@ -279,11 +279,11 @@ def test_reading_begins_where_it_is_told_to(cli, ten, where, expected):
     ("where", "said"),
     [
         ("10", ""),
-        ("11", "offset 11 is beyond the end, 10: going on from there\n"),
+        ("11", "offset 11 is beyond the end offset 10. Starting from the end\n"),
         (
             "1766069000123",
-            "offset 1766069000123 is beyond the end, 10: going on from there; a time is written as @1766069000 "
-            "or 2026-11-24T10:00:00Z\n",
+            "offset 1766069000123 is beyond the end offset 10. Starting from the end (a time is written as @1766069000 "
+            "or 2026-11-24T10:00:00Z)\n",
         ),
     ],
 )
@@ -305,7 +305,10 @@ def test_one_partition_of_many(cli, ten):
     cli("produce", ten, "-p", 2, stdin=b"elsewhere\n")
 
     assert "elsewhere\n" == cli("consume", ten, "-e", "-p", 2).out
-    assert f"topic {ten} has no partition 7: it has 3" in cli("consume", ten, "-p", 7, code=2).err
+    assert (
+        f"topic {ten} has no partition 7. Its partition count is 3"
+        in cli("consume", ten, "-p", 7, code=2).err
+    )
 
 
 def test_an_invalid_position_is_a_usage_error(cli, topic):

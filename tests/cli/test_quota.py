@@ -60,26 +60,26 @@ def test_byte_rates_take_units_and_a_pipe_gets_the_number(quota):
 
 
 def test_a_name_with_a_star_is_set_with_a_warning(quota):
-    assert "app-* is no pattern" in quota("set --client-id 'app-*' producer_byte_rate=1").err
+    assert "app-* is not treated as a pattern" in quota("set --client-id 'app-*' producer_byte_rate=1").err
 
 
 def test_a_mistake_is_named_and_sets_nothing(quota):
     mistakes = {
-        "producer_byte_rate=1": "say whose limits",
-        "--user '' producer_byte_rate=1": "the default is --default-user",
-        "--user ann --default-user producer_byte_rate=1": "give either",
-        "--user User:ann producer_byte_rate=1": "without User:",
-        "--user ann --default-ip producer_byte_rate=1": "an address has limits of its own",
+        "producer_byte_rate=1": "no entity was specified",
+        "--user '' producer_byte_rate=1": "To select the default, use --default-user",
+        "--user ann --default-user producer_byte_rate=1": "specify either",
+        "--user User:ann producer_byte_rate=1": "do not use the User: prefix",
+        "--user ann --default-ip producer_byte_rate=1": "an IP address cannot be combined with a user",
         "--user ann producer-byte-rate=1": "did you mean producer_byte_rate?",
-        "--user ann connection_creation_rate=1": "give --ip",
+        "--user ann connection_creation_rate=1": "Specify --ip",
         **{
             f"--user ann producer_byte_rate={text}": "above 0, or a size such as 10MiB"
             for text in ("1h", "0", "0MiB", "nan", "inf", "")
         },
         "--user ann request_percentage=1MB": "without a unit",
-        "--user ann producer_byte_rate=1.000": "without a separator of thousands",
-        "--user '*' producer_byte_rate=1": "--default-user limits each user",
-        "--client-id '*' producer_byte_rate=1": "--default-client-id limits each client id",
+        "--user ann producer_byte_rate=1.000": "without a thousands separator",
+        "--user '*' producer_byte_rate=1": "--default-user to limit each user",
+        "--client-id '*' producer_byte_rate=1": "--default-client-id to limit each client id",
     }
     for line, said in mistakes.items():
         assert said in quota(f"set {line}", code=2).err

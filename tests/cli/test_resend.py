@@ -76,7 +76,7 @@ def test_a_preview_names_the_topic_and_its_other_groups_and_changes_nothing(brok
     done = cli("group", "resend", queue.name)
 
     assert [[queue.name, "original", "1", f"audit of {queue.name}"]] == done.rows
-    assert f"nothing is sent yet: add --execute to send 1 job to {queue.name}\n" == done.err
+    assert f"nothing has been sent yet. Add --execute to send 1 job to {queue.name}\n" == done.err
     assert [b"a"] == queue.values()
     assert f"_resent.{queue.name}" not in cli("topic", "list").out
 
@@ -380,7 +380,7 @@ def test_a_run_that_ends_during_a_commit_says_that_those_jobs_may_be_sent(queue,
     queue.fail(b"a", b"b")
     interrupt(monkeypatch, 5, disconnect)
 
-    assert "and perhaps 2 more;" in cli("group", "resend", queue.name, "--execute", code=1).err
+    assert "and perhaps 2 more." in cli("group", "resend", queue.name, "--execute", code=1).err
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
@@ -400,7 +400,7 @@ def test_an_interrupted_run_says_what_it_has_sent(queue, cli, resend, monkeypatc
         signal.signal(signal.SIGINT, before)
 
     assert "without the job's headers" in done.err
-    assert "sent 2 jobs before that; the same command sends the rest" in done.err
+    assert "sent 2 jobs before stopping. Run the same command again to send the rest" in done.err
     assert {"original": 1, "sent-before": 2} == resend(queue, "--execute")
 
 

@@ -243,7 +243,7 @@ def test_produce_names_the_line_and_the_field_that_do_not_fit(cli, app, broker, 
         f"line 2 has a value that does not fit the schema {topic}-value: count: '2' is not of type" in wrong
     )
     assert "Pass --key-schema" in cli("produce", topic, "-i", "json", *schema, stdin=decoded, code=1).err
-    assert "add --value-schema" in cli("produce", topic, "--schema-registry", "a", code=2).err
+    assert "Add --value-schema" in cli("produce", topic, "--schema-registry", "a", code=2).err
     assert 1 == len(broker.records(topic))
 
 

@@ -141,7 +141,10 @@ def test_an_empty_path_is_refused(started, option):
     result, settings = started(option, "")
 
     assert (2, None) == (result.exit_code, settings)
-    assert f"Error: {option} is empty: give a path, or leave {option} out" in result.stderr
+    assert (
+        f"Error: {option} is empty, possibly because a shell variable is not set. Specify a path, or omit {option}"
+        in result.stderr
+    )
 
 
 @pytest.mark.parametrize(
@@ -156,7 +159,7 @@ def test_an_unknown_kind_of_log_lines_is_refused(started, monkeypatch, name, val
 
     result, _ = started()
 
-    assert (1, f"kbroker cannot start: {name}={value}: choose one of {choices}\n") == (
+    assert (1, f"kbroker cannot start: {name}={value} is invalid. Choose one of {choices}\n") == (
         result.exit_code,
         result.stderr,
     )

@@ -62,7 +62,7 @@ def test_status_names_the_command_that_ends_a_wait_for_the_bucket(cli, tmp_path,
 
         ended = cli("cluster", "reuse-offsets", "t")
 
-        assert ("ended the wait of t-0", True) == (ended.out.strip(), "may be given out again" in ended.err)
+        assert ("ended the wait of t-0", True) == (ended.out.strip(), "may be reused" in ended.err)
         broker.produce("t", "two")
         assert "no partition waits" in cli("cluster", "reuse-offsets").out
 

@@ -220,7 +220,8 @@ def test_the_console_shows_remote_records_their_size_and_a_stall(broker, tmp_pat
 
 def test_a_preview_of_a_deletion_says_that_it_reaches_into_the_bucket(cli):
     assert (
-        "tiered records go too" in cli("topic", "delete-records", "events", "--before", "1", "--dry-run").err
+        "tiered records are also deleted"
+        in cli("topic", "delete-records", "events", "--before", "1", "--dry-run").err
     )
 
 

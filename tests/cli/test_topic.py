@@ -73,7 +73,7 @@ def test_deleting_tells_of_each_what_became_of_it(cli, topic, on_cluster):
         (["create", "x", "-c", "no.such=1"], "INVALID_CONFIG"),
         (
             ["alter", "known", "-u", "retention.mss"],
-            "there is no config 'retention.mss' of a topic: did you mean retention.ms?",
+            "unknown topic config 'retention.mss': did you mean retention.ms?",
         ),
     ],
 )
@@ -97,11 +97,11 @@ def test_a_usage_error_exits_with_status_2(cli, args):
     [
         (
             ["-c", "retention.ms=1", "-c", "retention.ms=2"],
-            "retention.ms is given twice: leave one of them out",
+            "retention.ms is specified twice. Remove one of the values",
         ),
         (
             ["-c", "retention.ms=1", "-u", "retention.ms"],
-            "retention.ms is set and unset: leave one of them out",
+            "retention.ms cannot be both set and unset. Remove one of the two arguments",
         ),
     ],
 )
@@ -113,10 +113,10 @@ def test_conflicting_changes_of_one_config_are_refused(cli, topic, args, said):
 @pytest.mark.parametrize(
     ("verb", "given", "cure"),
     [
-        ("alter", "retention.ms=", "to have its default say --unset retention.ms"),
-        ("alter", "compression.type= ", "to have its default say --unset compression.type"),
+        ("alter", "retention.ms=", "to restore the default, use --unset retention.ms"),
+        ("alter", "compression.type= ", "to restore the default, use --unset compression.type"),
         ("alter", "retention.ms=6M", "expected a number of milliseconds, or a duration such as 7d or 1h30m"),
-        ("create", "retention.ms=", "leave retention.ms out, and it has the broker's default"),
+        ("create", "retention.ms=", "omit retention.ms to use the broker's default"),
         ("create", "segment.bytes=10GiB", "expected a number of bytes, at most 2147483647"),
     ],
 )

@@ -56,7 +56,7 @@ def test_an_offset_beyond_an_end_or_an_unknown_partition_deletes_nothing(cli, fi
 def test_a_compacted_topic_refuses_a_deletion_with_the_fix(cli, filled):
     cli("topic", "alter", filled, "-c", "cleanup.policy=compact")
 
-    assert "must include delete" in cli("topic", "delete-records", filled, "--before", "end", code=1).err
+    assert "does not include delete" in cli("topic", "delete-records", filled, "--before", "end", code=1).err
 
 
 def test_the_size_of_a_topic_is_that_of_its_segments(cli, broker, filled):
@@ -80,8 +80,9 @@ def test_a_deletion_says_what_it_frees_or_which_deletion_would_free_space(cli, b
     delete = "topic", "delete-records", topic, "-p", 0, "--before"
 
     assert (
-        "this would free no space: only whole segments are removed. "
-        "The smallest deletion that removes one is -p 0 --before 3, which frees 1.7 MiB and deletes about 1 more record\n"
+        "this would free no space. Only entire segments are removed. "
+        "The smallest deletion that removes a segment is -p 0 --before 3, which frees 1.7 MiB "
+        "and deletes about 1 more record\n"
     ) == cli(*delete, 2, "--dry-run").err
     assert [["0", "0", "3", str(first)]] == cli(*delete, 3).rows
     assert "-p 0 --before 5, which frees 1.1 MiB" in cli(*delete, 4).err
@@ -94,6 +95,6 @@ def test_a_deletion_in_small_partitions_says_why_it_frees_nothing(cli, filled, o
     said = cli("topic", "delete-records", filled, "--before", "end").err
 
     assert (
-        f"this frees no space: only whole segments are removed, and a small last one stays\n{on_cluster}"
+        f"this frees no space. Only entire segments are removed, and the last segment is kept if it is small\n{on_cluster}"
         == said
     )

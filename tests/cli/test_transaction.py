@@ -78,7 +78,7 @@ def test_list_and_describe_show_a_transaction_from_its_begin_to_its_commit(
     eventually(lambda: listed()[0][1], equals="CompleteCommit")
     assert ["-", "-"] == cli("transaction", "describe", topic).rows[0][6:]
     assert [] == listed("--older-than", 0)
-    assert "its state is CompleteCommit" in cli("transaction", "abort", topic, code=1).err
+    assert "Its state is CompleteCommit" in cli("transaction", "abort", topic, code=1).err
 
 
 def test_abort_by_id_ends_the_transaction_everywhere_and_fences_its_producer(
@@ -99,8 +99,11 @@ def test_a_live_transaction_does_not_hang_and_is_not_aborted_in_one_partition(
     found = cli("transaction", "find-hanging", "--topic", topic)
     refused = cli(*in_partition(topic, 0), code=1)
 
-    assert ("", "no transaction hangs\n") == (found.out, found.err)
-    assert f"the transaction is live: kbroker transaction abort {topic} ends it" in refused.err
+    assert ("", "no hanging transactions found\n") == (found.out, found.err)
+    assert (
+        f"the transaction is still active. To abort it in all its partitions, run `kbroker transaction abort {topic}`"
+        in refused.err
+    )
     live.commit_transaction(LIMIT_S)
     eventually(lambda: committed(broker, topic), equals=[b"open", b"open"])
 
@@ -161,8 +164,8 @@ def test_a_transaction_whose_id_is_hidden_from_the_user_is_not_taken_for_hanging
         refused = cli(*in_partition("orders", 0), *there, code=1)
 
         assert ["unknown", "unknown"] == [row[-1] for row in found.rows]
-        assert "may be live" in found.err
-        assert "you lack DESCRIBE" in refused.err
+        assert "may still be active" in found.err
+        assert "you do not have DESCRIBE" in refused.err
         del producer
 
 
@@ -172,9 +175,13 @@ def test_a_transaction_whose_id_is_hidden_from_the_user_is_not_taken_for_hanging
         (["describe", "nobody"], 1, "there is no transactional id 'nobody'"),
         (["abort", "nobody"], 1, "there is no transactional id 'nobody'"),
         (["describe", ""], 2, "the transactional id is empty"),
-        (["abort"], 2, "give a transactional id alone, or all of"),
-        (["abort", "--topic", "t", "--partition", "0"], 2, "give a transactional id alone, or all of"),
-        (["abort", "some", "--partition", "0"], 2, "give a transactional id alone, or all of"),
+        (["abort"], 2, "specify either only a transactional id, or all of"),
+        (
+            ["abort", "--topic", "t", "--partition", "0"],
+            2,
+            "specify either only a transactional id, or all of",
+        ),
+        (["abort", "some", "--partition", "0"], 2, "specify either only a transactional id, or all of"),
         (["find-hanging", "--topic", "none"], 1, "there is no topic 'none'"),
         (in_partition("none", 0)[1:], 1, "there is no topic 'none'"),
     ],
@@ -232,6 +239,6 @@ def test_a_slow_answer_does_not_abort_the_producers_next_transaction(
 
     failed = cli(*["transaction", "abort", topic] if by_id else [*in_partition(topic, 0), "--force"], code=1)
 
-    assert ("has ended meanwhile" if by_id else "no open transaction begins at offset 0") in failed.err
+    assert ("has already ended" if by_id else "no open transaction begins at offset 0") in failed.err
     live.commit_transaction(LIMIT_S)
     eventually(lambda: b"next" in committed(broker, topic))

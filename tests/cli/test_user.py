@@ -88,7 +88,7 @@ def test_a_user_is_created_listed_given_a_new_password_and_deleted(cli, user, lo
 def test_creating_a_user_again_keeps_its_password(user, log_in):
     user("create", "bob", password=b"first")
 
-    assert "exists already" in user("create", "bob", password=b"second", code=1).err
+    assert "already exists" in user("create", "bob", password=b"second", code=1).err
     user("create", "bob", "--if-not-exists", password=b"second")
     log_in("sasl.username=bob", "sasl.password=first")
 
@@ -318,7 +318,7 @@ def test_client_files_are_written_only_once_their_login_works(cli, user, tmp_pat
     refused = user(*line, tmp_path / "late", password=b"wrong", code=1)
 
     assert "created user late, but" in unwritable.err
-    assert (True, False) == ("their login fails" in refused.err, (tmp_path / "late").exists())
+    assert (True, False) == ("logging in as the user failed" in refused.err, (tmp_path / "late").exists())
     user(*line, tmp_path / "late", password=b"right")
     assert "sasl.password=right\n" in (tmp_path / "late/kcat.conf").read_text()
     cli("user", "delete", "late", *ADMIN)
@@ -329,7 +329,7 @@ def test_the_advice_for_client_files_with_a_mechanism_that_is_not_offered_works(
 
     refused = user(*line, "--mechanism", "SCRAM-SHA-256", password=b"right", code=1)
 
-    assert "delete the user, and create it with a mechanism that is offered" in refused.err
+    assert "Delete the user, and create it again with a mechanism that the broker offers" in refused.err
     cli("user", "delete", "other", *ADMIN)
     user(*line, password=b"right")
     cli("user", "delete", "other", *ADMIN)

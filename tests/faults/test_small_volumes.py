@@ -114,7 +114,7 @@ def test_with_default_options_they_fill_and_the_manuals_command_frees_them(disks
     assert "clicks" in kbroker("topic", "size", *address)
     said = kbroker("topic", "delete-records", "clicks", "--before", "-1000", "--yes", *address)
 
-    assert "GiB on all disks together" in said
+    assert "GiB across all disks" in said
     eventually(lambda: all(disk.free_bytes() > 500 << 20 for disk in disks), "the space is free")
     send(cluster, "clicks", b"after", range(PARTITIONS))
     for index in range(PARTITIONS):

@@ -166,7 +166,7 @@ def test_the_command_line_and_the_metrics_count_expired_locks_and_no_released_re
     [told] = json.loads(scene.command("group describe jobs -o json").stdout)["expired_locks"]
     assert told.pop("last_ago_ms") >= 0
     assert {"topic": "jobs", "partition": 0, "records": 3} == told
-    assert "jobs-0: 3 locks expired, the last " in scene.command("group describe jobs").stderr
+    assert "jobs-0: 3 locks expired, most recently " in scene.command("group describe jobs").stderr
 
 
 def test_the_command_line_and_the_metrics_show_the_records_that_wait_and_when_the_next_is_due(scene):

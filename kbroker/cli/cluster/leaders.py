@@ -14,8 +14,9 @@ from kbroker.cli.questions import Question
 @click.option(
     "--unclean",
     is_flag=True,
-    help="Run an unclean election instead: any running replica, even an empty one, may lead a partition without a "
-    "leader. Records may be lost. The topic needs unclean.leader.election.enable=true.",
+    help="Run an unclean election instead. Any running replica, even an empty one, may become the leader "
+    "of a leaderless partition, so records may be lost. Requires unclean.leader.election.enable=true "
+    "on the topic.",
 )
 @yes_option
 @remote
@@ -36,7 +37,8 @@ async def elect_leaders(session: Session, topics: tuple[str, ...], unclean: bool
     async with session.cluster() as cluster:
         if unclean:
             session.confirm(
-                f"elect unclean leaders in {', '.join(topics) or 'all topics'}, and lose the records that they lack?",
+                f"elect unclean leaders in {', '.join(topics) or 'all topics'}, and lose any records that "
+                "the new leaders do not have?",
                 Question.WHEN_TYPED,
             )
         results = await elect(cluster, list(dict.fromkeys(topics)), unclean=unclean)
@@ -48,4 +50,4 @@ async def elect_leaders(session: Session, topics: tuple[str, ...], unclean: bool
         {"elected": elected, "failed": failed},
     )
     if failed:
-        raise Failure(f"no election for {some(list(failed))}: {next(iter(failed.values()))}")
+        raise Failure(f"leader election failed for {some(list(failed))}: {next(iter(failed.values()))}")

@@ -39,7 +39,8 @@ async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
                 await cluster.topic(topic)  # fails for a mistyped name
         else:
             session.confirm(
-                f"forget the losses in {', '.join(topics) or 'all topics'}, and their restore commands?",
+                f"accept the data loss in {', '.join(topics) or 'all topics'}, and stop showing the "
+                "restore commands?",
                 Question.WHEN_TYPED,
             )
             accepted = await maintenance.accept_loss(cluster, list(topics))
@@ -52,12 +53,13 @@ async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
 @yes_option
 @remote
 async def reuse_offsets(session: Session, topics: tuple[str, ...]) -> None:
-    """Let tiered partitions that wait for the bucket go on without it.
+    """Let tiered partitions continue without waiting for the bucket.
 
-    A leader whose log has lost records reads the last restore point first, and goes on after that point's offsets.
-    This command ends that wait, and needs no bucket. New records may then get offsets that other records have had, so
-    a group that has read those skips the new ones. Lost transaction markers are not written anew, so a mirror may copy
-    a transaction with another outcome. Without a TOPIC, all waits end.
+    A leader whose log has lost records reads the last restore point first, and continues after that point's
+    offsets. This command skips that step, and does not need the bucket. New records may then reuse offsets, so a
+    group that has already read those offsets skips the new records. Lost transaction markers are not rewritten, so
+    a mirror may copy a transaction with a different outcome. Without a TOPIC, the command applies to all waiting
+    partitions.
 
     \b
     Examples:
@@ -72,20 +74,24 @@ async def reuse_offsets(session: Session, topics: tuple[str, ...]) -> None:
         waiting = await maintenance.reuse_offsets(cluster, list(topics), validate_only=True)
         for each in waiting:
             risk = (
-                f"{each.topic}-{each.partition}: offsets from {each.next_offset} on may be given out again. A group that "
-                "has committed a later offset skips new records, until you reset it with kbroker group reset-offsets. "
-                "A mirror may copy its last sealed transactions with other outcomes"
+                f"{each.topic}-{each.partition}: offsets starting at {each.next_offset} may be reused. A "
+                "group that has committed a later offset skips new records until you reset it with "
+                "`kbroker group reset-offsets`. A mirror may copy the partition's last tiered "
+                "transactions with different outcomes"
             )
             click.echo(printable(f"warning: {risk}"), err=True)
         if waiting:
-            session.confirm("go on without the bucket?")
+            session.confirm("continue without the bucket?")
             waiting = await maintenance.reuse_offsets(
                 cluster, sorted({each.topic for each in waiting}), validate_only=False
             )
     name_silent_brokers(cluster)
     ended = [f"{each.topic}-{each.partition}" for each in waiting]
     if cluster.silent and not ended:
-        raise Failure("no partition waits at the brokers that respond: run the command again once all do")
+        raise Failure(
+            "no waiting partitions were found, but some brokers did not respond. Run the command again "
+            "when all brokers are reachable"
+        )
     session.done(
         f"ended the wait of {some(ended)}" if ended else "no partition waits for the bucket", {"ended": ended}
     )

@@ -25,16 +25,16 @@ _OPTIONS = (
     click.option(
         "--cancel",
         is_flag=True,
-        help="Cancel the operation. Running reassignments are reverted, and finished ones stay.",
+        help="Cancel the operation. Running reassignments are reverted, and completed reassignments are kept.",
     ),
     click.option(
-        "--no-wait", is_flag=True, help="Return at once. `kbroker cluster status` shows the progress."
+        "--no-wait", is_flag=True, help="Return immediately. `kbroker cluster status` shows the progress."
     ),
     click.option(
         "--timeout",
         type=click.IntRange(1, 10**9),
         metavar="SECONDS",
-        help="Stop waiting after this time, and exit with 1. The reassignments continue.",
+        help="Stop waiting after this time, and exit with status 1. The reassignments continue.",
     ),
 )
 
@@ -103,10 +103,11 @@ async def remove(
     """Decommission brokers.
 
     The controller moves their replicas and their votes in the controller quorum to other brokers, and continues
-    after Ctrl-C. It unregisters each broker once that is empty and has stopped.
+    after Ctrl-C. It unregisters each broker once the broker is empty and has stopped.
 
-    If no broker has free room for a replica, one with kbroker.retention.disk.percent deletes records, on all
-    replicas: the oldest of the partitions that it already has. The command says so first, and asks on a terminal.
+    If no broker has enough free space for a replica, a broker that has kbroker.retention.disk.percent set deletes
+    the oldest records of the partitions that it already hosts. The records are deleted from all replicas. The
+    command prints a warning first, and asks for confirmation on a terminal.
 
     \b
     Examples:
@@ -145,16 +146,17 @@ def _are_empty(brokers: Sequence[int], plan: DescribeMovesResponse) -> bool:
     for each in loads:
         if each.broker_id not in plan.leaving:
             raise Failure(
-                f"broker {each.broker_id} stays: its removal was cancelled, or it was started again"
+                f"broker {each.broker_id} remains in the cluster, because its removal was cancelled or it "
+                "was restarted"
             )
     return not any(each.replicas or each.is_voter for each in loads)
 
 
 def _check_options(*, dry_run: bool, cancel: bool, no_wait: bool, timeout: int | None) -> None:
     if dry_run and cancel:
-        raise click.UsageError("give --dry-run or --cancel, not both")
+        raise click.UsageError("specify either --dry-run or --cancel, not both")
     if no_wait and timeout:
-        raise click.UsageError("give --no-wait or --timeout, not both")
+        raise click.UsageError("specify either --no-wait or --timeout, not both")
 
 
 def _show_dry_run(session: Session, plan: DescribeMovesResponse) -> None:

@@ -26,25 +26,37 @@ MOVES = Table(
     "`partitions_left`, `bytes_left` and `obstacles`.",
     Column("topic", "topic", "The topic's name."),
     Column("partition", "partition", "The partition's number.", NUMBER),
-    Column("replicas", "from", "The brokers that have its replicas now."),
-    Column("target", "to", "The brokers that will have them."),
+    Column("replicas", "from", "The brokers that currently host the partition's replicas."),
+    Column("target", "to", "The brokers that will host the replicas after the move."),
     Column("bytes_left", "copies", "Bytes to copy.", SIZE),
     under="moves",
 )
 LOADS = Table(
     "With --dry-run, one row for each broker.",
     Column("id", "broker", "The broker's id.", NUMBER, (TERMINAL, JSON)),
-    Column("replicas", "replicas", "Its replicas now.", NUMBER, (TERMINAL, JSON)),
-    Column("replicas_after", "then", "Its replicas after the moves.", NUMBER, (TERMINAL, JSON)),
+    Column("replicas", "replicas", "The broker's current replica count.", NUMBER, (TERMINAL, JSON)),
+    Column("replicas_after", "then", "The broker's replica count after the moves.", NUMBER, (TERMINAL, JSON)),
     Column(
         "preferred_leaders",
         "preferred leaders",
-        "The partitions that prefer it as leader now.",
+        "The number of partitions for which the broker is currently the preferred leader.",
         NUMBER,
         (TERMINAL, JSON),
     ),
-    Column("preferred_leaders_after", "then", "Those after the moves.", NUMBER, (TERMINAL, JSON)),
-    Column("deleted_bytes", "deletes", "Bytes of its oldest records that go to make room.", SIZE, (JSON,)),
+    Column(
+        "preferred_leaders_after",
+        "then",
+        "The number of partitions for which the broker will be the preferred leader after the moves.",
+        NUMBER,
+        (TERMINAL, JSON),
+    ),
+    Column(
+        "deleted_bytes",
+        "deletes",
+        "The size in bytes of the oldest records that the broker will delete to free space.",
+        SIZE,
+        (JSON,),
+    ),
     under="brokers",
 )
 
@@ -102,22 +114,24 @@ def show_dry_run(plan: DescribeMovesResponse) -> None:
         click.echo(obstacle_line(each), err=True)
     if warning := deletions(plan):
         click.echo(warning, err=True)
-    click.echo(f"nothing is changed yet; to move: {amount(plan)}", err=True)
+    click.echo(f"nothing has been changed yet. The plan would move {amount(plan)}", err=True)
 
 
 def deletions(plan: DescribeMovesResponse) -> str:
     """Return which brokers delete records to make room for the moves, or ""."""
     amounts = [
-        f"broker {each.broker_id} about {size_text(each.deleted_bytes)}"
+        f"about {size_text(each.deleted_bytes)} on broker {each.broker_id}"
         for each in plan.brokers
         if each.deleted_bytes
     ]
     if not amounts:
         return ""
     return (
-        "no broker has enough free room, so some delete their oldest records, read or not, and on all replicas "
-        "(kbroker.retention.disk.percent). New copies count as young, so the partitions that these brokers already "
-        f"have bear the loss, as soon as their records may go: {', '.join(amounts)}"
+        "no broker has enough free space, so some brokers will delete their oldest records from all "
+        "replicas, even if the records have not been consumed (kbroker.retention.disk.percent). Newly "
+        "copied replicas count as recent, so records are deleted from the partitions that these brokers "
+        "already host, as soon as they are eligible for deletion. Expected deletions: "
+        f"{', '.join(amounts)}"
     )
 
 

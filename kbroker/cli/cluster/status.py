@@ -153,7 +153,7 @@ def _show_unhealthy(partitions: Sequence[Row]) -> None:
         names = some(list(dict.fromkeys(topics)))
         click.echo(printable(f"{condition}: {len(topics):,} partitions of {names}: {reason}"))
     if folded:
-        heading("a pipe or -o json lists each partition")
+        heading("to list each partition, pipe the output or use -o json")
         click.echo()
 
 
@@ -161,12 +161,15 @@ def _show_losses(losses: Sequence[Row], commands: ClusterCommands) -> None:
     """Print the lost partitions. On a terminal the commands follow the table, where they are not folded."""
     _section(tables.LOSSES, losses, rows_max=ROWS_MAX)
     if losses and on_terminal():
-        click.echo("Their only replicas came back empty. Restore what you need, and then end the alert:")
+        click.echo(
+            "The only replica of each of these partitions came back empty. Restore what you need, then "
+            "clear the alert:"
+        )
         accept = commands.line("cluster accept-loss")
         for command in filter(None, [*(each["restore_command"] for each in losses[:ROWS_MAX]), accept]):
             click.echo(f"  {printable(command)}")
         if any(each["restore_command"] for each in losses):
-            click.echo("A restore works for kbroker.bucket.keep.ms after the loss, by default a day.")
+            click.echo("You can restore for kbroker.bucket.keep.ms after the loss (one day by default).")
 
 
 def _section(table: Table, rows: Sequence[Row], *, rows_max: int | None = None) -> None:
@@ -176,7 +179,7 @@ def _section(table: Table, rows: Sequence[Row], *, rows_max: int | None = None) 
     elif rows:
         show(table, rows[:rows_max])
         if rows_max is not None and len(rows) > rows_max:
-            heading(f"and {len(rows) - rows_max} more; a pipe or -o json gets all")
+            heading(f"and {len(rows) - rows_max} more. To list them all, pipe the output or use -o json")
         click.echo()
 
 

@@ -23,7 +23,7 @@ _TIME = Format(in_pipe=lambda time_ms: f"{datetime.fromtimestamp(time_ms // 1000
 _PARTITION = Column("partition", "partition", "The partition's number.", NUMBER)
 
 CLUSTER = Table(
-    "The cluster. In JSON these are fields of the document itself.",
+    "The cluster summary. In JSON, these are top-level fields.",
     Column("cluster_id", "cluster", "The cluster id."),
     Column("controller", "controller", "The active controller.", NUMBER),
     Column("voters", "voters", "The members of the controller quorum."),
@@ -34,69 +34,74 @@ CLUSTER = Table(
 BROKERS = Table(
     "One row for each broker.",
     Column("id", "broker", "The broker's id.", NUMBER),
-    Column("address", "address", "Its advertised address."),
-    Column("rack", "rack", "Its `broker.rack`."),
+    Column("address", "address", "The broker's advertised address."),
+    Column("rack", "rack", "The broker's `broker.rack`."),
     Column("state", "state", "`serving`, `cordoned`, `leaving`, `silent` or `down`."),
-    Column("voter", "voter", "Whether it is in the controller quorum."),
-    Column("replicas", "replicas", "The number of its replicas.", NUMBER),
-    Column("leaders", "leaders", "The number of partitions that it leads.", NUMBER),
-    Column("log_bytes", "logs", "Bytes of its logs.", SIZE),
-    Column("disk_used", "disk used", "The share of its disk in use.", NUMBER, _TABLES),
-    json_field("disk_bytes", "The size of its disk."),
-    json_field("disk_free_bytes", "The free bytes there."),
-    Column("may_stop", "may stop", "Whether the quorum and its partitions keep working without it."),
-    Column("reason", "reason", "The reason why it may not stop.", PROSE),
+    Column("voter", "voter", "Whether the broker is in the controller quorum."),
+    Column("replicas", "replicas", "The number of replicas on the broker.", NUMBER),
+    Column("leaders", "leaders", "The number of partitions that the broker leads.", NUMBER),
+    Column("log_bytes", "logs", "The size of the broker's logs in bytes.", SIZE),
+    Column("disk_used", "disk used", "The percentage of the broker's disk that is in use.", NUMBER, _TABLES),
+    json_field("disk_bytes", "The size of the broker's disk in bytes."),
+    json_field("disk_free_bytes", "The free space on the broker's disk in bytes."),
+    Column(
+        "may_stop",
+        "may stop",
+        "Whether the controller quorum and the broker's partitions stay available if the broker stops.",
+    ),
+    Column("reason", "reason", "Why the broker cannot be stopped safely.", PROSE),
     under="brokers",
     label="broker",
 )
 DEMOTED = Table(
     "One row for each slow broker that has been demoted.",
     Column("broker", "demoted broker", "The broker's id.", NUMBER),
-    Column("reason", "reason", "The evidence.", PROSE),
+    Column("reason", "reason", "Why the broker was demoted.", PROSE),
     under="demoted_brokers",
     label="demoted",
 )
 ABOVE_SHARE = Table(
-    "One row for each broker whose disk stays above kbroker.retention.disk.percent.",
+    "One row for each broker whose disk usage stays above kbroker.retention.disk.percent.",
     Column("broker", "broker above its share", "The broker's id.", NUMBER),
-    Column("reason", "reason", "Why it deletes nothing, and the fix.", PROSE),
+    Column("reason", "reason", "Why the broker is not deleting records, and how to fix that.", PROSE),
     under="above_share",
     label="above-share",
 )
 SATURATED = Table(
-    "One row for each broker whose disk has held records back for 5 s or more; see docs/failures.md.",
+    "One row for each broker whose disk has delayed writes for 5 s or more. See docs/failures.md.",
     Column("broker", "saturated broker", "The broker's id.", NUMBER),
-    Column("seconds", "for", "The seconds for which it has been saturated.", SECONDS),
-    Column("bytes_per_second", "bytes/s", "Bytes of records that its disk syncs in a second.", SIZE),
+    Column("seconds", "for", "How long the disk has been saturated, in seconds.", SECONDS),
+    Column("bytes_per_second", "bytes/s", "The bytes of records that the disk syncs per second.", SIZE),
     json_field(
-        "waiting_producers", "The number of producers' connections that have waited in the last seconds."
+        "waiting_producers", "The number of producer connections that had to wait in the last few seconds."
     ),
-    json_field("waiting_leaders", "The leaders whose records have waited."),
-    json_field("slowed_for", "The followers for whose catch-up it slows its producers."),
-    Column("reason", "reason", "What waits for the disk, and the fix.", PROSE),
+    json_field("waiting_leaders", "The leaders whose records had to wait for this disk."),
+    json_field("slowed_for", "The lagging followers for which the broker is throttling its producers."),
+    Column("reason", "reason", "What is waiting for the disk, and how to fix that.", PROSE),
     under="saturated_disks",
     label="saturated",
 )
 UNHEALTHY = Table(
-    "One row for each unhealthy partition. A terminal folds more than three with one cause into a line.",
+    "One row for each unhealthy partition. On a terminal, more than three partitions with the same cause "
+    "are summarized in one line.",
     Column("topic", "topic", "The topic's name."),
     _PARTITION,
     Column("condition", "condition", "`offline`, `refuses-writes` or `under-replicated`."),
-    Column("leader", "leader", "The broker that leads it.", NUMBER),
+    Column("leader", "leader", "The partition's leader.", NUMBER),
     Column("replicas", "replicas", "The brokers that have a replica."),
     Column("in_sync", "in sync", "The in-sync replicas whose brokers respond."),
-    Column("min_in_sync", "needed", "Its `min.insync.replicas`.", NUMBER),
+    Column("min_in_sync", "needed", "The topic's `min.insync.replicas`.", NUMBER),
     Column("reason", "reason", "The cause of the condition.", PROSE),
     under="partitions",
     label="partition",
 )
 FRAGILE = Table(
-    "One row for each topic that refuses writes as soon as one broker stops. JSON lists them in `fragile_topics`.",
+    "One row for each topic that rejects writes as soon as one broker stops. JSON lists them in `fragile_topics`.",
     Column("topic", "topics that can lose no broker", "The topic's name.", forms=_TABLES),
     label="fragile",
 )
 RACKS = Table(
-    "One row, if the cluster has two racks or more. In JSON this is a field of the document itself.",
+    "One row, if the cluster has two racks or more. In JSON, this is a top-level field.",
     Column(
         "survives_rack_loss",
         "survives the loss of any one rack",
@@ -105,11 +110,13 @@ RACKS = Table(
     label="racks",
 )
 RACK_RISKS = Table(
-    "One row for each reason why the cluster cannot lose a rack; see docs/resizing.md.",
+    "One row for each reason why the cluster would not survive the loss of a rack. See docs/resizing.md.",
     Column("rack", "rack at risk", "The rack."),
     Column("cause", "cause", "A code for the cause, such as `voters`."),
     Column("reason_and_fix", "reason", "An explanation with the fix.", PROSE, _TABLES),
-    json_field("partition_count", "The number of partitions at risk, or 0 if the controller is."),
+    json_field(
+        "partition_count", "The number of partitions at risk, or 0 if the risk is to the controller quorum."
+    ),
     json_field("reason", "The explanation."),
     json_field("fix", "The fix."),
     under="rack_risks",
@@ -135,27 +142,31 @@ PLAN = Table(
     label="plan",
 )
 OBSTACLES = Table(
-    "One row for each reason why moves do not go on.",
+    "One row for each reason why moves are blocked.",
     Column("reason", "reason", "The reason.", PROSE),
-    Column("partition_count", "partitions stuck", "The number of partitions that it holds up.", NUMBER),
-    Column("partitions", "such as", "The first of them.", PROSE),
+    Column("partition_count", "partitions stuck", "The number of blocked partitions.", NUMBER),
+    Column("partitions", "such as", "The first few blocked partitions.", PROSE),
     under="plan.obstacles",
     label="stuck",
 )
 BACKUP = Table(
     "One row, if the cluster has a backup.",
     Column("url", "backup", "The bucket's URL."),
-    Column("point", "whole point", "The newest whole restore point.", NUMBER),
-    json_field("point_time_ms", "Its time in milliseconds since 1970."),
+    Column("point", "whole point", "The newest complete restore point.", NUMBER),
+    json_field("point_time_ms", "The time of the restore point, in milliseconds since 1970."),
     Column(
-        "unsaved_seconds", "unsaved for", "The age in seconds of the oldest change that it may lack.", SECONDS
+        "unsaved_seconds",
+        "unsaved for",
+        "The age in seconds of the oldest change that may be missing from the backup.",
+        SECONDS,
     ),
-    Column("problem", "reason", "The reason why no newer point is made.", PROSE),
+    Column("problem", "reason", "Why newer restore points are not being created.", PROSE),
     under="backup",
     label="backup",
 )
 LEFT_OUT = Table(
-    "One row for each topic that `remote.log.copy.disable` leaves out of the backup. JSON lists them in `left_out_topics`.",
+    "One row for each topic that `remote.log.copy.disable` excludes from the backup. JSON lists them in "
+    "`left_out_topics`.",
     Column("topic", "topics left out of the backup", "The topic's name.", forms=_TABLES),
     label="left-out",
 )
@@ -168,12 +179,22 @@ IGNORED_ENCRYPTION = Table(
 )
 _UNSEALED = Column("unsealed_bytes", "waiting", "Bytes of closed segments that are not tiered yet.", SIZE)
 TIERING = Table(
-    "One row, if the cluster has tiered records. The exit status ignores lost objects and stalls.",
-    Column("partition_count", "tiered partitions", "The number of those whose leaders respond.", NUMBER),
-    Column("local_bytes", "local", "Their bytes on the leaders' disks.", SIZE),
-    Column("remote_bytes", "remote", "Their tiered bytes in the bucket.", SIZE),
+    "One row, if the cluster has tiered records. Lost objects and stalls do not affect the exit status.",
+    Column(
+        "partition_count",
+        "tiered partitions",
+        "The number of tiered partitions whose leaders respond.",
+        NUMBER,
+    ),
+    Column("local_bytes", "local", "The bytes of tiered partitions on the leaders' disks.", SIZE),
+    Column("remote_bytes", "remote", "The bytes of tiered records in the bucket.", SIZE),
     _UNSEALED,
-    Column("lost_objects", "lost objects", "The objects that the last sweep, or a copy, missed.", NUMBER),
+    Column(
+        "lost_objects",
+        "lost objects",
+        "The number of objects found missing by the last bucket scan or during a copy.",
+        NUMBER,
+    ),
     Column("problem", "reason", "The next step, if objects are lost.", PROSE),
     under="tiering",
     label="tiering",
@@ -183,53 +204,60 @@ TIERING_STALLS = Table(
     Column("topic", "stalled topic", "The topic's name."),
     _PARTITION,
     _UNSEALED,
-    Column("unsealed_seconds", "for", "The seconds since the oldest of them was closed.", SECONDS),
+    Column("unsealed_seconds", "for", "The seconds since the oldest waiting segment was closed.", SECONDS),
     Column("reason", "reason", "The cause of the stall.", PROSE),
     under="tiering_stalls",
     label="tiering-stall",
 )
 TIERING_HOLDS = Table(
-    "One row for each partition whose tiered records stay on the disks, since the bucket has failed their check.",
+    "One row for each partition whose tiered records are kept on local disks because they could not be "
+    "verified in the bucket.",
     Column("topic", "held topic", "The topic's name."),
     _PARTITION,
     Column("broker", "broker", "The leader, which checks the bucket.", NUMBER),
-    Column("reason", "reason", "The result of its check.", PROSE),
+    Column("reason", "reason", "The result of the leader's check.", PROSE),
     under="tiering_holds",
     label="tiering-hold",
 )
 BORROWING = Table(
-    "One row while tiered records are copied from a former prefix, as after a restore.",
-    Column("urls", "still reads from", "The former prefixes. They must not be deleted yet."),
+    "One row while tiered records are being copied from a previous bucket prefix, for example after a restore.",
+    Column("urls", "still reads from", "The previous prefixes. They must not be deleted yet."),
     Column("bytes_left", "left", "Bytes left to copy.", SIZE),
     Column("reason", "reason", "A warning, with the cause if the copy fails.", PROSE),
     under="borrowing",
     label="borrowing",
 )
 LINEAGE = Table(
-    "One row for each recovery, drill and restore in the cluster's history; see docs/recovery.md.",
+    "One row for each recovery, drill and restore in the cluster's history. See docs/recovery.md.",
     Column("kind", "continued by", "The kind of event."),
-    Column("time_ms", "time", "Its time. In JSON, milliseconds since 1970.", _TIME),
-    Column("from_cluster", "from cluster", "The cluster id before it."),
+    Column("time_ms", "time", "The time of the event. In JSON, milliseconds since 1970.", _TIME),
+    Column("from_cluster", "from cluster", "The cluster id before the event."),
     under="lineage",
     label="lineage",
 )
 OTHER_HISTORIES = Table(
-    "One row for each running broker whose metadata log has diverged; see docs/recovery.md.",
+    "One row for each running broker whose metadata log has diverged. See docs/recovery.md.",
     Column("broker", "broker of another history", "The broker's id.", NUMBER),
-    Column("cluster_id", "cluster", "Its cluster id."),
-    Column("replaced", "replaced", "Whether `kbroker recover` has superseded its log."),
-    Column("met_by", "met by", "The brokers that report it."),
+    Column("cluster_id", "cluster", "The broker's cluster id."),
+    Column("replaced", "replaced", "Whether `kbroker recover` has superseded the broker's metadata log."),
+    Column("met_by", "met by", "The brokers that report the divergence."),
     Column("reason", "reason", "An explanation with the fix.", PROSE),
     under="other_histories",
     label="other-history",
 )
 LOSSES = Table(
-    "One row for each topic with lost partitions; see docs/broker-down.md. The exit status ignores them.",
+    "One row for each topic with lost partitions. See docs/broker-down.md. Lost partitions do not affect "
+    "the exit status.",
     Column("topic", "topic", "The topic's name."),
     Column("partitions", "lost partitions", "The partitions whose only replica came back empty."),
-    Column("broker", "broker", "The broker that had that replica.", NUMBER),
-    Column("backup", "backup", "The state of their backup."),
-    Column("restore_command", "restore command", "The command that restores them.", forms=(PIPE, JSON)),
+    Column("broker", "broker", "The broker that hosted the lost replica.", NUMBER),
+    Column("backup", "backup", "The backup state of the lost partitions."),
+    Column(
+        "restore_command",
+        "restore command",
+        "The command that restores the lost partitions.",
+        forms=(PIPE, JSON),
+    ),
     under="lost_partitions",
     label="lost",
 )

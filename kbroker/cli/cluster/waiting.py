@@ -48,7 +48,9 @@ async def wait_for_moves(
                 )
                 pause = min(1.5 * pause, POLL_SECONDS_MAX)
     except TimeoutError:
-        raise Failure(f"not done after {seconds_max:g} s, and the cluster goes on: {report.last}") from None
+        raise Failure(
+            f"timed out after {seconds_max:g} s, but the reassignments continue in the background ({report.last})"
+        ) from None
 
 
 async def _ask(cluster: Cluster, report: Report) -> DescribeMovesResponse | None:
@@ -66,7 +68,7 @@ class Report:
     """The lines on stderr: progress when it has changed, and each obstacle once."""
 
     def __init__(self) -> None:
-        self.last = "the controller has not answered yet"
+        self.last = "the controller has not responded yet"
         self._progress = ""
         self._next_line_at = -inf
         self._told: set[str] = set()
@@ -91,7 +93,7 @@ class Report:
         return list(obstacles.values())
 
     def no_answer(self, error: Exception) -> None:
-        self.last = printable(f"no controller answers: {say(error)}")
+        self.last = printable(f"no controller is responding: {say(error)}")
         self._tell({"no answer": self.last})
 
     def _tell(self, obstacles: dict[str, str]) -> None:

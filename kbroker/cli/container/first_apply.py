@@ -38,13 +38,13 @@ class FirstApply:
         self._paths = paths_in(value := environment[FILE_VARIABLE])
         for path in self._paths:
             if not os.path.isfile(path):
-                fault = "names no file" if path == value else f"lists {path}, which is no file"
-                raise StartError(f"{FILE_VARIABLE}={value} {fault}: mount one there")
+                fault = "is not a file" if path == value else f"lists {path}, which is not a file"
+                raise StartError(f"{FILE_VARIABLE}={value} {fault}. Mount a file at that path")
         try:
             options = shlex.split(environment.get(OPTIONS_VARIABLE, ""))
         except ValueError as error:
             raise StartError(
-                f"{OPTIONS_VARIABLE} cannot be split into options ({error}): check its quotes"
+                f"{OPTIONS_VARIABLE} cannot be split into options ({error}). Check the quoting"
             ) from None
         if not any(each.startswith(("-b", "--bootstrap-server")) for each in options):
             options += _connection_options(settings)
@@ -70,8 +70,8 @@ class FirstApply:
         """Raise StartError if the command has ended the broker."""
         if self._has_failed:
             raise StartError(
-                f"{' with '.join(self._paths)} is not applied, for the reason above: "
-                f"correct it, or add options to {OPTIONS_VARIABLE}"
+                f"{' with '.join(self._paths)} could not be applied (see the error above). Fix the error, "
+                f"or add options to {OPTIONS_VARIABLE}"
             )
 
     def _run(self, on_ready: Callable[[], None]) -> None:
@@ -87,7 +87,7 @@ class FirstApply:
             return
         if status:
             logger.error(
-                "file not applied", file=",".join(self._paths), cure="correct it, and run kbroker apply"
+                "file not applied", file=",".join(self._paths), cure="fix the file, then run `kbroker apply`"
             )
         on_ready()
 

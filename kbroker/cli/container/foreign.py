@@ -24,8 +24,9 @@ def refuse_dropped_protection(variable: str, value: str, options: Mapping[str, s
     if name.startswith("listener.name."):
         if restricts(name, value) and name not in options:
             raise StartError(
-                f"{variable} asks for protection and names no option: begin it with KAFKA_LISTENER_NAME_, and write __ "
-                "for _ and ___ for -, as in KAFKA_LISTENER_NAME_SASL__SSL_SCRAM___SHA___512_SASL_JAAS_CONFIG"
+                f"{variable} looks like a security setting, but matches no option. Start its name with "
+                "KAFKA_LISTENER_NAME_, and write __ for _ and ___ for -, as in "
+                "KAFKA_LISTENER_NAME_SASL__SSL_SCRAM___SHA___512_SASL_JAAS_CONFIG"
             )
         return
     for meant in get_close_matches(name, RESTRICTIONS + _OF_LISTENERS, 1, _ALIKE):
@@ -35,7 +36,7 @@ def refuse_dropped_protection(variable: str, value: str, options: Mapping[str, s
         ):
             right = PREFIX + meant.upper().replace(".", "_")
             raise StartError(
-                f"{variable} asks for protection, and this image does not read it: call it {right}"
+                f"{variable} looks like a security setting, but this image does not read it. Rename it to {right}"
             )
 
 

@@ -61,7 +61,7 @@ def variables_of(arguments: Sequence[str]) -> dict[str, str]:
         name, equals, value = argument.partition("=")
         if not (equals and name.isidentifier()):
             raise StartError(
-                f"the argument '{name}' sets no variable: write NAME=VALUE, as in KAFKA_NUM_PARTITIONS=3"
+                f"the argument '{name}' is not a variable assignment. Use NAME=VALUE, as in KAFKA_NUM_PARTITIONS=3"
             )
         variables[name] = value
     return variables
@@ -69,16 +69,16 @@ def variables_of(arguments: Sequence[str]) -> dict[str, str]:
 
 def server_arguments(arguments: Sequence[str]) -> tuple[str, dict[str, str]]:
     """Parse the arguments of kafka-server-start into the path of the file and the options that override it."""
-    usage = "write kafka-server-start FILE [--override NAME=VALUE]..."
+    usage = "Usage: kafka-server-start FILE [--override NAME=VALUE]..."
     if not arguments or arguments[0].startswith("-"):
-        raise StartError(f"the first argument must be a server.properties file: {usage}")
+        raise StartError(f"the first argument must be a server.properties file. {usage}")
     overrides = {}
     words = iter(arguments[1:])
     for word in words:
         flag, joined, assignment = word.partition("=")
         name, equals, value = (assignment if joined else next(words, "")).partition("=")
         if flag != "--override" or not equals:
-            raise StartError(f"the argument '{flag}' overrides no option: {usage}")
+            raise StartError(f"the argument '{flag}' is not a valid override. {usage}")
         overrides[name] = value
     return arguments[0], overrides
 
@@ -127,7 +127,8 @@ def _secret(variable: str, name: str, folder: str, files: Files) -> str:
     if not name.startswith("/") and not files.exists(path):
         where = f" in {folder}" if folder else ""
         raise StartError(
-            f"{variable} names no readable file{where}: mount a file that holds the value, and set the variable to its path"
+            f"{variable} does not point to a readable file{where}. Mount a file that contains the value, "
+            "and set the variable to its path"
         )
     try:
         return files.read_secret(path).rstrip("\r\n")
@@ -187,8 +188,8 @@ def _cluster_id(environment: Mapping[str, str], log_dir: str, files: Files) -> s
     cluster_id = environment["CLUSTER_ID"].strip()
     if cluster_id and not (cluster_id.isascii() and _CLUSTER_ID.fullmatch(cluster_id)):
         raise StartError(
-            "CLUSTER_ID must be at most 255 ASCII characters without spaces or backslashes: "
-            "`kafka-storage random-uuid` prints a new one"
+            "CLUSTER_ID must be at most 255 ASCII characters without spaces or backslashes. Generate an "
+            "id with `kafka-storage random-uuid`"
         )
     return cluster_id
 

@@ -13,8 +13,8 @@ from kbroker.config.listeners import parse_protocol_map
 from kbroker.errors import StartError
 
 _CURE = (
-    "set KAFKA_KBROKER_CLUSTER_VOTERS=1@kafka-1:19092,2@kafka-2:19092,3@kafka-3:19092 in every broker, "
-    "with the ids and the inter-broker listeners of three of them"
+    "set KAFKA_KBROKER_CLUSTER_VOTERS=1@kafka-1:19092,2@kafka-2:19092,3@kafka-3:19092 on every broker, "
+    "with the ids and inter-broker listener addresses of three brokers"
 )
 
 
@@ -27,7 +27,7 @@ def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
     if others is None or not others.names_several:
         return {}
     if others.option != VOTERS:
-        raise StartError(f"{others.why}: {_CURE}")
+        raise StartError(f"{others.why}. To form a cluster, {_CURE}")
     voters = items(options, VOTERS)
     addresses = {node.strip(): address for node, _, address in (each.partition("@") for each in voters)}
     own = addresses.get(node_id(options))
@@ -35,8 +35,8 @@ def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
     controller, *further = [name.upper() for name in items(options, "controller.listener.names")] or [""]
     if not own or controller not in listeners or "broker" not in options.get("process.roles", "broker"):
         raise StartError(
-            f"{others.why}, and this one is not both a broker and one of them: "
-            f"remove separate controllers, and {_CURE}"
+            f"{others.why}, but this node is not a combined broker and controller. Remove the separate "
+            f"controllers, and {_CURE}"
         )
     protocols = {name: name for name in listeners} | {controller: "PLAINTEXT"}
     protocols |= parse_protocol_map(options.get("listener.security.protocol.map", ""))
@@ -46,8 +46,8 @@ def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
     if {protocols[controller], protocols.get(between.strip().upper())} != {"PLAINTEXT"}:
         # Records would travel, and clients be admitted, under other rules than the file has chosen for them.
         raise StartError(
-            f"{others.why}, which makes a cluster only where the controller listener and the "
-            f"inter-broker listener are both PLAINTEXT: {_CURE}"
+            f"{others.why}, but that option forms a cluster only if the controller listener and the "
+            f"inter-broker listener are both PLAINTEXT. Instead, {_CURE}"
         )
     advertised = _by_name(items(options, "advertised.listeners")) | {controller: f"{controller}://{own}"}
     return {
@@ -68,8 +68,8 @@ def why_alone(options: Mapping[str, str], *, has_data: bool) -> str | None:
     if others is None or others.names_several:
         return None
     if not others.is_certain:
-        return f"{others.why}: for several brokers, {_CURE}"
-    why = f"{others.why}: for a single broker, remove that option; for several brokers, {_CURE}"
+        return f"{others.why}. For several brokers, {_CURE}"
+    why = f"{others.why}. For a single broker, remove that option. For several brokers, {_CURE}"
     if has_data:
         return why
     raise StartError(why)

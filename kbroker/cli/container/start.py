@@ -89,7 +89,9 @@ class RealFiles:
         try:
             return data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig")
         except UnicodeDecodeError:
-            raise StartError(f"{path} is not text: save the password or the PEM data as UTF-8") from None
+            raise StartError(
+                f"{path} is not a text file. Save the password or the PEM data as UTF-8"
+            ) from None
 
     def exists(self, path: str) -> bool:
         return os.path.exists(path)
@@ -161,8 +163,9 @@ def _serve(settings: Settings) -> None:
 
     if os.path.isdir(settings.log_dir) and not os.access(settings.log_dir, os.R_OK | os.W_OK | os.X_OK):
         raise StartError(
-            f"user {os.getuid()} cannot write to the data directory {settings.log_dir}: mount it writable and give it "
-            f"to that user (chown -R {os.getuid()} on the host, fsGroup in Kubernetes)"
+            f"user {os.getuid()} cannot write to the data directory {settings.log_dir}. Mount it "
+            "read-write and make that user its owner. Set fsGroup in Kubernetes, or on the host run "
+            f"`chown -R {os.getuid()} DIR`"
         )
     start.serve(settings, on_serving)
     if first_apply is not None:
@@ -176,11 +179,13 @@ def _read(path: str) -> bytes:
     except OSError as error:
         raise _unreadable(path, error) from None
     if len(data) > FILE_BYTES_MAX:
-        raise StartError(f"{path} is larger than 1 MiB: name a file with options, a password or PEM data")
+        raise StartError(
+            f"{path} is larger than 1 MiB. Specify a file that contains options, a password or PEM data"
+        )
     return data
 
 
 def _unreadable(path: str, error: OSError) -> StartError:
     return StartError(
-        f"{path} cannot be read ({error.strerror}): mount a file there that user {os.getuid()} may read"
+        f"{path} cannot be read ({error.strerror}). Mount a file there that user {os.getuid()} can read"
     )

@@ -60,8 +60,9 @@ def notes_on(segments: Iterable[str]) -> dict[str, str]:
             position, end = ends_in(file.parent.parent).get(file, (0, 0))
             if (lacking := position - file.stat().st_size) > 0:
                 notes[path] = (
-                    f"the journal holds {lacking} more bytes of this segment, up to offset {end - 1}. The broker writes "
-                    f"them here, at its next start if it has crashed; dump {' and '.join(format.FILES)} to see them"
+                    f"the journal contains {lacking} more bytes of this segment, up to offset {end - 1}. "
+                    "The broker writes them to the segment later, or at the next startup after a crash. "
+                    f"Dump {' and '.join(format.FILES)} to see them"
                 )
     return notes
 

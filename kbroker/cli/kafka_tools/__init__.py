@@ -34,7 +34,7 @@ TOOLS = {
 }
 
 _FROM_KAFKA = "run it from Apache Kafka's image or download, with this broker's address"
-_NO_ZOOKEEPER = "kbroker keeps nothing in ZooKeeper; use kafka-topics or kafka-configs"
+_NO_ZOOKEEPER = "use kafka-topics or kafka-configs, because kbroker stores nothing in ZooKeeper"
 
 # tool that kbroker does not have -> what to use in its place
 REPLACEMENTS = {
@@ -42,17 +42,17 @@ REPLACEMENTS = {
     "connect-mirror-maker": _FROM_KAFKA,
     "connect-plugin-path": "run it where Kafka Connect is installed",
     "connect-standalone": _FROM_KAFKA,
-    "kafka-acls": "kbroker acl allow, deny, list and remove manage ACLs",
+    "kafka-acls": "manage ACLs with the allow, deny, list and remove subcommands of `kbroker acl`",
     "kafka-client-metrics": _FROM_KAFKA,
     "kafka-console-share-consumer": _FROM_KAFKA,
     "kafka-consumer-perf-test": _FROM_KAFKA,
-    "kafka-delegation-tokens": "kbroker has no delegation tokens; use TLS with client certificates",
+    "kafka-delegation-tokens": "use TLS with client certificates, because delegation tokens are not supported",
     "kafka-delete-records": "use `kbroker topic delete-records TOPIC --before OFFSET`",
     "kafka-dump-log": "use `kbroker dump-log FILE`",
     "kafka-e2e-latency": _FROM_KAFKA,
     "kafka-features": _FROM_KAFKA,
     "kafka-get-offsets": "use `kbroker topic describe TOPIC`",
-    "kafka-jmx": "kbroker has no JMX; read its Prometheus metrics",
+    "kafka-jmx": "use the Prometheus metrics, because JMX is not supported",
     "kafka-leader-election": f"use `kbroker cluster elect-leaders`, or {_FROM_KAFKA}",
     "kafka-log-dirs": "use `kbroker topic size` and `kbroker cluster status`",
     "kafka-metadata-quorum": "use `kbroker cluster status`, and kafka-broker-api-versions for a health check",
@@ -84,10 +84,10 @@ NAMES = (*TOOLS, *REPLACEMENTS)
 def main(argv: Sequence[str]) -> int:
     """Run the tool that `argv` names first, and return its exit code. A failure is one line on stderr and code 1."""
     if not argv or argv[0].startswith("-"):
-        return _fail("kbroker", f"name a tool first: {', '.join(TOOLS)}")
+        return _fail("kbroker", f"the first argument must be a tool name: {', '.join(TOOLS)}")
     name = argv[0].removesuffix(".sh")
     if name in REPLACEMENTS:
-        return _fail(name, f"not part of kbroker: {REPLACEMENTS[name]}")
+        return _fail(name, f"not part of kbroker. Instead, {REPLACEMENTS[name]}")
     if name not in TOOLS:
         return _fail(name, f"there is no such tool{did_you_mean(name, TOOLS, otherwise=', '.join(TOOLS))}")
     try:

@@ -47,13 +47,13 @@ def main(args: Sequence[str]) -> None:
     changes = given(flags, "--add-config", "--add-config-file", "--delete-config")
     if action == "--describe":
         if changes:
-            raise Failure(f"{changes[0]} belongs to --alter: leave it out with --describe")
+            raise Failure(f"{changes[0]} requires --alter, and cannot be used with --describe")
         run(flags, _describe_configs if flags.entity.keys() & RESOURCES else _describe_quotas)
         return
     if None in flags.entity.values():
-        raise Failure("--alter needs an entity: give --entity-name NAME or --entity-default")
+        raise Failure("--alter needs an entity. Specify --entity-name NAME or --entity-default")
     if not changes:
-        raise Failure("nothing to alter: give --add-config, --add-config-file or --delete-config")
+        raise Failure("nothing to alter. Specify --add-config, --add-config-file or --delete-config")
     run(flags, _alter)
 
 
@@ -70,20 +70,22 @@ def _parser() -> Parser:
         if kind not in ("topic", "group"):
             parser.flag(f"--{kind}-defaults", action="store_const", dest=kind, const=DEFAULT_ENTITY)
     parser.flag("--add-config", action="extend", default=[], type=_configs, metavar="A=1,B=[2,3]")
-    parser.flag("--add-config-file", type=Path, metavar="FILE", help="configs in a properties file")
+    parser.flag(
+        "--add-config-file", type=Path, metavar="FILE", help="read the configs to add from a properties file"
+    )
     parser.flag("--delete-config", action="append", default=[], metavar="A,B")
     parser.ignored("--force")
     parser.unsupported(
         "--client-metrics",
         "--broker-logger",
-        cure="use Apache Kafka's kafka-configs for this entity",
+        cure="Use Apache Kafka's kafka-configs for this entity",
     )
     return parser
 
 
 def _name(text: str) -> str:
     if not text:  # an unset shell variable must not change the default of all entities
-        raise ArgumentTypeError("the name is empty: give one, or --entity-default")
+        raise ArgumentTypeError("the name is empty. Specify a name, or use --entity-default")
     return text
 
 
@@ -95,7 +97,8 @@ def _configs(text: str) -> list[tuple[str, str]]:
             found.append(pair(item))
         except ArgumentTypeError:  # the item may be the rest of a password
             raise ArgumentTypeError(
-                f"item {position} is not NAME=VALUE; write a value with commas as cleanup.policy=[compact,delete]"
+                f"item {position} is not NAME=VALUE. Put a value that contains commas in brackets, as in "
+                "cleanup.policy=[compact,delete]"
             ) from None
     return [(name, value.strip().removeprefix("[").removesuffix("]")) for name, value in found]
 
@@ -104,19 +107,21 @@ def _entity(flags: Namespace) -> dict[str, str | None]:
     """Return kind -> name. None stands for every entity of the kind."""
     kinds = [plural.removesuffix("s") for plural in flags.entity_type]
     if len(flags.entity_name) > len(kinds):
-        raise Failure("an entity has no type: give --entity-type for each --entity-name or --entity-default")
+        raise Failure(
+            "an entity has no type. Specify --entity-type for each --entity-name or --entity-default"
+        )
     named = list(zip_longest(kinds, flags.entity_name))
     named += [(kind, getattr(flags, kind)) for kind in KINDS if getattr(flags, kind) is not None]
     if len(named) != 1 and sorted(kind for kind, _ in named) != ["client", "user"]:
-        raise Failure("give one --entity-type; only users and clients go together")
+        raise Failure("specify exactly one --entity-type. Only users and clients can be combined")
     entity = dict(named)
     for kind in ("topic", "group"):
         if entity.get(kind) == DEFAULT_ENTITY:
             raise Failure(
-                f"{kind}s have no --entity-default: their defaults are configs of --entity-type brokers"
+                f"--entity-default is not supported for {kind}s. Set their defaults with --entity-type brokers"
             )
     if entity.get("broker") and not entity["broker"].isdecimal():
-        raise Failure(f"{entity['broker']!r} is not a broker's id: give its number")
+        raise Failure(f"{entity['broker']!r} is not a valid broker id. Specify a number")
     return entity
 
 
@@ -130,7 +135,7 @@ async def _alter(cluster: Cluster, flags: Namespace) -> None:
             await admin.alter_configs(cluster, RESOURCES[kind], name, setting=setting, deleting=deleting)
         except KafkaError as error:
             raise with_cure(
-                error, setting, clearing="--delete-config {} restores the default", takes_units=False
+                error, setting, clearing="use --delete-config {} to restore the default", takes_units=False
             ) from None
     elif any(key.upper().startswith("SCRAM-") for key in (*setting, *deleting)):
         await _alter_credentials(cluster, flags, setting, deleting)
@@ -146,10 +151,12 @@ async def _alter_credentials(
 ) -> None:
     user = flags.entity.get("user")
     if not user or len(flags.entity) > 1:
-        raise Failure("a SCRAM credential belongs to one user: give --entity-type users --entity-name NAME")
+        raise Failure(
+            "a SCRAM credential belongs to one user. Specify --entity-type users --entity-name NAME"
+        )
     if not {*setting, *deleting} <= scram.BY_NAME.keys():
         raise Failure(
-            f"credentials are {' and '.join(scram.BY_NAME)}; alter quotas by a command of their own"
+            f"the supported credentials are {' and '.join(scram.BY_NAME)}. Alter quotas in a separate command"
         )
     credentials = {mechanism: _credential(mechanism, text) for mechanism, text in setting.items()}
     for mechanism in deleting:
@@ -162,10 +169,13 @@ def _credential(mechanism: str, text: str) -> tuple[str, int]:
     """Return the password and the iterations in a credential's value."""
     found = re.fullmatch(r"(?:iterations=(?:-1|([0-9]{1,9})),)?password=(.+)", text)
     if found is None or ",iterations=" in found[2]:
-        raise Failure(f"write {mechanism}=[password=SECRET] or {mechanism}=[iterations=8192,password=SECRET]")
+        raise Failure(
+            f"invalid credential format. Use {mechanism}=[password=SECRET] or "
+            f"{mechanism}=[iterations=8192,password=SECRET]"
+        )
     iterations = int(found[1] or scram.ITERATIONS_MIN)
     if not scram.ITERATIONS_MIN <= iterations <= scram.ITERATIONS_MAX:
-        raise Failure(f"{mechanism} takes {scram.ITERATIONS_MIN} to {scram.ITERATIONS_MAX} iterations")
+        raise Failure(f"{mechanism} requires {scram.ITERATIONS_MIN} to {scram.ITERATIONS_MAX} iterations")
     return found[2], iterations
 
 
@@ -237,7 +247,7 @@ def _quota(name: str, value: str) -> float:
         return float(value)
     except ValueError:
         raise Failure(
-            f"the value of {name} is not a number: write a quota as producer_byte_rate=1048576"
+            f"the value of {name} is not a number. Expected a quota such as producer_byte_rate=1048576"
         ) from None
 
 

@@ -40,18 +40,20 @@ def client_parser(tool: str, description: str, *, config_flags: Sequence[str] = 
     parser.flag(
         "--bootstrap-server", "--broker-list", "-b", metavar="HOST:PORT", help="default: localhost:9092"
     )
-    parser.flag("--command-config", *config_flags, type=Path, metavar="FILE", help="a client.properties")
+    parser.flag("--command-config", *config_flags, type=Path, metavar="FILE", help="a client properties file")
     # The messages of cli/fixes.py name these flags.
     parser.switch("--tls", help="connect with TLS")
-    parser.flag("--ca", type=Path, metavar="FILE", help="the certificates to trust, PEM")
-    parser.flag("--cert", type=Path, metavar="FILE", help="the client's certificate chain, PEM")
-    parser.flag("--key", type=Path, metavar="FILE", help="the client's private key, PEM")
-    parser.flag("--sasl-user", metavar="NAME", help="log in as this user, with $KBROKER_PASSWORD")
+    parser.flag("--ca", type=Path, metavar="FILE", help="the certificates to trust, in PEM format")
+    parser.flag("--cert", type=Path, metavar="FILE", help="the client's certificate chain, in PEM format")
+    parser.flag("--key", type=Path, metavar="FILE", help="the client's private key, in PEM format")
+    parser.flag(
+        "--sasl-user", metavar="NAME", help="log in as this user, with the password in $KBROKER_PASSWORD"
+    )
     parser.flag("--sasl-mechanism", metavar="NAME", help="default: SCRAM-SHA-512")
     parser.unsupported(
         "--zookeeper",
         "--bootstrap-controller",
-        cure="give the broker's address as --bootstrap-server HOST:PORT",
+        cure="Specify the broker's address with --bootstrap-server HOST:PORT",
     )
     return parser
 
@@ -92,7 +94,7 @@ def run(
 def _timeout_ms(properties: Mapping[str, str]) -> int:
     text = properties.get(TIMEOUT_OPTION, str(TIMEOUT_MS)).strip()
     if not text.isdecimal():
-        raise Failure(f"{TIMEOUT_OPTION}={text}: give a number of milliseconds")
+        raise Failure(f"{TIMEOUT_OPTION}={text} is invalid. Specify a number of milliseconds")
     return int(text)
 
 

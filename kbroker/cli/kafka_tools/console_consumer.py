@@ -72,23 +72,31 @@ def _parser() -> Parser:
     )
     parser.flag("--topic", help="the topic to read")
     parser.flag("--include", "--whitelist", type=topic_pattern, metavar="REGEX", help="the topics to read")
-    parser.flag("--group", help="read as a member of this group, and commit")
+    parser.flag("--group", help="read as a member of this group, and commit offsets")
     parser.switch("--from-beginning", help="begin at the first record, not at the end")
     parser.flag("--partition", type=number(0), metavar="N", help="read only this partition")
     parser.flag("--offset", type=_offset, help="with --partition: earliest, latest or a number")
     parser.flag("--max-messages", type=number(-1), default=-1, metavar="N", help="stop after N records")
     parser.flag(
-        "--timeout-ms", type=number(-1), default=-1, metavar="MS", help="stop after so long without a record"
+        "--timeout-ms",
+        type=number(-1),
+        default=-1,
+        metavar="MS",
+        help="stop if no record arrives for this long",
     )
-    parser.flag("--isolation-level", choices=LEVELS, help="read_committed leaves aborted transactions out")
-    parser.pairs("--command-property", "--consumer-property", help="an option of the client")
+    parser.flag("--isolation-level", choices=LEVELS, help="read_committed skips aborted transactions")
+    parser.pairs("--command-property", "--consumer-property", help="set a client property")
     parser.pairs("--formatter-property", "--property", help=", ".join(DEFAULTS))
-    parser.flag("--formatter-config", type=Path, metavar="FILE", help="formatter properties in a file")
-    parser.flag("--formatter", choices=FORMATTERS, metavar="CLASS", help="only DefaultMessageFormatter")
+    parser.flag("--formatter-config", type=Path, metavar="FILE", help="read formatter properties from a file")
+    parser.flag(
+        "--formatter", choices=FORMATTERS, metavar="CLASS", help="only DefaultMessageFormatter is supported"
+    )
     for name in ("--key-deserializer", "--value-deserializer"):
-        parser.flag(name, metavar="CLASS", help="Kafka's for String, Short, Integer or Long")
+        parser.flag(name, metavar="CLASS", help="Kafka's String, Short, Integer or Long deserializer")
     parser.ignored("--new-consumer", "--skip-message-on-error")
-    parser.unsupported("--enable-systest-events", cure="it serves Kafka's own tests; leave it out")
+    parser.unsupported(
+        "--enable-systest-events", cure="It is only used by Kafka's system tests, so you can omit it"
+    )
     return parser
 
 
@@ -99,11 +107,11 @@ def _offset(text: str) -> Position:
 def _group(flags: Namespace, properties: Mapping[str, str]) -> str | None:
     names: set[str | None] = {flags.group, properties.get("group.id")} - {None}
     if "" in names:
-        raise Failure("the group's name is empty: give one, or leave --group and group.id out")
+        raise Failure("the group name is empty. Specify a name, or omit --group and group.id")
     if len(names) > 1:
-        raise Failure("--group and group.id name different groups: leave one out")
+        raise Failure("--group and group.id specify different groups. Remove one of them")
     if names and not is_true(properties.get("enable.auto.commit", "true")):
-        raise Failure("enable.auto.commit=false is not supported with a group: read without a group")
+        raise Failure("enable.auto.commit=false is not supported with a group. Consume without a group")
     return next(iter(names), None)
 
 
@@ -132,7 +140,7 @@ async def _read(reader: Reader, flags: Namespace, start: Position, *, create: bo
     cluster = reader.cluster
     places = await _partitions(cluster, flags, create=create)
     if not places:
-        warn(f"Waiting for a topic {flags.topic or flags.include.pattern}")
+        warn(f"Waiting for topic {flags.topic or flags.include.pattern}")
     while not places:
         await asyncio.sleep(PAUSE_SECONDS)
         places = await _partitions(cluster, flags, create=create)

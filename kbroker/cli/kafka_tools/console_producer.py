@@ -58,12 +58,18 @@ def _parser() -> Parser:
         "kafka-console-producer", "Send each line of stdin as a record.", config_flags=["--producer.config"]
     )
     parser.flag("--topic", help="the topic to write to")
-    parser.pairs("--command-property", "--producer-property", help="an option of the client")
+    parser.pairs("--command-property", "--producer-property", help="set a client property")
     parser.pairs("--reader-property", "--property", help=", ".join(READER_DEFAULTS))
-    parser.flag("--reader-config", type=Path, metavar="FILE", help="reader properties in a file")
+    parser.flag("--reader-config", type=Path, metavar="FILE", help="read the reader properties from a file")
     parser.flag("--request-required-acks", choices=ACKS, help="default: all")
-    parser.flag("--compression-codec", nargs="?", const="gzip", choices=CODECS, help="without a value: gzip")
-    parser.flag("--max-block-ms", type=number(0), metavar="MS", help="the longest wait for a broker")
+    parser.flag(
+        "--compression-codec",
+        nargs="?",
+        const="gzip",
+        choices=CODECS,
+        help="the compression codec (gzip if no value is given)",
+    )
+    parser.flag("--max-block-ms", type=number(0), metavar="MS", help="the maximum time to wait for a broker")
     parser.flag("--input", choices=["lines", "raw"], help="raw: keep every byte of a line")
     parser.ignored(
         "--sync", "--timeout", "--batch-size", "--max-memory-bytes", "--max-partition-memory-bytes"
@@ -71,7 +77,8 @@ def _parser() -> Parser:
     parser.ignored("--message-send-max-retries", "--retry-backoff-ms", "--request-timeout-ms")
     parser.ignored("--metadata-expiry-ms", "--socket-buffer-size")
     parser.unsupported(
-        "--line-reader", cure="it names a Java class; use --reader-property or `kbroker produce -i json`"
+        "--line-reader",
+        cure="Java classes cannot be loaded. Use --reader-property or `kbroker produce -i json`",
     )
     return parser
 
@@ -93,13 +100,14 @@ class LineReader:
         for name, mark in self._marks.items():
             if not mark and name.endswith((".separator", ".delimiter")):
                 raise Failure(
-                    f"{name} is empty (a file drops blanks and tabs): give it with --reader-property"
+                    f"{name} is empty. Spaces and tabs are stripped in a properties file, so set it with "
+                    "--reader-property"
                 )
         try:
             self._between_headers = re.compile(self._marks["headers.separator"])
         except re.error as error:
             raise Failure(
-                f"headers.separator is not a regular expression ({error}): escape it with \\"
+                f"headers.separator is not a valid regular expression ({error}). Escape special characters with \\"
             ) from None
 
     def record(self, line: bytes, number: int, timestamp: int) -> Record:
@@ -128,7 +136,7 @@ class LineReader:
             return None, text
         raise BadLine(
             number,
-            f"has no {separator} {self._marks[separator].decode()!r}: add it, or set ignore.error=true",
+            f"has no {separator} {self._marks[separator].decode()!r}. Add it, or set ignore.error=true",
         )
 
     def _nullable(self, text: bytes | None) -> bytes | None:

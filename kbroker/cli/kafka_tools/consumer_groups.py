@@ -92,21 +92,28 @@ def main(args: Sequence[str]) -> None:
 
 
 def _parser() -> Parser:
-    parser = client_parser("kafka-consumer-groups", "List, describe and delete groups; move their offsets.")
+    parser = client_parser(
+        "kafka-consumer-groups", "List, describe and delete groups, and reset their offsets."
+    )
     parser.switch("--list", help="print the names of groups")
     parser.switch("--describe", help="print offsets and lag")
     parser.switch("--delete", help="delete groups without members")
     parser.flag("--group", action="append", default=[], help="repeatable")
-    parser.switch("--all-groups", help="in the place of --group")
+    parser.switch("--all-groups", help="apply to all groups, instead of --group")
     parser.switch("--offsets", help="describe offsets (default)")
     parser.switch("--members", help="describe members")
-    parser.flag("--state", nargs="?", const="", help="describe the state; list groups in these states")
+    parser.flag(
+        "--state",
+        nargs="?",
+        const="",
+        help="with --describe, show the group state. With --list, filter by these states",
+    )
     parser.flag("--type", nargs="?", const="", help="list groups of these types")
     parser.switch("--verbose", help="describe epochs and assignments too")
-    parser.flag("--timeout", type=number(0), metavar="MS", help="the longest wait for a broker")
+    parser.flag("--timeout", type=number(0), metavar="MS", help="the maximum time to wait for a broker")
     group_offsets.declare(parser)
     parser.ignored("--new-consumer")
-    parser.unsupported("--validate-regex", cure="use Apache Kafka's kafka-consumer-groups for it")
+    parser.unsupported("--validate-regex", cure="Use Apache Kafka's kafka-consumer-groups instead")
     return parser
 
 
@@ -116,16 +123,19 @@ def check_flags(flags: Namespace, action: str, list_filters: Sequence[str]) -> N
         one_of(flags, "--group", "--all-groups")
     if action not in ("--list", "--describe") and (filters := given(flags, *list_filters)):
         raise Failure(
-            f"{filters[0]} chooses no groups for {action}: find them with --list, and name each by --group"
+            f"{filters[0]} cannot select groups for {action}. Find the groups with --list, and pass each "
+            "one with --group"
         )
     if action == "--delete" and flags.topic:
-        raise Failure("--delete deletes whole groups: use --delete-offsets for one --topic")
+        raise Failure(
+            "--delete deletes entire groups. Use --delete-offsets to delete the offsets for one --topic"
+        )
     if action == "--delete-offsets":
         one_of(flags, "--topic")
     if action == "--reset-offsets":
         group_offsets.check_reset(flags)
     elif misplaced := given(flags, "--dry-run", *group_offsets.TARGETS):
-        raise Failure(f"{misplaced[0]} belongs to --reset-offsets: leave it out with {action}")
+        raise Failure(f"{misplaced[0]} requires --reset-offsets, and cannot be used with {action}")
 
 
 async def _consumer_groups(cluster: Cluster) -> list[ListedGroup]:

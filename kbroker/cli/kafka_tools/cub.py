@@ -16,15 +16,15 @@ def main(args: Sequence[str]) -> None:
         "cub", "Wait until the cluster has enough brokers.", config_flags=("--config", "-c")
     )
     parser.add_argument("command", choices=["kafka-ready"])
-    parser.add_argument("brokers", type=number(0), help="the least number of brokers")
-    parser.add_argument("seconds", type=number(0), help="the longest wait")
-    parser.flag("--bootstrap_broker_list", dest="bootstrap_server", metavar="HOST:PORT", help="as -b")
+    parser.add_argument("brokers", type=number(0), help="the minimum number of brokers")
+    parser.add_argument("seconds", type=number(0), help="the maximum time to wait")
+    parser.flag("--bootstrap_broker_list", dest="bootstrap_server", metavar="HOST:PORT", help="same as -b")
     parser.flag("--security-protocol", "--security_protocol", "-s", metavar="NAME", help="PLAINTEXT or SSL")
     parser.unsupported(
         "zk-ready",
         "-z",
         "--zookeeper_connect",
-        cure="kbroker uses no ZooKeeper; wait with `cub kafka-ready -b HOST:PORT 1 SECONDS`",
+        cure="kbroker does not use ZooKeeper. Wait for the brokers with `cub kafka-ready -b HOST:PORT 1 SECONDS`",
     )
     flags = parser.read(args)
     properties = client_properties(flags)

@@ -62,13 +62,15 @@ class Parser(ArgumentParser):
         words = [f"-{word}" if _name_of(word) in with_one_dash else word for word in args]
         for name in map(_name_of, words):
             if name in self._unsupported:
-                raise Failure(f"{name} is not supported: {self._unsupported[name]}")
+                raise Failure(f"{name} is not supported. {self._unsupported[name]}")
         flags, rest = self.parse_known_args(words)
         for name in filter(_LIKE_A_FLAG.match, map(_name_of, rest)):
-            cure = did_you_mean(name, self._flags) or ": --help lists the flags"
+            cure = did_you_mean(name, self._flags) or ". Use --help to list the options"
             raise Failure(f"{name} is not a recognized option{cure}")
         if rest:  # without values, which may be passwords
-            warn(f"{self.prog}: skipping {' '.join(map(_name_of, rest))!r}, which belongs to no flag")
+            warn(
+                f"{self.prog}: skipping {' '.join(map(_name_of, rest))!r}, which does not belong to any option"
+            )
         return flags
 
     def error(self, message: str) -> NoReturn:
@@ -83,7 +85,7 @@ class _Once(Action):
         self, parser: ArgumentParser, namespace: Namespace, values: Any, option_string: str | None = None
     ) -> None:
         if getattr(namespace, self.dest) not in (self.default, values):
-            raise Failure(f"{option_string} is given twice: leave one out")
+            raise Failure(f"{option_string} is specified twice. Remove one of the values")
         setattr(namespace, self.dest, values)
 
 
@@ -106,11 +108,11 @@ def one_of(flags: Namespace, *names: str, default: str | None = None) -> str:
     """Return the one of the named flags that the user gave. Failure for several, or for none without a default."""
     found = given(flags, *names)
     if len(found) > 1:
-        raise Failure(f"{found[0]} and {found[1]} exclude each other: leave one out")
+        raise Failure(f"{found[0]} and {found[1]} cannot be used together. Remove one of them")
     if found:
         return found[0]
     if default is None:
-        raise Failure(f"a flag is missing: give {' or '.join(names)}")
+        raise Failure(f"a required option is missing. Specify {' or '.join(names)}")
     return default
 
 
@@ -138,7 +140,9 @@ def topic_pattern(text: str) -> re.Pattern[str]:
     try:
         return re.compile(text.strip().replace(",", "|").replace(" ", "").strip("\"'"))
     except (re.error, OverflowError) as error:
-        raise Failure(f"{text!r} is not a regular expression ({error}): .* stands for any text") from None
+        raise Failure(
+            f"{text!r} is not a valid regular expression ({error}). Use .* to match any text"
+        ) from None
 
 
 def with_defaults(properties: Mapping[str, str], defaults: Mapping[str, str | None]) -> dict[str, str]:
@@ -157,5 +161,5 @@ def is_true(text: str) -> bool:
 def choose(name: str, value: str, choices: Mapping[str, T]) -> T:
     """Return what a property's value stands for. Failure if it is none of the choices."""
     if value.strip() not in choices:
-        raise Failure(f"{name}={value} is not supported: choose among {', '.join(choices)}")
+        raise Failure(f"{name}={value} is not supported. Supported values: {', '.join(choices)}")
     return choices[value.strip()]

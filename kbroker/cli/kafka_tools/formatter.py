@@ -80,7 +80,8 @@ class Formatter:
             return self._text(data)
         if len(data) != size:
             raise Failure(
-                f"{part}.deserializer reads {size} bytes, and a record has {len(data)}: choose another"
+                f"{part}.deserializer expects {size} bytes, but a record has {len(data)}. Choose another "
+                "deserializer"
             )
         return b"%d" % int.from_bytes(data, signed=True)
 

@@ -43,20 +43,32 @@ Store = Callable[[Cluster, str, Mapping[Place, int]], Awaitable[None]]
 
 def declare(parser: Parser) -> None:
     """Add the flags of both actions."""
-    parser.switch("--reset-offsets", help="move the offsets of groups without members")
-    parser.switch("--delete-offsets", help="delete the offsets in --topic")
+    parser.switch("--reset-offsets", help="reset the offsets of groups without members")
+    parser.switch("--delete-offsets", help="delete the offsets for --topic")
     parser.flag("--topic", action="append", default=[], metavar="TOPIC[:0,1]", help="repeatable")
     parser.switch("--all-topics", help="all partitions with a committed offset")
-    parser.switch("--to-earliest", help="to the first record")
-    parser.switch("--to-latest", help="to the end")
-    parser.switch("--to-current", help="to the committed offset, else to the end")
+    parser.switch("--to-earliest", help="reset to the earliest offset")
+    parser.switch("--to-latest", help="reset to the latest offset")
+    parser.switch(
+        "--to-current", help="reset to the committed offset, or to the latest offset if there is none"
+    )
     parser.flag("--to-offset", type=number(-INT64_MAX, INT64_MAX), metavar="N")
     parser.flag(
-        "--to-datetime", type=_datetime, metavar="TIME", help="2026-11-24T10:00:00.000; default zone: UTC"
+        "--to-datetime",
+        type=_datetime,
+        metavar="TIME",
+        help="reset to a time such as 2026-11-24T10:00:00.000 (UTC by default)",
     )
-    parser.flag("--by-duration", type=_duration, metavar="PnDTnHnMnS", help="to so long ago")
+    parser.flag(
+        "--by-duration",
+        type=_duration,
+        metavar="PnDTnHnMnS",
+        help="reset to this duration before the current time",
+    )
     parser.flag("--shift-by", type=number(-INT64_MAX, INT64_MAX), metavar="N")
-    parser.flag("--from-file", type=_read_plan, metavar="FILE", help="to the offsets that --export printed")
+    parser.flag(
+        "--from-file", type=_read_plan, metavar="FILE", help="reset to the offsets that --export printed"
+    )
     parser.switch("--dry-run", help="print the new offsets only (default)")
     parser.switch("--execute", help="commit the new offsets")
     parser.switch("--export", help="print the new offsets as CSV")
@@ -66,7 +78,9 @@ def _datetime(text: str) -> Position:
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:
-        raise ArgumentTypeError(f"{text!r} is not a time such as 2026-11-24T10:00:00.000") from None
+        raise ArgumentTypeError(
+            f"{text!r} is not a valid time. Expected a timestamp such as 2026-11-24T10:00:00.000"
+        ) from None
     return Position(time_ms=max(round(moment.replace(tzinfo=moment.tzinfo or UTC).timestamp() * 1000), 0))
 
 
@@ -74,7 +88,7 @@ def _duration(text: str) -> Position:
     if text.upper().startswith("P"):
         with suppress(ValueError):
             return position_text.parse(text, now_ms())
-    raise ArgumentTypeError(f"{text!r} is not a duration such as PT1H30M")
+    raise ArgumentTypeError(f"{text!r} is not a valid duration. Expected a value such as PT1H30M")
 
 
 def _read_plan(path: str) -> dict[str | None, dict[Place, int]]:
@@ -143,7 +157,7 @@ async def _new_offsets(cluster: Cluster, group: str, flags: Namespace) -> dict[P
         try:
             return await _within_logs_with_notices(cluster, shifted(places, current, flags.shift_by))
         except NothingCommitted as error:
-            raise Failure(f"{error}: go there with --to-offset") from None
+            raise Failure(f"{error}. Use --to-offset to set an absolute position") from None
     where = flags.to_datetime or flags.by_duration or (BEGINNING if flags.to_earliest else END)
     found = await offsets_of(cluster, places, where)
     return {place: current.get(place, found[place]) for place in places} if flags.to_current else found

@@ -22,14 +22,14 @@ def main(args: Sequence[str]) -> None:
     parser.switch("--list", help="print each group with its type and protocol")
     parser.flag("--group-type", metavar="TYPE", help=f"only groups of this type: {', '.join(TYPES)}")
     parser.flag("--protocol", help="only groups with this protocol type")
-    parser.switch("--consumer", help="only groups of consumers, classic ones too")
+    parser.switch("--consumer", help="only consumer groups, including classic groups")
     parser.switch("--share", help="only share groups")
     parser.switch("--streams", help="only streams groups")
     flags = parser.read(args)
     one_of(flags, "--list")
     filters = given(flags, *KINDS, "--group-type", "--protocol")
     if len(filters) > 1 and filters[0] in KINDS:
-        raise Failure(f"{filters[0]} is a filter of its own: leave {filters[1]} out")
+        raise Failure(f"{filters[0]} cannot be combined with other filters. Remove {filters[1]}")
     if flags.group_type is not None:
         flags.group_type = choose("--group-type", flags.group_type.lower(), TYPES)
     run(flags, _list)

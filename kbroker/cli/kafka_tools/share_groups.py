@@ -78,18 +78,23 @@ def main(args: Sequence[str]) -> None:
 
 def _parser() -> Parser:
     parser = client_parser(
-        "kafka-share-groups", "List, describe and delete share groups; move their offsets."
+        "kafka-share-groups", "List, describe and delete share groups, and reset their offsets."
     )
     parser.switch("--list", help="print the names of share groups")
     parser.switch("--describe", help="print start offsets and lag")
     parser.switch("--delete", help="delete groups without members")
     parser.flag("--group", action="append", default=[], help="repeatable")
-    parser.switch("--all-groups", help="in the place of --group")
+    parser.switch("--all-groups", help="apply to all groups, instead of --group")
     parser.switch("--offsets", help="describe offsets (default)")
     parser.switch("--members", help="describe members")
-    parser.flag("--state", nargs="?", const="", help="describe the state; list groups in these states")
+    parser.flag(
+        "--state",
+        nargs="?",
+        const="",
+        help="with --describe, show the group state. With --list, filter by these states",
+    )
     parser.switch("--verbose", help="describe epochs too")
-    parser.flag("--timeout", type=number(0), metavar="MS", help="the longest wait for a broker")
+    parser.flag("--timeout", type=number(0), metavar="MS", help="the maximum time to wait for a broker")
     group_offsets.declare(parser)
     return parser
 
@@ -102,7 +107,7 @@ async def _share_group(cluster: Cluster, name: str) -> Description:
     group = await groups.describe_group(cluster, name)
     if group.kind != SHARE:
         raise KafkaError(
-            ErrorCode.GROUP_ID_NOT_FOUND, f"group {name!r} is no share group: use kafka-consumer-groups"
+            ErrorCode.GROUP_ID_NOT_FOUND, f"group {name!r} is not a share group. Use kafka-consumer-groups"
         )
     return group
 

@@ -19,7 +19,7 @@ def main(args: Sequence[str]) -> None:
     parser.unsupported(
         "--add-scram",
         "-S",
-        cure="name the first users in kbroker.sasl.users (KAFKA_KBROKER_SASL_USERS=name=password)",
+        cure="Define the initial users in kbroker.sasl.users (KAFKA_KBROKER_SASL_USERS=name=password)",
     )
     if parser.read(args).command == "random-uuid":
         print(uuid_text(new_uuid(random.SystemRandom())))

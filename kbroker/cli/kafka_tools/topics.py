@@ -32,7 +32,7 @@ FILTERS: dict[str, Callable[[MetadataResponsePartition, int], bool]] = {
     "--under-min-isr-partitions": lambda part, least: part.leader_id < 0 or len(part.isr_nodes) < least,
     "--at-min-isr-partitions": lambda part, least: len(part.isr_nodes) == least,
 }
-USE_CONFIGS = "change configs with `kafka-configs --alter --topic TOPIC`"
+USE_CONFIGS = "Change configs with `kafka-configs --alter --topic TOPIC`"
 
 
 def main(args: Sequence[str]) -> None:
@@ -62,26 +62,34 @@ def main(args: Sequence[str]) -> None:
 
 
 def _parser() -> Parser:
-    parser = client_parser("kafka-topics", "Create, list, describe, grow and delete topics.")
+    parser = client_parser("kafka-topics", "Create, list, describe, alter and delete topics.")
     parser.switch("--create", help="create a topic")
     parser.switch("--list", help="print the names of topics")
     parser.switch("--describe", help="print partitions and configs")
     parser.switch("--alter", help="add partitions")
     parser.switch("--delete", help="delete topics")
-    parser.flag("--topic", help="a name; except with --create, a regular expression")
+    parser.flag("--topic", help="the topic name, which can be a regular expression except with --create")
     parser.flag("--topic-id", metavar="ID", help="describe the topic with this id")
-    parser.flag("--partitions", type=number(1), metavar="N", help="default: the broker's")
-    parser.flag("--replication-factor", type=number(1, INT16_MAX), metavar="N", help="default: the broker's")
+    parser.flag("--partitions", type=number(1), metavar="N", help="default: the broker's num.partitions")
     parser.flag(
-        "--replica-assignment", type=_assignment, metavar="ID:ID,...", help="the brokers of each partition"
+        "--replication-factor",
+        type=number(1, INT16_MAX),
+        metavar="N",
+        help="default: the broker's default.replication.factor",
     )
-    parser.pairs("--config", help="a config of the new topic; repeatable")
-    parser.switch("--if-exists", help="a missing topic is no failure")
-    parser.switch("--if-not-exists", help="an existing topic is no failure")
-    parser.switch("--exclude-internal", help="leave out internal topics")
-    parser.switch("--topics-with-overrides", help="describe only topics with configs")
+    parser.flag(
+        "--replica-assignment",
+        type=_assignment,
+        metavar="ID:ID,...",
+        help="the broker ids for each partition's replicas",
+    )
+    parser.pairs("--config", help="set a config on the new topic (repeatable)")
+    parser.switch("--if-exists", help="do not fail if the topic does not exist")
+    parser.switch("--if-not-exists", help="do not fail if the topic already exists")
+    parser.switch("--exclude-internal", help="exclude internal topics")
+    parser.switch("--topics-with-overrides", help="describe only topics with config overrides")
     for name in FILTERS:
-        parser.switch(name, help="describe only such partitions")
+        parser.switch(name, help="describe only partitions in this state")
     parser.ignored("--partition-size-limit-per-response", "--force", "--disable-rack-aware")
     parser.unsupported("--delete-config", cure=USE_CONFIGS)
     return parser
@@ -98,7 +106,7 @@ def _check(flags: Namespace, action: str) -> None:
         one_of(flags, "--topic")
     if action == "--alter":
         if flags.config:
-            raise Failure(f"--alter takes no --config: {USE_CONFIGS}")
+            raise Failure(f"--config cannot be used with --alter. {USE_CONFIGS}")
         one_of(flags, "--partitions")
     for actions, names in (
         (["--create"], ["--config", "--replication-factor", "--replica-assignment", "--if-not-exists"]),
@@ -106,7 +114,7 @@ def _check(flags: Namespace, action: str) -> None:
         (["--describe"], ["--topic-id", "--topics-with-overrides", *FILTERS]),
     ):
         if action not in actions and (misplaced := given(flags, *names)):
-            raise Failure(f"{misplaced[0]} belongs to {' or '.join(actions)}: leave it out with {action}")
+            raise Failure(f"{misplaced[0]} requires {' or '.join(actions)}, and cannot be used with {action}")
     for name in given(flags, "--partitions", "--replication-factor"):
         one_of(flags, name, "--replica-assignment")
 
@@ -128,7 +136,7 @@ async def _create(cluster: Cluster, flags: Namespace) -> None:
         if flags.if_not_exists and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:
             return
         raise with_cure(
-            error, configs, clearing="leave {} out to get the broker's default", takes_units=False
+            error, configs, clearing="omit {} to use the broker's default", takes_units=False
         ) from None
     print(f"Created topic {flags.topic}.")
 

@@ -52,34 +52,64 @@ def main(args: Sequence[str]) -> None:
 
 def _parser() -> Parser:
     parser = client_parser(
-        "kafka-transactions", "List and describe transactions; find and abort hanging ones."
+        "kafka-transactions", "List and describe transactions, and find and abort hanging ones."
     )
     parser.add_argument("command", choices=FLAGS)
     parser.flag(
-        "--transactional-id", "--transactionalId", metavar="ID", help="describe, forceTerminateTransaction"
+        "--transactional-id",
+        "--transactionalId",
+        metavar="ID",
+        help="the transactional id, for describe and forceTerminateTransaction",
     )
     parser.flag(
-        "--duration-filter", type=number(-INT64_MAX, INT64_MAX), metavar="MS", help="list: only older ones"
-    )
-    parser.flag("--transactional-id-pattern", metavar="REGEX", help="list: only these ids")
-    parser.flag("--topic", help="describe-producers, abort, find-hanging")
-    parser.flag("--partition", type=number(0), metavar="N", help="with --topic")
-    parser.flag(
-        "--broker-id", type=number(0), metavar="ID", help="ask this broker's replicas, not the leaders"
+        "--duration-filter",
+        type=number(-INT64_MAX, INT64_MAX),
+        metavar="MS",
+        help="list only transactions that are older than this",
     )
     parser.flag(
-        "--start-offset", type=number(0, INT64_MAX), metavar="OFFSET", help="abort: the transaction's first"
+        "--transactional-id-pattern",
+        metavar="REGEX",
+        help="list only transactional ids that match this pattern",
+    )
+    parser.flag("--topic", help="the topic, for describe-producers, abort and find-hanging")
+    parser.flag("--partition", type=number(0), metavar="N", help="the partition number (requires --topic)")
+    parser.flag(
+        "--broker-id",
+        type=number(0),
+        metavar="ID",
+        help="query this broker's replicas instead of the leaders",
     )
     parser.flag(
-        "--producer-id", type=number(0, INT64_MAX), metavar="ID", help="abort, in place of --start-offset"
+        "--start-offset",
+        type=number(0, INT64_MAX),
+        metavar="OFFSET",
+        help="the first offset of the transaction to abort",
     )
-    parser.flag("--producer-epoch", type=number(0, INT16_MAX), metavar="EPOCH", help="with --producer-id")
-    parser.flag("--coordinator-epoch", type=number(-1), metavar="EPOCH", help="with --producer-id")
+    parser.flag(
+        "--producer-id",
+        type=number(0, INT64_MAX),
+        metavar="ID",
+        help="the producer id of the transaction to abort, instead of --start-offset",
+    )
+    parser.flag(
+        "--producer-epoch",
+        type=number(0, INT16_MAX),
+        metavar="EPOCH",
+        help="the producer epoch, used with --producer-id",
+    )
+    parser.flag(
+        "--coordinator-epoch",
+        type=number(-1),
+        metavar="EPOCH",
+        help="the coordinator epoch, used with --producer-id",
+    )
     parser.flag(
         "--max-transaction-timeout",
         type=number(0),
         metavar="MINUTES",
-        help=f"find-hanging: only transactions without a record for so long; default: {SILENT_MINUTES}",
+        help="with find-hanging, show only transactions that have been idle for this long (default: "
+        f"{SILENT_MINUTES})",
     )
     return parser
 
@@ -88,7 +118,7 @@ def _check(flags: Namespace) -> None:
     needed, optional = FLAGS[flags.command]
     for name in given(flags, *sorted({name for names in FLAGS.values() for each in names for name in each})):
         if name not in (*needed, *optional):
-            raise Failure(f"{name} does not go with {flags.command}: leave it out")
+            raise Failure(f"{name} cannot be used with {flags.command}. Remove the option")
     if flags.command == "abort" and flags.start_offset is None:
         one_of(flags, "--start-offset", "--producer-id")
         needed += EPOCHS

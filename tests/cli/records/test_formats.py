@@ -87,4 +87,7 @@ def test_records_are_printed_as_the_format_says(cli, process, topic):
     assert f"{topic}-1 0 k=a\x1b[2J h=1;" == cli("consume", topic, "-e", "-f", "%t-%p %o %k=%s %h;").out
     assert b"a\\x1b[2J\x1b[0m\r\n" == on_terminal(process, "consume", topic, "-e", "-f", r"%s\033[0m\n")
     for other in (["-K", ":"], ["-o", "json"]):
-        assert "--format says all that is printed" in cli("consume", topic, "-f", "%s", *other, code=2).err
+        assert (
+            "--format cannot be used with --key-separator or --output"
+            in cli("consume", topic, "-f", "%s", *other, code=2).err
+        )
