@@ -95,7 +95,7 @@ def _variables(config: pytest.Config, options: Any, option: str) -> list[str]:
     names = [*config.getini(option), *(getattr(options, option) or ())]
     for name in names:
         if not re.fullmatch(r"[^\s=,\0]+", name):
-            raise pytest.UsageError(f"{option}: {name!r} is not a variable name; separate names by spaces")
+            raise pytest.UsageError(f"{option}: {name!r} is not a variable name. Separate names with spaces")
     return names
 
 
@@ -183,7 +183,7 @@ def _start_empty_broker(config: pytest.Config, options: Any) -> Any:
     except StartError as error:
         if not port:
             raise
-        why = str(error).replace("(--port)", "(--kbroker-port=0 takes any free port)")
+        why = str(error).replace("(--port)", "(--kbroker-port=0 picks a free port)")
         raise pytest.UsageError(f"kbroker_port={port}: {why}") from None
 
 
@@ -213,11 +213,11 @@ def _ignore_profiles(config: pytest.Config) -> None:
 def _port(config: pytest.Config, options: Any) -> int:
     text = str(options.kbroker_port or config.getini("kbroker_port") or 0)
     if not text.isdecimal() or int(text) > PORT_MAX:
-        raise pytest.UsageError(f"kbroker_port={text}: give a number from 0 to {PORT_MAX}")
+        raise pytest.UsageError(f"kbroker_port={text}: expected a number from 0 to {PORT_MAX}")
     if int(text) and (hasattr(config, "workerinput") or getattr(options, "numprocesses", None)):
         raise pytest.UsageError(
-            f"kbroker_port={text}: each worker of xdist has a broker, and they cannot share a port; "
-            "run with -n 0, or let the code read the address from a variable that kbroker_env names"
+            f"kbroker_port={text}: each xdist worker has its own broker, and they cannot share a port. "
+            "Run with -n 0, or read the address from a variable listed in kbroker_env"
         )
     return int(text)
 
@@ -229,7 +229,7 @@ def pytest_configure(config: pytest.Config) -> None:
     _start_early(config, config.option)  # where a conftest.py loads this plug-in, there was no earlier hook
     config.addinivalue_line(
         "markers",
-        f"{CHAOS_MARKER}(seed, rate=0.2): kafka_faults plays faults that a correct application survives",
+        f"{CHAOS_MARKER}(seed, rate=0.2): kafka_faults injects faults that a correct application survives",
     )
 
 
@@ -275,7 +275,7 @@ class _Summary:
         """Note a test of `kafka_cluster` whose application may have used `kafka_broker`."""
         addresses = getattr(self._config, _ADDRESSES_ATTRIBUTE, {})
         if hasattr(item, _BROKERS_ATTRIBUTE) and addresses and addresses.items() <= os.environ.items():
-            hint = "give the application kafka_cluster.bootstrap_servers, and set that by monkeypatch.setenv"
+            hint = "pass kafka_cluster.bootstrap_servers to the application with monkeypatch.setenv"
             self._lines.append((_OTHER_ADDRESS, f"{', '.join(addresses)}: {hint}"))
             self._lines.append((_OTHER_ADDRESS, item.nodeid.partition("[")[0]))
 
@@ -286,7 +286,7 @@ class _Summary:
             self._lines += [
                 (
                     _KEPT,
-                    f"topic {name}: tests may have read earlier records; unless others use it, delete it before a run",
+                    f"topic {name}: tests may have read earlier records. Delete it before a run, unless others use it",
                 )
                 for name in external.kept_by_reset()
             ]
@@ -406,7 +406,7 @@ def kafka_broker_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..
     """Start brokers for this test alone: kafka_broker_factory(num_partitions=3). They stop after it."""
     if os.environ.get(BOOTSTRAP_VARIABLE):
         pytest.skip(
-            f"{BOOTSTRAP_VARIABLE} is set: brokers with a configuration of their own are kbroker's only"
+            f"{BOOTSTRAP_VARIABLE} is set: an external cluster does not support custom broker configurations"
         )
     from kbroker.testing import Broker
 
@@ -426,7 +426,7 @@ def kafka_broker_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..
 def kafka_faults(request: pytest.FixtureRequest) -> Iterator[Any]:
     """A broker for this test alone that fails on command: `.error`, `.lose_response`, `.rebalance`, `.requests`."""
     if os.environ.get(BOOTSTRAP_VARIABLE):
-        pytest.skip(f"{BOOTSTRAP_VARIABLE} is set: faults on command are kbroker's only")
+        pytest.skip(f"{BOOTSTRAP_VARIABLE} is set: an external cluster does not support fault injection")
     from kbroker.testing import FaultyBroker
 
     _ignore_profiles(request.config)
@@ -443,7 +443,7 @@ def kafka_faults(request: pytest.FixtureRequest) -> Iterator[Any]:
 def kafka_cluster(request: pytest.FixtureRequest) -> Iterator[Any]:
     """Three brokers for this test alone, each a process: `.bootstrap_servers`, `.kill(id)`, `.start(id)`, `.leader_of`."""
     if os.environ.get(BOOTSTRAP_VARIABLE):
-        pytest.skip(f"{BOOTSTRAP_VARIABLE} is set: brokers that a test can kill are kbroker's only")
+        pytest.skip(f"{BOOTSTRAP_VARIABLE} is set: tests cannot kill the brokers of an external cluster")
     from kbroker.testing import Cluster
 
     _ignore_profiles(request.config)

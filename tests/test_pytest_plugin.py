@@ -190,15 +190,15 @@ def test_a_port_that_is_taken_fails_the_tests_that_need_the_broker(tmp_path):
         out = run(tmp_path, tests, "-o", f"kbroker_port={port}", plugins=ALONE, status=1)
 
     assert "1 passed, 4 errors" in out
-    assert re.search(rf"kbroker_port={port}: .*is already in use.*--kbroker-port=0 takes any free port", out)
+    assert re.search(rf"kbroker_port={port}: .*is already in use.*--kbroker-port=0 picks a free port", out)
 
 
 @pytest.mark.parametrize(
     "options, status, words",
     [
-        (["--kbroker-port=1", "-n", "1"], 1, "run with -n 0"),
-        (["--kbroker-port=1", "-n", "2", "--kbroker-env=ONE"], 4, "run with -n 0"),
-        (["--kbroker-port=65536", "--kbroker-env=ONE"], 4, "give a number from 0 to 65535"),
+        (["--kbroker-port=1", "-n", "1"], 1, "Run with -n 0"),
+        (["--kbroker-port=1", "-n", "2", "--kbroker-env=ONE"], 4, "Run with -n 0"),
+        (["--kbroker-port=65536", "--kbroker-env=ONE"], 4, "expected a number from 0 to 65535"),
         (["--kbroker-env=ONE,TWO"], 4, "'ONE,TWO' is not a variable name"),
     ],
 )
@@ -338,7 +338,7 @@ def test_tests_with_faults_are_skipped_against_another_kafka(tmp_path):
     out = run(tmp_path, FAULT_TESTS, plugins=ALONE, KBROKER_TEST_BOOTSTRAP="127.0.0.1:1")
 
     assert "5 skipped" in out
-    assert "KBROKER_TEST_BOOTSTRAP is set: faults on command are kbroker's only" in out
+    assert "KBROKER_TEST_BOOTSTRAP is set: an external cluster does not support fault injection" in out
 
 
 def test_the_topic_is_known_to_brokers_that_are_set_up_before_and_after_it(

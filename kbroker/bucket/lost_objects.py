@@ -155,7 +155,7 @@ class LostObjects:
         )
         self._described = (
             f"{self._lacking(Loss(*key, first.base, first.end))}{cause}. Run `kbroker backup verify "
-            f"{self._context.bucket.url}` to list all losses. To recover, {self.hint(key, found[key])}"
+            f"{self._context.bucket.url}` to list all losses. What to do: {self.hint(key, found[key])}"
         )
         if is_borrowing and self.needs_operator:
             self._described += (

@@ -90,7 +90,7 @@ def decode(data: bytes | memoryview) -> Snapshot:
     """Return the snapshot of `encode`; msgspec.ValidationError or DecodeError on other bytes."""
     saved = _decoder.decode(data)
     if saved.version not in _BY_LEVEL.values():
-        raise msgspec.ValidationError(f"a snapshot of version {saved.version}")
+        raise msgspec.ValidationError(f"unsupported snapshot version {saved.version}")
     return saved
 
 

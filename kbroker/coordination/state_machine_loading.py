@@ -327,5 +327,5 @@ def _read_region(region: Region) -> bytes:
     view = memoryview(bytearray(region.size))
     have = region.file.read_into(view, region.at)
     if have < region.size:
-        raise EOFError(f"{have} bytes instead of {region.size}")
+        raise EOFError(f"read {have} bytes instead of {region.size}")
     return bytes(view)

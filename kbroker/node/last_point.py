@@ -66,7 +66,7 @@ async def await_last_point(
     notice.cancel()
     advice = reporter.advice
     if not (reporter.may_leave or advice.point):
-        why = obstacle() or f"kbroker.bucket.stop.timeout.ms is over: {advice.problem}"
+        why = obstacle() or f"kbroker.bucket.stop.timeout.ms has expired: {advice.problem}"
         logger.warning("stop without a whole last restore point", why=why)
     elif advice.problem:
         logger.warning("stop without a whole last restore point", why=advice.problem)

@@ -83,7 +83,7 @@ class PeerCalls:
     ) -> None:
         payload = start + _CALL.size - _SIZE_BYTES
         if payload > end:
-            raise ProtocolError("a call without its header")
+            raise ProtocolError("a call is missing its header")
         _, session, number, method = _CALL.unpack(bytes(_SIZE_BYTES) + buffer[start:payload])
         # Bytes of a connection that the caller gave up can arrive late. A late marker would end the next transaction.
         if number <= self._newest.get(session, 0):

@@ -278,7 +278,8 @@ def _snappy_into(data: memoryview, out: bytearray | mmap, *, is_strict: bool) ->
             position += 4
             if not 0 < size <= end - position:
                 raise KafkaError(
-                    ErrorCode.INVALID_RECORD, f"snappy: block of {size} bytes, {end - position} left"
+                    ErrorCode.INVALID_RECORD,
+                    f"snappy: block of {size} bytes exceeds the {end - position} bytes left",
                 )
             with target[filled:] as rest:
                 filled += _raw_snappy_into(data[position : position + size], rest, is_strict=is_strict)

@@ -55,9 +55,9 @@ def read_uvarint(buf: bytes | memoryview, at: int) -> tuple[int, int]:
             break
         shift += 7
         if shift > 28:
-            raise ProtocolError("varint of more than 5 bytes")
+            raise ProtocolError("a varint is longer than 5 bytes")
     if value > UVARINT_MAX:
-        raise ProtocolError(f"varint {value} does not fit 32 bits")
+        raise ProtocolError(f"varint {value} does not fit in 32 bits")
     return value, at
 
 
@@ -70,7 +70,7 @@ def read_string_size(buf: bytes | memoryview, at: int) -> tuple[int, int]:
 
 
 def too_short(name: str, size: int, left: int) -> ProtocolError:
-    return ProtocolError(f"{name} of {size} bytes, {left} bytes left")
+    return ProtocolError(f"{name} of {size} bytes exceeds the {left} bytes left")
 
 
 def too_many(name: str, count: int, left: int) -> ProtocolError:
@@ -79,7 +79,7 @@ def too_many(name: str, count: int, left: int) -> ProtocolError:
         return TooManyElements(
             f"{name} of {count} elements exceeds the per-message limit of {ARRAY_ELEMENTS_MAX}"
         )
-    return ProtocolError(f"{name} of {count} elements, {left} bytes left")
+    return ProtocolError(f"{name} of {count} elements does not fit in the {left} bytes left")
 
 
 def is_null(name: str) -> ProtocolError:
@@ -160,12 +160,15 @@ class _Decoder:
         if what.endswith("Request") or self.cls.EXTENSIBLE:
             # Kafka ignores what follows a request, and librdkafka 2.16 sends three bytes too many (Metadata v13, all
             # topics)
-            source.add("if p > e:", f" raise ProtocolError('{what}: ends too early')")
+            source.add("if p > e:", f" raise ProtocolError('{what}: the message is truncated')")
         else:
             source.add("if p != e:", f" raise ProtocolError(f'{what}: {{e - p}} bytes left over')")
         source.add("return m")
         source.depth -= 1
-        source.add("except (IndexError, error):", f" raise ProtocolError('{what}: ends too early') from None")
+        source.add(
+            "except (IndexError, error):",
+            f" raise ProtocolError('{what}: the message is truncated') from None",
+        )
         source.add(
             "except UnicodeDecodeError:", f" raise ProtocolError('{what}: text is not UTF-8') from None"
         )

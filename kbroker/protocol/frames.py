@@ -74,7 +74,7 @@ def decode_request_header(buf: memoryview, start: int = 0, end: int | None = Non
     if size >= 0:
         after = at + size
         if after > end:
-            raise ProtocolError(f"client id of {size} bytes, {end - at} bytes left")
+            raise ProtocolError(f"client id of {size} bytes exceeds the {end - at} bytes left")
         try:
             client_id = str(buf[at:after], "utf-8")
         except UnicodeDecodeError:

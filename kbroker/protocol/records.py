@@ -262,7 +262,7 @@ def split_batches(view: memoryview, *, cut_tail: bool = False) -> list[RecordBat
         if size > left:
             if cut_tail:
                 break
-            raise ProtocolError(f"batch of {size} bytes at byte {position}, {left} left")
+            raise ProtocolError(f"batch of {size} bytes at byte {position} exceeds the {left} bytes left")
         batches.append(RecordBatch(view[position : position + size]))
         position += size
     return batches
@@ -328,7 +328,7 @@ def decode_body(
         timestamp = base_timestamp + timestamp_delta if append_time is None else append_time
         yield _NEW_TUPLE(Record, (offset, timestamp, key, value, headers))
     if end != size:
-        raise invalid(f"{size - end} bytes after the last of {batch.count} records")
+        raise invalid(f"{size - end} unexpected bytes after the last of {batch.count} records")
 
 
 def _headers(body: bytes, at: int, end: int, name_errors: str) -> tuple[tuple[str, bytes | None], ...]:
@@ -337,7 +337,7 @@ def _headers(body: bytes, at: int, end: int, name_errors: str) -> tuple[tuple[st
         raise ValueError("it ends before its header count")
     count, at = read_varint(body, at)
     if not 0 <= count <= end - at:
-        raise ValueError(f"{count} headers, {end - at} bytes left")
+        raise ValueError(f"{count} headers do not fit in the {end - at} bytes left")
     headers = []
     for _ in range(count):
         name, at = _nullable(body, at, end, "header key")
@@ -346,7 +346,7 @@ def _headers(body: bytes, at: int, end: int, name_errors: str) -> tuple[tuple[st
         value, at = _nullable(body, at, end, "header value")
         headers.append((name.decode("utf-8", name_errors), value))
     if at != end:
-        raise ValueError(f"{end - at} bytes after its headers")
+        raise ValueError(f"{end - at} unexpected bytes after its headers")
     return tuple(headers)
 
 
@@ -364,7 +364,7 @@ def _nullable(body: bytes, at: int, end: int, what: str) -> tuple[bytes | None, 
     if at > end:
         raise ValueError(f"it ends before its {what}")
     if length < 0 or stop > end:
-        raise ValueError(f"{what} of {length} bytes, {end - at} left")
+        raise ValueError(f"{what} of {length} bytes does not fit in the {end - at} bytes left")
     return body[at:stop], stop
 
 

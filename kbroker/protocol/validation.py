@@ -196,7 +196,7 @@ def check_header(view: memoryview, config: ProduceConfig) -> RecordBatch:
     if batch.attributes & _NOT_A_CLIENTS:
         _refuse_or_clear(batch, config)
     if batch.base_sequence < 0 <= batch.producer_id:
-        raise invalid(f"producer id {batch.producer_id} with sequence {batch.base_sequence}")
+        raise invalid(f"producer id {batch.producer_id} sent the invalid sequence {batch.base_sequence}")
     return batch
 
 

@@ -49,7 +49,7 @@ def check_lengths(batch: RecordBatch, decompressed_max: int) -> None:
     if position > len(body):
         raise invalid(f"the last of {count} records extends {position - len(body)} bytes beyond the batch")
     if position < len(body):
-        raise invalid(f"{len(body) - position} bytes after the last of {count} records")
+        raise invalid(f"{len(body) - position} unexpected bytes after the last of {count} records")
 
 
 def _time(data: bytes | memoryview, position: int, end: int) -> int:
@@ -64,7 +64,7 @@ def length_at(data: bytes | memoryview, position: int) -> tuple[int, int]:
     """Return the length of the record at `position`, and the position of its first field."""
     length, start = varint32_at(data, position)
     if length < RECORD_BYTES_MIN:
-        raise invalid(f"record of {length} bytes")
+        raise invalid(f"invalid record length of {length} bytes")
     return length, start
 
 
@@ -72,7 +72,7 @@ def varint32_at(data: bytes | memoryview, position: int) -> tuple[int, int]:
     """Return the number at `position`, and the position after it."""
     value, end = varint64_at(data, position)
     if end - position > 5 or not -0x80000000 <= value <= 0x7FFFFFFF:
-        raise invalid(f"a 32-bit varint of {end - position} bytes")
+        raise invalid(f"invalid 32-bit varint of {end - position} bytes")
     return value, end
 
 

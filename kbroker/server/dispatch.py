@@ -318,7 +318,7 @@ class Dispatcher:
             )
         name = NAMES[key][1] if key in NAMES else f"api key {key}"
         api = self._apis.get(key)
-        have = f"versions {api.served[0]}-{api.served[1]}" if api else "not served"
+        have = f"versions {api.served[0]}-{api.served[1]} are supported" if api else "not served"
         raise ProtocolError(
             f"{name} version {version} from client id {client_id!r}: {have}. If the client has a Kafka "
             "version setting, raise it. Otherwise see docs/not-supported.md"
@@ -392,7 +392,9 @@ def _read_header(
             body + 1 if body < end and buffer[body] == 0 else decode_request_header(buffer, start, end).body
         )
     if body > end:  # the bytes behind a frame belong to another one
-        raise ProtocolError(f"client id of {client_size} bytes in a request of {end - start} bytes")
+        raise ProtocolError(
+            f"client id of {client_size} bytes does not fit in a request of {end - start} bytes"
+        )
     return body
 
 

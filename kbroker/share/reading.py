@@ -51,7 +51,9 @@ def trim(
     try:
         for batch in scan.walk(region.file, region.at, region.at + region.size, wait=wait):
             if batch.last >= partition.high_watermark or batch.last < at or (size and batch.base < at):
-                raise scan.Damaged(batch.position, f"a batch has the offsets {batch.base} to {batch.last}")
+                raise scan.Damaged(
+                    batch.position, f"a batch has the invalid offset range {batch.base} to {batch.last}"
+                )
             if batch.base > at and region.archived is None:  # the CRC of a block covers its offsets
                 _check_gap(partition, region, batch, at)
                 work += GAP_BATCHES

@@ -56,7 +56,7 @@ def read_record(key: bytes, value: bytes | None) -> Entry:
     except error as torn:
         raise ProtocolError(f"cannot decode a record with a {len(key)}-byte key: {torn}") from torn
     if kind not in (_SNAPSHOT, _UPDATE) or version != VERSION:
-        raise ProtocolError(f"a record of type {kind} and version {version}")
+        raise ProtocolError(f"unsupported record of type {kind} and version {version}")
     named = decode(ShareStateKey, 0, key, _INT16.size)
     share_key = ShareKey(named.group_id, named.topic_id, named.partition)
     if value is None:

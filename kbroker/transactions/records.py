@@ -34,7 +34,7 @@ def read_state(key: bytes, value: bytes | None) -> tuple[str, Transaction | None
             return transactional_id, None
         version = _INT16.unpack_from(value)[0]
         if version not in VERSIONS:
-            raise ProtocolError(f"the state of {transactional_id!r} has version {version}")
+            raise ProtocolError(f"the state of {transactional_id!r} has unsupported version {version}")
         return transactional_id, _state_of(decode(TransactionLogValue, version, value, _INT16.size))
     except (error, ValueError) as torn:
         raise ProtocolError(f"cannot decode a record with a {len(key)}-byte key: {torn}") from torn

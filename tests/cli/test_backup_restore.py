@@ -525,7 +525,11 @@ def test_only_a_topic_with_transactions_needs_their_coordinators_and_consistent_
     restore("--topic", "plain")
     said = restore(code=code).err
 
-    assert bool(code) == bool(re.search("may be torn.*--allow-partial", said)) == ("t" not in broker.topics())
+    assert (
+        bool(code)
+        == bool(re.search("may be only partly restored.*--allow-partial", said))
+        == ("t" not in broker.topics())
+    )
 
 
 def test_offsets_need_only_the_coordinators_of_their_groups(broker, backup, restore):

@@ -64,7 +64,7 @@ def test_a_fourth_broker_is_filled_emptied_and_unregistered(cli, monkeypatch):
         cluster.stop(next(id for id in range(3) if id != cluster.controller()))
         status_when(cli, lambda found: "down" in [each["state"] for each in found["brokers"]])
         assert "the reassignments continue" in cli("cluster", "balance", "--timeout", 1, code=1).err
-        assert "stuck\trebalancing is waiting for broker" in cli("cluster", "status").out
+        assert "stuck\tbalancing is waiting for broker" in cli("cluster", "status").out
 
 
 def test_an_obstacle_that_outlasts_a_balance_is_printed_once(capsys):

@@ -7,7 +7,7 @@ from kbroker.testing import Broker
 from tests.support.batches import with_overlong_value
 from tests.support.odd_batches import UNCHECKED, store_unchecked
 
-DAMAGE = "the record at offset 2 is damaged: value of 5 bytes, 4 left"
+DAMAGE = "the record at offset 2 is damaged: value of 5 bytes does not fit in the 4 bytes left"
 
 
 @pytest.fixture(scope="module")

@@ -149,7 +149,7 @@ def test_the_gap_of_a_tail_leads_to_the_skipped_records(visitor, topic, send, qu
 
 def test_a_damaged_record_is_marked_among_the_others_of_its_batch_and_is_not_sent(broker, visitor, topic):
     store_unchecked(broker, topic, with_overlong_value((b"k", b"one"), (b"k", b"abc"), (b"k", b"two")))
-    damage = "record at offset 1 is damaged: value of 5 bytes, 4 left"
+    damage = "record at offset 1 is damaged: value of 5 bytes does not fit in the 4 bytes left"
 
     page = visitor.get(f"/topics/{topic}")
 

@@ -83,4 +83,4 @@ def test_brokers_stop_cleanly_although_their_bucket_never_answers(new_cluster, m
 
         terminate(cluster, 0)
 
-    assert any("kbroker.bucket.stop.timeout.ms is over" in broker.log() for broker in cluster.brokers)
+    assert any("kbroker.bucket.stop.timeout.ms has expired" in broker.log() for broker in cluster.brokers)

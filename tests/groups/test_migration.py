@@ -222,7 +222,7 @@ def test_a_downgrade_by_a_static_member_rebalances_a_group_that_has_not_reached_
         ("DOWNGRADE", {}, assignment(ALL), "migration.policy"),
         ("upgrade", {"protocol_type": "connect"}, assignment(ALL), "embedded protocol"),
         ("upgrade", {}, assignment(ALL, b"sticky"), "custom assignor"),
-        ("upgrade", {"protocols": (Protocol("range", b"\0"),)}, assignment(ALL), "ends too early"),
+        ("upgrade", {"protocols": (Protocol("range", b"\0"),)}, assignment(ALL), "the message is truncated"),
     ],
 )
 def test_an_upgrade_that_cannot_be_is_refused_and_leaves_the_group_alone(policy, fields, own, why):

@@ -208,7 +208,7 @@ def test_deleted_groups_and_offsets_are_read_from_tombstones():
         (b"\xff\xff", None, "key type -1 is not known"),
         (KEY[:-1], b"", "key type 1 is damaged"),
         (KEY, b"", "no version"),
-        (KEY, b"\0\4", "ends too early"),
+        (KEY, b"\0\4", "the message is truncated"),
         (KEY, b"\0\5" + bytes(30), "versions 0-4, not 5"),
         (KEY, b"\xff\xff", "versions 0-4, not -1"),
         (b"\0\2\0\1g", b"\0\3\0\1", "key type 2 is damaged"),

@@ -250,7 +250,7 @@ INVALID = {
     "the same id": [subtopology("0", ["t"]), subtopology("0", ["u"])],
     "does not read any topic": [subtopology("0")],
     "the subtopology does not read": [BEYOND],
-    "has -1 partitions": [subtopology("0", reads=[internal("r", -1)])],
+    "cannot have -1 partitions": [subtopology("0", reads=[internal("r", -1)])],
     "both a source topic": [subtopology("0", ["t"], reads=["t"])],
     "part of a cycle": [
         subtopology("0", reads=["r"], writes=["s"]),

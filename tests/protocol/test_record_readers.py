@@ -235,7 +235,9 @@ def test_a_damaged_record_of_a_compacted_batch_is_named_by_its_own_offset():
         [each.offset for each in records],
         [each.offsets for each in damaged],
     )
-    assert "the record at offset 45 is damaged: value of 5 bytes, 4 left" == str(damaged[1])
+    assert "the record at offset 45 is damaged: value of 5 bytes does not fit in the 4 bytes left" == str(
+        damaged[1]
+    )
 
 
 def test_a_wrong_length_damages_the_rest_of_its_batch():

@@ -66,7 +66,7 @@ def test_a_batch_that_fits_what_is_known_of_its_place_passes(known):
         ({"expected": 11}, "a batch has offset 10 where 11 was expected"),
         ({"expected": 9, "gaps": False}, "a batch has offset 10 where 9 was expected"),
         ({"end": 12}, "a batch has offsets 10 to 12, but must end below 12"),
-        ({"epoch_before": 4}, "epoch 3 after epoch 4"),
+        ({"epoch_before": 4}, "epoch 3 is out of order after epoch 4"),
         ({"epoch_noted": 0}, "offset 10 has leader epoch 3, but leader-epoch-checkpoint says 0"),
     ],
 )

@@ -96,7 +96,7 @@ class _Judge:
         )
         # Groups may commit in transactions whatever their topic holds.
         if torn and (groups is not None or self._may_have_transactions(entries)):
-            return f"{torn}, so transactions may be torn"
+            return f"{torn}, so transactions may be only partly restored"
         return ""
 
     def _entries(self, point: Point) -> list[PartitionEntry]:

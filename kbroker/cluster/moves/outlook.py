@@ -92,7 +92,7 @@ def outlook_of(plan: Plan, stalled: Container[str]) -> Work[Outlook]:
 
 def _broker_obstacles(plan: Plan) -> list[str]:
     layout, aims = plan.layout, plan.layout.aims
-    reasons = [f"rebalancing is waiting for broker {id}. Start or remove it" for id in plan.awaited]
+    reasons = [f"balancing is waiting for broker {id}. Start or remove it" for id in plan.awaited]
     reasons += [
         f"broker {id} cannot accept replicas because its disk is over {room.limit[0]}% full ({room.limit[1]})"
         for id in layout.open

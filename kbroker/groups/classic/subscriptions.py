@@ -37,13 +37,13 @@ def _read(data: bytes, topics: set[str], topics_max: int) -> tuple[int, int]:
     """Add the topics of one subscription. Returns their number, and the offset where they end."""
     version, count = _HEAD.unpack_from(data)
     if version < 0 or not 0 <= count <= topics_max:
-        raise ValueError(f"version {version} with {count} topics")
+        raise ValueError(f"invalid subscription of version {version} with {count} topics")
     at = _HEAD.size
     for _ in range(count):
         (length,) = _LENGTH.unpack_from(data, at)
         start = at + _LENGTH.size
         at = start + length
         if length < 0 or at > len(data):
-            raise ValueError(f"a name of {length} bytes at {start} of {len(data)}")
+            raise ValueError(f"invalid topic name length {length} at byte {start} of {len(data)}")
         topics.add(data[start:at].decode())
     return count, at

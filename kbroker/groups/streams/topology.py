@@ -125,7 +125,7 @@ def _check_subtopology(subtopology: Subtopology) -> None:
             )
     for topic in subtopology.repartition_source_topics:
         if topic.partitions < 0:
-            raise invalid(f"Repartition topic {topic.name} has {topic.partitions} partitions.")
+            raise invalid(f"Repartition topic {topic.name} cannot have {topic.partitions} partitions.")
     if not all(_is_within(group, subtopology) for group in subtopology.copartition_groups):
         raise invalid(
             f"A copartition group of subtopology {name} refers to a topic that the subtopology does not read."

@@ -146,7 +146,7 @@ class Acknowledging:
         shares.led_partition(key.topic_id, key.partition)
         if key in self._session.entries:
             raise KafkaError(
-                ErrorCode.INVALID_RECORD_STATE, "The member has not acquired any records from this partition."
+                ErrorCode.INVALID_RECORD_STATE, "The member does not hold any records from this partition."
             )
         raise KafkaError(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The group is not fetching from this partition."

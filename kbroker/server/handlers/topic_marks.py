@@ -22,7 +22,7 @@ def check_marks(call: Call, topic: str, *, setting: Collection[str], deleting: C
     for mark in MARKS:
         if mark in setting and topic in INTERNAL_TOPICS:
             raise KafkaError(
-                ErrorCode.INVALID_CONFIG, f"{mark} would block writes to the internal topic {topic}."
+                ErrorCode.INVALID_CONFIG, f"{mark} would block client access to the internal topic {topic}."
             )
         if (mark in setting or mark in deleting) and not call.holds(
             Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME, report=True

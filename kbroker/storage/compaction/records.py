@@ -68,7 +68,9 @@ def index_keys(
             if byte != index << 1:
                 irregular = True
             if byte & 1 or byte >> 1 > last_delta:
-                raise Malformed(f"record {index}: offset {byte >> 1} of {last_delta}")
+                raise Malformed(
+                    f"record {index}: invalid offset delta {byte >> 1} (the last is {last_delta})"
+                )
             size = data[at]
             at += 1
             if size & 1:
@@ -80,14 +82,14 @@ def index_keys(
                 size, at = read_varint(data, at - 1)
             end = at + size
             if end >= position:
-                raise Malformed(f"record {index}: key of {size} bytes")
+                raise Malformed(f"record {index}: invalid key length of {size} bytes")
             latest[data[at:end] if size <= KEY_BYTES_MAX else _digest(data[at:end])] = base + (byte >> 1)
             if data[end] & 1:
                 irregular = True  # a tombstone
     except (IndexError, ValueError) as error:
         raise Malformed(f"record {index} of {count}: {error}") from None
     if position != len(data):
-        raise Malformed(f"{len(data) - position} bytes after the last of {count} records")
+        raise Malformed(f"{len(data) - position} unexpected bytes after the last of {count} records")
     return irregular
 
 
@@ -185,7 +187,7 @@ def filter_records(
                 newest = time
             parts.append(data[start:position])
     except (IndexError, ValueError) as error:
-        raise Malformed(f"one of {count} records: {error}") from None
+        raise Malformed(f"cannot decode one of {count} records: {error}") from None
     return KeptRecords(parts, newest, tombstones)
 
 

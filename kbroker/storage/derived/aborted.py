@@ -83,7 +83,7 @@ class AbortedIndex:
     def decode(raw: bytes, *, check: bool = True) -> AbortedIndex:
         """Read entries of a `.txnindex` file. Raises ValueError when they are damaged; without `check`, a CRC has told."""
         if len(raw) % ENTRY_SIZE:
-            raise ValueError(f"{len(raw)} bytes; an entry has {ENTRY_SIZE}")
+            raise ValueError(f"{len(raw)} bytes is not a multiple of the entry size, {ENTRY_SIZE}")
         index = AbortedIndex()
         if raw:
             shorts = array("h", raw)  # no step of Python for each entry: there may be 100,000

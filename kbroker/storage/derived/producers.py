@@ -442,5 +442,5 @@ def _entries(raw: bytes) -> bytes:
     (count,) = _COUNT.unpack_from(raw, _HEAD.size)
     entries = raw[_HEAD.size + _COUNT.size :]
     if count < 0 or len(entries) != count * _ENTRY.size:
-        raise ValueError(f"a snapshot of {count} producers in {len(entries)} bytes")
+        raise ValueError(f"a snapshot of {count} producers has an invalid size of {len(entries)} bytes")
     return entries

@@ -116,7 +116,8 @@ class TailCheck:
                 return False
             elif not self._ends_damaged:
                 self._keep(
-                    self._checked[-1], Damaged(self._checked[-1].size, f"offset {segment.base} was expected")
+                    self._checked[-1],
+                    Damaged(self._checked[-1].size, f"the next segment starts at offset {segment.base}"),
                 )
         self._end, self._ends_damaged = segment.base, False
         return True

@@ -333,7 +333,7 @@ def check_place(
     if not base <= last < end:
         raise Damaged(at, f"a batch has offsets {base} to {last}, but must end below {end}")
     if epoch_before is not None and epoch < epoch_before:
-        raise Damaged(at, f"epoch {epoch} after epoch {epoch_before}")
+        raise Damaged(at, f"epoch {epoch} is out of order after epoch {epoch_before}")
     if epoch_noted is not None and epoch != epoch_noted:
         why = f"offset {base} has leader epoch {epoch}, but leader-epoch-checkpoint says {epoch_noted}"
         raise Damaged(at, why)

@@ -149,7 +149,7 @@ def test_a_balance_waits_while_a_broker_is_down_and_says_so():
     stage.fence(4)
 
     assert not stage.round()
-    assert ["rebalancing is waiting for broker 4. Start or remove it"] == stage.warnings
+    assert ["balancing is waiting for broker 4. Start or remove it"] == stage.warnings
     stage.unfence(4)
     stage.settle()
     assert 6 == stage.counts()[4]
